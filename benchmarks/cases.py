@@ -28,7 +28,7 @@ from benchmarks.sessions import (
     registration,
     subscription,
 )
-from ssgovern.cli.load import hello, sample_instance
+from ssgovern.cli.bench.load import hello, sample_instance
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import model_pb2, native_pb2
 

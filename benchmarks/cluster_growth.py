@@ -13,7 +13,7 @@ from benchmarks.ours import status as status_of
 from benchmarks.report import Figure, Result, humane
 from benchmarks.sessions import HEARTBEAT, Listener, no_push, open_one
 from benchmarks.writers import some_errors, writing
-from ssgovern.cli.load import sample_instance
+from ssgovern.cli.bench.load import sample_instance
 from ssgovern.errors import ErrorCode
 from ssgovern.model import shard_of
 from ssgovern.wire.frames import FrameReader, Kind, MessageType, encode_frame

@@ -21,7 +21,7 @@ from benchmarks.load import ClosedLoop, LoadError, Shape, Tally, drive
 from benchmarks.ours import OurNode, OurServer, Registering
 from benchmarks.report import Figure, Result
 from benchmarks.sessions import Listener, close_all, no_push, open_one
-from ssgovern.cli.load import DIGITS, Requests
+from ssgovern.cli.bench.load import DIGITS, Requests
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -18,7 +18,7 @@ from benchmarks.load import LoadError
 from benchmarks.ours import OurServer, service_key
 from benchmarks.report import Figure, Result
 from benchmarks.sessions import Listener, close_all, no_push, open_one
-from ssgovern.cli.load import sample_instance
+from ssgovern.cli.bench.load import sample_instance
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2
 

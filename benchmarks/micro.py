@@ -15,11 +15,11 @@ from benchmarks.ours import Registering
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.elsewhere import Elsewhere
 from ssgovern.api.native.server import NativeServer
-from ssgovern.cli.load import hello
+from ssgovern.cli.bench.load import hello
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
-from ssgovern.node.log_driver import LogDriver
 from ssgovern.node.push_driver import PushDriver
 from ssgovern.node.session_driver import SessionDriver
+from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState

@@ -16,15 +16,22 @@ from typing import cast
 from benchmarks.micro import NoDiskWal, reference_us
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.rows import ShardRow
-from ssgovern.controller.state import Change, Founded, Node, NodeRegistered, RowsChanged, Settings
+from ssgovern.controller.state import (
+    Change,
+    ClusterSettings,
+    Founded,
+    NodeRegistered,
+    NodeRow,
+    RowsChanged,
+)
 from ssgovern.controller.state import Record as Decision
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of
-from ssgovern.node.metadata import Metadata
+from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.push_driver import PushDriver
-from ssgovern.node.replica_driver import Snapshots
-from ssgovern.node.replicated_log_driver import ReplicatedLogDriver
-from ssgovern.node.shard_host import ShardHost
-from ssgovern.node.shard_placement import ShardPlacement
+from ssgovern.node.shards.host import ShardHost
+from ssgovern.node.shards.placement import ShardPlacement
+from ssgovern.node.shards.replica_driver import Snapshots
+from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
@@ -37,7 +44,7 @@ from ssgovern.service.registry import RegistryService
 from ssgovern.storage.format import LogEntry
 from ssgovern.storage.wal import Wal
 from ssgovern.wire.pb import model_pb2
-from ssgovern.wire.records import Registered
+from ssgovern.wire.records import InstanceToRegister
 
 NODES = tuple(NodeId(number) for number in (1, 2, 3))
 SESSION = SessionId(b"a session's id..")
@@ -145,10 +152,10 @@ def agree(members: Iterable[Member], change: Change, rows: dict[ShardId, ShardRo
 def found(members: "dict[NodeId, Member]") -> None:
     """Give every node a session, a lease and a third of the shards."""
     nodes = members.values()
-    agree(nodes, Founded(b"a cluster's id..", Settings()), {})
+    agree(nodes, Founded(b"a cluster's id..", ClusterSettings()), {})
     for number in NODES:
         address = f"10.0.0.{number}:7420"
-        node = Node(number, f"n{number}", address, "", b"directory", b"boot", 1)
+        node = NodeRow(number, f"n{number}", address, "", b"directory", b"boot", 1)
         agree(nodes, NodeRegistered(node), {})
     for node_ in nodes:
         node_.host.on_session(1)
@@ -160,7 +167,7 @@ def found(members: "dict[NodeId, Member]") -> None:
     agree(nodes, RowsChanged(), rows)
 
 
-def registration(service: str, number: int) -> tuple[ShardId, Registered]:
+def registration(service: str, number: int) -> tuple[ShardId, InstanceToRegister]:
     """Return a registration and the shard that it is for."""
     instance = model_pb2.Instance(
         id=f"i{number}",
@@ -170,7 +177,7 @@ def registration(service: str, number: int) -> tuple[ShardId, Registered]:
         metadata={"region": "eu", "lane": "gray"},
     )
     key = ServiceKey("default", "default", service)
-    said = Registered(
+    said = InstanceToRegister(
         key,
         instance.id,
         instance.SerializeToString(),
@@ -219,7 +226,7 @@ async def replicated_us(count: int, *, services: int, depth: int) -> float:
 
 async def load(members: "dict[NodeId, Member]", count: int, services: int, depth: int) -> float:
     """Propose `count` registrations and return the seconds of CPU that they took."""
-    own: dict[NodeId, list[list[tuple[ShardId, Registered]]]] = {node: [] for node in NODES}
+    own: dict[NodeId, list[list[tuple[ShardId, InstanceToRegister]]]] = {node: [] for node in NODES}
     number = 0
     while any(len(found) < services for found in own.values()):
         name, number = f"service-{number}", number + 1

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Sequence
 
 from benchmarks.contender import HOST, Address, Place, Process, free_port, running
 from benchmarks.load import ClosedLoop, LoadError, Tally, connect
-from ssgovern.cli.load import hello, registrations
+from ssgovern.cli.bench.load import hello, registrations
 from ssgovern.version import __version__
 from ssgovern.wire.frames import FrameReader, Kind, MessageType, encode_frame
 from ssgovern.wire.pb import model_pb2, native_pb2

@@ -28,7 +28,7 @@ from benchmarks.ours import OurNode
 from benchmarks.ours_cluster import OurCluster
 from benchmarks.peers.etcd import Etcd
 from benchmarks.peers.zookeeper import ZooKeeper
-from ssgovern.cli.load import sample_instance
+from ssgovern.cli.bench.load import sample_instance
 
 
 @dataclass(frozen=True, slots=True)

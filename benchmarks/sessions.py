@@ -11,7 +11,7 @@ from typing import cast
 
 from benchmarks.load import LoadError
 from benchmarks.ours import service_key
-from ssgovern.cli.load import hello, sample_instance
+from ssgovern.cli.bench.load import hello, sample_instance
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import HEADER, FrameReader, Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2

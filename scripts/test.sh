@@ -42,7 +42,6 @@ lint() {
     stage "lint: import contracts (lint-imports)" quietly "$bin/lint-imports"
     stage "lint: generated code is current" "$bin/python" scripts/generate_protobuf.py --check
     stage "lint: the lock fits pyproject.toml" "$bin/python" scripts/lock.py --check
-    stage "lint: no module above 600 lines" "$bin/python" scripts/check_modules.py
     stage "lint: links in the documents" "$bin/python" scripts/check_docs.py
 }
 

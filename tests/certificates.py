@@ -8,9 +8,9 @@ import ssl
 from collections.abc import Sequence
 from pathlib import Path
 
-from ssgovern.node.certificates import Made, issue, make_ca, write_made
+from ssgovern.node.tls.certificates import Made, issue, make_ca, write_made
 from ssgovern.transport.tls import Trust
-from ssgovern.transport.tls_context import Shown, dialling_context, listening_context
+from ssgovern.transport.tls_context import OwnCertificate, dialling_context, listening_context
 
 HERE = ("localhost", "127.0.0.1", "::1")
 LONG_AGO = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
@@ -64,12 +64,12 @@ class Papers:
         self.cert.write_bytes(made.cert)
 
     @property
-    def node(self) -> Shown:
-        return Shown(str(self.cert), str(self.key))
+    def node(self) -> OwnCertificate:
+        return OwnCertificate(str(self.cert), str(self.key))
 
     @property
-    def client(self) -> Shown:
-        return Shown(str(self.client_cert), str(self.client_key))
+    def client(self) -> OwnCertificate:
+        return OwnCertificate(str(self.client_cert), str(self.client_key))
 
     def listening(self, demand: ssl.VerifyMode = ssl.CERT_NONE) -> ssl.SSLContext:
         return listening_context(self.node, str(self.ca), demand)

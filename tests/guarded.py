@@ -5,8 +5,8 @@ from __future__ import annotations
 import httpx
 from web import Site
 
-from ssgovern.api.http.auth import Gate
-from ssgovern.api.http.front import Front
+from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.auth import Gate
 from ssgovern.controller.access import ACTIONS, AccessState, Grant, Role, Token, User
 from ssgovern.service.access import Access, token_hash
 from ssgovern.service.audit import Audit

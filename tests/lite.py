@@ -28,7 +28,7 @@ from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.runtime import Runtime
 from ssgovern.service.placement import Standalone
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import log_pb2, native_pb2
 from ssgovern.wire.records import RULES, Record
 

@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
-from ssgovern.node.config import (
+from ssgovern.node.config.keys import (
     LimitsConfig,
     ListenConfig,
     ProtectionConfig,
@@ -25,12 +25,12 @@ from ssgovern.node.config import (
     SessionConfig,
     StorageConfig,
 )
-from ssgovern.node.node import Node, Ready
+from ssgovern.node.node import Node, NodeReady
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service.node_tokens import NodeTokens
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Frame, FrameReader, Kind, MessageAssembler, MessageType
 from ssgovern.wire.frames import encode_frame as frame_of
@@ -225,7 +225,7 @@ class Raw:
 class Stage:
     """A node that serves, and connections to it."""
 
-    def __init__(self, node: Node, ready: Ready) -> None:
+    def __init__(self, node: Node, ready: NodeReady) -> None:
         self.node = node
         self.ready = ready
         self._open: list[Raw] = []
@@ -269,7 +269,7 @@ def config_of(data_dir: str = "data", **sections: Any) -> ServerConfig:
 async def serving(config: ServerConfig, runtime: Runtime) -> AsyncIterator[Stage]:
     """Run a node for as long as the context lasts, then stop it and check its invariants."""
     loop = asyncio.get_running_loop()
-    ready: asyncio.Future[Ready] = loop.create_future()
+    ready: asyncio.Future[NodeReady] = loop.create_future()
     node = Node(config, runtime, on_ready=ready.set_result)
     task = loop.create_task(node.run())
     task.add_done_callback(lambda _: ready.cancel())

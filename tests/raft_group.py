@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 
 from ssgovern.model import NodeId
 from ssgovern.raft import (
-    Config,
-    Entry,
     HardState,
     Message,
     Raft,
+    RaftConfig,
+    RaftEntry,
+    RaftSettings,
     Ready,
-    Settings,
     Snapshot,
     describe,
 )
@@ -25,7 +25,7 @@ class GroupDisk:
     def __init__(self, snapshot: Snapshot) -> None:
         self.hard = HardState()
         self.snapshot = snapshot
-        self.entries: list[Entry] = []
+        self.entries: list[RaftEntry] = []
 
     def write(self, batch: Ready) -> None:
         if batch.snapshot is not None:
@@ -40,19 +40,19 @@ class GroupDisk:
 
 class Group:
     def __init__(self, say: Callable[[str], None] | None = None) -> None:
-        self.settings = Settings(snapshot_chunk_bytes=8)
+        self.settings = RaftSettings(snapshot_chunk_bytes=8)
         self.cores: dict[NodeId, Raft] = {}
         self.disks: dict[NodeId, GroupDisk] = {}
         self.net: list[Message] = []
         self.cuts: list[tuple[NodeId, NodeId]] = []
-        self.applied: dict[NodeId, list[Entry]] = {}
+        self.applied: dict[NodeId, list[RaftEntry]] = {}
         self.reads: dict[NodeId, list[object]] = {}
         self.lost_reads: dict[NodeId, list[object]] = {}
         self._say = say or (lambda line: None)
 
     def start(self, voters: Sequence[NodeId], outside: Sequence[NodeId] = ()) -> None:
         for node in (*voters, *outside):
-            config = Config(tuple(voters)) if node in voters else Config()
+            config = RaftConfig(tuple(voters)) if node in voters else RaftConfig()
             self.disks[node] = GroupDisk(Snapshot(config=config))
             self.boot(node)
 

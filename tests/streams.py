@@ -11,7 +11,7 @@ from typing import Any
 from waiting import until
 from web import Site
 
-from ssgovern.api.http.server import HttpServer
+from ssgovern.api.http.port.server import HttpServer
 
 SERVICE = "/api/v1/namespaces/prod/services/default/orders"
 
@@ -88,4 +88,6 @@ async def serving(site: Site) -> AsyncIterator[Port]:
         port.hang_up()
         await server.stop()
         # Whoever followed is forgotten.
-        await until(lambda: site.rig.push.subscriptions.count == len(site.front.desk.watches) == 0)
+        await until(
+            lambda: site.rig.push.subscriptions.count == len(site.front.context.watches) == 0
+        )

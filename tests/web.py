@@ -13,20 +13,20 @@ from rig import Answer, Rig, Wire
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.api.http.front import Front
+from ssgovern.api.http.port.app import Front
 from ssgovern.api.native import replies
 from ssgovern.api.native.changes import changes_of
 from ssgovern.api.native.namespaces import page_of_namespaces
-from ssgovern.api.news import News
+from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.configuration.looks import look_at
 from ssgovern.capabilities.configuration.native import add_changes, published, step_taken
 from ssgovern.capabilities.configuration.service import Configuration
-from ssgovern.client.auditing import AuditPage
 from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.observed import EventPage, SessionPage
-from ssgovern.client.subscribers import Delivery, ServiceSubscribers, Subscriber
-from ssgovern.client.tries import Tries
-from ssgovern.client.watch import Reader, Target, Watch
+from ssgovern.client.connecting.retries import Tries
+from ssgovern.client.following.watch import Reader, Target, Watch
+from ssgovern.client.operating.audit import AuditPage
+from ssgovern.client.operating.observed import EventPage, SessionPage
+from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers, Subscriber
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
@@ -100,7 +100,7 @@ class FarNodes:
         self.audited = AuditPage(())
         self.audit_asked = ("", "", 0)
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
-        self.news_of: list[News] = []
+        self.news_of: list[RemoteChanges] = []
         """Who follows something."""
 
     async def call(
@@ -281,8 +281,8 @@ class FarNodes:
         except SsGovernError as error:
             return {NodeId(2): error}
 
-    async def news(self, target: Target, reach: Reach | None = None) -> News:
-        self.news_of.append(News(_Untold(), target, reach))
+    async def news(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
+        self.news_of.append(RemoteChanges(_Untold(), target, reach))
         return self.news_of[-1]
 
     async def audit(self, who: str, after: str, limit: int) -> AuditPage:

@@ -26,14 +26,25 @@ if TYPE_CHECKING:
         ConfigRelease,
         ConfigVersion,
     )
-    from ssgovern.client.balancer import Strategy
-    from ssgovern.client.event_feed import EventFeed
-    from ssgovern.client.observed import Event, EventKind, EventPage, SessionPage, SessionStatus
-    from ssgovern.client.registration import Registration
+    from ssgovern.client.connecting.tls import Tls
+    from ssgovern.client.following.balancer import Strategy
+    from ssgovern.client.following.subscription import PrefixSubscription, Subscription
+    from ssgovern.client.operating.event_feed import EventFeed
+    from ssgovern.client.operating.observed import (
+        Event,
+        EventKind,
+        EventPage,
+        SessionPage,
+        SessionStatus,
+    )
+    from ssgovern.client.operating.subscribers import (
+        Delivery,
+        Release,
+        ServiceSubscribers,
+        Subscriber,
+    )
+    from ssgovern.client.registering.registration import Registration
     from ssgovern.client.registry import Registry, connect
-    from ssgovern.client.subscribers import Delivery, Release, ServiceSubscribers, Subscriber
-    from ssgovern.client.subscription import PrefixSubscription, Subscription
-    from ssgovern.client.tls import Tls
     from ssgovern.client.values import (
         Change,
         ClusterNode,
@@ -133,12 +144,12 @@ _HOMES = {
     "Configuration": "ssgovern.capabilities.configuration.sdk.configuration",
     "ConnectionState": "ssgovern.client.values",
     "DeadlineExceededError": "ssgovern.errors",
-    "Delivery": "ssgovern.client.subscribers",
+    "Delivery": "ssgovern.client.operating.subscribers",
     "ErrorCode": "ssgovern.errors",
-    "Event": "ssgovern.client.observed",
-    "EventFeed": "ssgovern.client.event_feed",
-    "EventKind": "ssgovern.client.observed",
-    "EventPage": "ssgovern.client.observed",
+    "Event": "ssgovern.client.operating.observed",
+    "EventFeed": "ssgovern.client.operating.event_feed",
+    "EventKind": "ssgovern.client.operating.observed",
+    "EventPage": "ssgovern.client.operating.observed",
     "Instance": "ssgovern.model",
     "InvalidArgumentError": "ssgovern.errors",
     "LimitExceededError": "ssgovern.errors",
@@ -147,24 +158,24 @@ _HOMES = {
     "NotOwnerError": "ssgovern.errors",
     "OverloadedError": "ssgovern.errors",
     "PermissionDeniedError": "ssgovern.errors",
-    "PrefixSubscription": "ssgovern.client.subscription",
-    "Registration": "ssgovern.client.registration",
+    "PrefixSubscription": "ssgovern.client.following.subscription",
+    "Registration": "ssgovern.client.registering.registration",
     "Registry": "ssgovern.client.registry",
-    "Release": "ssgovern.client.subscribers",
+    "Release": "ssgovern.client.operating.subscribers",
     "Retry": "ssgovern.errors",
     "RevisionConflictError": "ssgovern.errors",
     "ServiceKey": "ssgovern.model",
-    "ServiceSubscribers": "ssgovern.client.subscribers",
+    "ServiceSubscribers": "ssgovern.client.operating.subscribers",
     "ServiceSummary": "ssgovern.client.values",
-    "SessionPage": "ssgovern.client.observed",
-    "SessionStatus": "ssgovern.client.observed",
+    "SessionPage": "ssgovern.client.operating.observed",
+    "SessionStatus": "ssgovern.client.operating.observed",
     "ShardRow": "ssgovern.client.values",
     "SsGovernError": "ssgovern.errors",
     "Status": "ssgovern.model",
-    "Strategy": "ssgovern.client.balancer",
-    "Subscriber": "ssgovern.client.subscribers",
-    "Subscription": "ssgovern.client.subscription",
-    "Tls": "ssgovern.client.tls",
+    "Strategy": "ssgovern.client.following.balancer",
+    "Subscriber": "ssgovern.client.operating.subscribers",
+    "Subscription": "ssgovern.client.following.subscription",
+    "Tls": "ssgovern.client.connecting.tls",
     "UnauthenticatedError": "ssgovern.errors",
     "UnavailableError": "ssgovern.errors",
     "connect": "ssgovern.client.registry",

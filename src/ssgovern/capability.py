@@ -44,13 +44,14 @@ class Capability:
     which has the shards."""
     configure: str = ""
     """A function that hands this service more of the node: called with it, with the
-    `node.config.ServerConfig`, the `runtime.Runtime` and the `service.access.Access`, before the
+    `node.config.keys.ServerConfig`, the `runtime.Runtime` and the `service.access.Access`, before
+    the
     node serves."""
     duty: str = ""
     """A coroutine function that each node runs as long as it lives. It gets the use cases there,
     and a way to other nodes (`api.gateway.Gateway`)."""
     operations: str = ""
-    """A table of what clients ask (`api.native.capabilities.Operation`), by names."""
+    """A table of what clients ask (`api.native.capabilities.NativeOperation`), by names."""
     handlers: str = ""
     """The registry's own: requests with types of their own (`api.native.connection.Handler`)."""
     http: str = ""
@@ -63,7 +64,7 @@ class Capability:
     """A function that yields families of metrics, as `prometheus_client` has them, from its
     service."""
     simulated: str = ""
-    """How the simulator uses and judges it (`sim.judged.Judged`)."""
+    """How the simulator uses and judges it (`sim.judges.capability.Judged`)."""
 
     def __repr__(self) -> str:
         return f"<Capability {self.name or 'registry'}>"

@@ -12,7 +12,7 @@ import pytest
 from ssgovern.model import LogPosition
 from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealDisk
-from ssgovern.sim.disk import DiskImage, SimDisk
+from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.storage import LogEntry, Wal, WalRecord, load_snapshots, write_snapshot
 
 IDENTITY = b"0123456789abcdef"

@@ -17,7 +17,7 @@ from ssgovern.errors import DeadlineExceededError, FencedError, UnavailableError
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sim.loop import SimLoop
+from ssgovern.sim.world.loop import SimLoop
 from ssgovern.wire.frames import Frame, MessageType
 
 HOST = "127.0.0.1"

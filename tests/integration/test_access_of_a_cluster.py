@@ -17,7 +17,7 @@ from processes import free_port
 from waiting import until
 
 import ssgovern
-from ssgovern.client.access import AccessAdministration
+from ssgovern.client.operating.access import AccessAdministration
 
 SECRET = "what-all-nodes-of-it-share"
 SECONDS_MAX = 20.0

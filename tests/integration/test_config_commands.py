@@ -15,7 +15,7 @@ from processes import NodeProcess
 from test_access_of_a_cluster import init
 
 import ssgovern
-from ssgovern.client.access import AccessAdministration
+from ssgovern.client.operating.access import AccessAdministration
 
 Command = Callable[..., subprocess.CompletedProcess[str]]
 

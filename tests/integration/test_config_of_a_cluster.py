@@ -11,7 +11,7 @@ import pytest
 from clusters import is_whole, until_status
 from test_access_of_a_cluster import Guarded, init, play
 
-from ssgovern.client.access import AccessAdministration
+from ssgovern.client.operating.access import AccessAdministration
 
 HUSH = "the-password-of-the-database"
 GROUP = "/api/v1/namespaces/prod/config/default"

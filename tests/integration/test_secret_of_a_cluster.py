@@ -16,7 +16,7 @@ from clusters import Cluster, Load, is_whole, until_status
 from processes import free_port
 
 import ssgovern
-from ssgovern.client.access import AccessAdministration
+from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.values import ClusterStatus
 from ssgovern.service.access import new_token
 

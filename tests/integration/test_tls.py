@@ -16,9 +16,9 @@ from clusters import Cluster, Load, is_whole, until_status
 from processes import NodeProcess, free_port
 
 import ssgovern
-from ssgovern.client.tls import TlsOption
+from ssgovern.client.connecting.tls import TlsOption
 from ssgovern.errors import PeerRefusedError
-from ssgovern.node.certificates import issue
+from ssgovern.node.tls.certificates import issue
 from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.transport.tls_context import dialling_context
 from ssgovern.wire.codec import encode

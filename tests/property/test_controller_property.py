@@ -13,9 +13,9 @@ from ssgovern.controller.codec import (
 )
 from ssgovern.controller.placement import shares
 from ssgovern.controller.rows import ShardRow, placed, promoted, row_fault, with_in_sync
-from ssgovern.controller.state import Record, RowsChanged, Settings
+from ssgovern.controller.state import ClusterSettings, Record, RowsChanged
 from ssgovern.model import NodeId, ShardId
-from ssgovern.sim.controller_scale import TameCluster
+from ssgovern.sim.cores.controller_scale import TameCluster
 
 ZONES = st.lists(st.integers(1, 6), min_size=1, max_size=5)
 NODE = st.integers(0, 2**40).map(NodeId)
@@ -57,7 +57,7 @@ def test_any_cluster_comes_to_rest_evenly(
 ) -> None:
     """Placed, one node lost for good and one joined: copies, zones and primaries are right."""
     total = sum(sizes)
-    settings = Settings(copies=copies, min_in_sync=1, nodes_initial=total, moves_max=50)
+    settings = ClusterSettings(copies=copies, min_in_sync=1, nodes_initial=total, moves_max=50)
     cluster = TameCluster(settings, shards)
     number = 0
     for zone, size in enumerate(sizes):
@@ -105,7 +105,7 @@ def test_any_record_comes_back_from_its_bytes(
     """Whatever a row says survives the log, and a snapshot."""
     record = Record(reason, RowsChanged(), tuple(rows))
     assert decode_record(encode_record(record)) == record
-    cluster = TameCluster(Settings(), 256)
+    cluster = TameCluster(ClusterSettings(), 256)
     cluster.state.replay(record)
     back, _ = decode_snapshot(encode_snapshot(cluster.state, 1))
     assert back.rows == cluster.state.rows

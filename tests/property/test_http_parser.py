@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from web import Site, in_loop
 
-from ssgovern.api.http.server import Bounds, HttpServer
+from ssgovern.api.http.port.server import Bounds, HttpServer
 
 _PIECES = st.sampled_from(
     [

@@ -11,18 +11,18 @@ from hypothesis import strategies as st
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.limits import EPOCH_MAX, REVISION_MAX
 from ssgovern.model import NodeId
-from ssgovern.node.raft_codec import decode_messages, encode_messages
-from ssgovern.raft import Config, Entry, Message
+from ssgovern.node.candidate.raft_codec import decode_messages, encode_messages
+from ssgovern.raft import Message, RaftConfig, RaftEntry
 from ssgovern.raft.messages import (
     Append,
     AppendAnswer,
     Heartbeat,
     HeartbeatAnswer,
-    InstallSnapshot,
     NewerTerm,
     PreVote,
     PreVoteAnswer,
     SnapshotAnswer,
+    SnapshotPiece,
     TimeoutNow,
     Vote,
     VoteAnswer,
@@ -37,13 +37,13 @@ HEADS = st.tuples(st.binary(max_size=16), NODES, NODES, TERMS)
 
 
 @st.composite
-def configs(draw: st.DrawFn) -> Config:
+def configs(draw: st.DrawFn) -> RaftConfig:
     """Any config that is sound: a learner may be outgoing, a voter may be both."""
     ids = sorted(draw(st.sets(NODES, max_size=6)))
     learners = [node for node in ids if draw(st.booleans())]
     voters = [node for node in ids if node not in learners]
     outgoing = [node for node in ids if voters and draw(st.booleans())]
-    return Config(tuple(voters), tuple(outgoing), tuple(learners))
+    return RaftConfig(tuple(voters), tuple(outgoing), tuple(learners))
 
 
 PAYLOADS = st.none() | st.binary(max_size=20) | configs()
@@ -55,7 +55,7 @@ def appends(draw: st.DrawFn) -> Append:
     terms = sorted(draw(st.lists(TERMS, min_size=2, max_size=6)))
     prev_index = draw(st.integers(0, REVISION_MAX - len(terms)))
     entries = tuple(
-        Entry(prev_index + 1 + at, term, draw(PAYLOADS)) for at, term in enumerate(terms[1:-1])
+        RaftEntry(prev_index + 1 + at, term, draw(PAYLOADS)) for at, term in enumerate(terms[1:-1])
     )
     return Append(cluster, source, target, terms[-1], prev_index, terms[0], entries, draw(NUMBERS))
 
@@ -73,8 +73,8 @@ KINDS: dict[type, st.SearchStrategy[Message]] = {
     AppendAnswer: kind_of(AppendAnswer, st.booleans(), NUMBERS, NUMBERS, TERMS),
     Heartbeat: kind_of(Heartbeat, NUMBERS, NUMBERS, NUMBERS),
     HeartbeatAnswer: kind_of(HeartbeatAnswer, NUMBERS, NUMBERS),
-    InstallSnapshot: kind_of(
-        InstallSnapshot, NUMBERS, TERMS, configs(), NUMBERS, st.binary(), st.booleans()
+    SnapshotPiece: kind_of(
+        SnapshotPiece, NUMBERS, TERMS, configs(), NUMBERS, st.binary(), st.booleans()
     ),
     SnapshotAnswer: kind_of(SnapshotAnswer, NUMBERS, NUMBERS),
     NewerTerm: kind_of(NewerTerm),
@@ -88,14 +88,14 @@ def assert_well_formed(message: Message) -> None:
     assert message.source > 0
     assert message.target > 0
     match message:
-        case InstallSnapshot():
+        case SnapshotPiece():
             message.config.validate()
         case Append():
             index, term = message.prev_index, message.prev_term
             for entry in message.entries:
                 assert (entry.index, entry.term >= term) == (index + 1, True)
                 index, term = entry.index, entry.term
-                if isinstance(entry.payload, Config):
+                if isinstance(entry.payload, RaftConfig):
                     entry.payload.validate()
             assert term <= message.term or not message.entries
             assert index <= REVISION_MAX

@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssgovern.model import NodeId
-from ssgovern.raft import Config, Entry, HardState, Raft, Snapshot
+from ssgovern.raft import HardState, Raft, RaftConfig, RaftEntry, Snapshot
 from ssgovern.raft.messages import Append
 
 CLUSTER = b"test"
@@ -16,7 +16,7 @@ ME, LEADER = NodeId(1), NodeId(2)
 VOTERS = st.sets(st.integers(1, 6).map(NodeId), min_size=1, max_size=5)
 
 
-def majorities(config: Config) -> list[frozenset[NodeId]]:
+def majorities(config: RaftConfig) -> list[frozenset[NodeId]]:
     everybody = config.all_voters()
     return [
         frozenset(some)
@@ -31,7 +31,7 @@ def test_no_two_majorities_along_a_change_are_apart(
     before: set[NodeId], after: set[NodeId]
 ) -> None:
     """Old and joint, joint and new, and each with itself always share a voter."""
-    old = Config(tuple(sorted(before)))
+    old = RaftConfig(tuple(sorted(before)))
     joint = old.towards(after, ())
     new = joint.settled()
     for one, other in ((old, old), (old, joint), (joint, joint), (joint, new), (new, new)):
@@ -42,17 +42,17 @@ def test_no_two_majorities_along_a_change_are_apart(
 @st.composite
 def logs_and_appends(
     draw: st.DrawFn,
-) -> tuple[list[Entry], list[Entry], list[tuple[int, int, int]]]:
+) -> tuple[list[RaftEntry], list[RaftEntry], list[tuple[int, int, int]]]:
     """A leader's log, a follower's that shares a prefix with it, and pieces of the former."""
     terms = sorted(draw(st.lists(st.integers(1, 4), min_size=1, max_size=12)))
-    leaders = [Entry(at + 1, term, b"L") for at, term in enumerate(terms)]
+    leaders = [RaftEntry(at + 1, term, b"L") for at, term in enumerate(terms)]
     shared = draw(st.integers(0, len(leaders)))
     # Beyond what is shared the follower has terms that the leader's log does not: equal
     # (index, term) would mean equal entries.
     first = leaders[shared - 1].term if shared else 0
     own = sorted(draw(st.lists(st.integers(first * 10 + 1, 45), max_size=6)))
-    others = [Entry(shared + at + 1, term, b"F") for at, term in enumerate(own) if term % 10]
-    others = [Entry(shared + at + 1, e.term, b"F") for at, e in enumerate(others)]
+    others = [RaftEntry(shared + at + 1, term, b"F") for at, term in enumerate(own) if term % 10]
+    others = [RaftEntry(shared + at + 1, e.term, b"F") for at, e in enumerate(others)]
     scaled = [e._replace(term=e.term * 10) for e in leaders]
     pieces = draw(
         st.lists(
@@ -65,7 +65,7 @@ def logs_and_appends(
 
 @given(logs_and_appends())
 def test_any_order_of_appends_ends_in_the_leaders_log(
-    drawn: tuple[list[Entry], list[Entry], list[tuple[int, int, int]]],
+    drawn: tuple[list[RaftEntry], list[RaftEntry], list[tuple[int, int, int]]],
 ) -> None:
     """Lost, doubled and reordered appends never leave committed what is not the leader's, and
     one append of everything always makes the logs equal."""
@@ -75,7 +75,7 @@ def test_any_order_of_appends_ends_in_the_leaders_log(
         ME,
         lambda stop: 0,
         hard_state=HardState(50),
-        snapshot=Snapshot(config=Config((ME, LEADER))),
+        snapshot=Snapshot(config=RaftConfig((ME, LEADER))),
         entries=mine,
     )
 

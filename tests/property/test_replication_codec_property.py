@@ -19,11 +19,11 @@ from ssgovern.replication.codec import (
 from ssgovern.replication.messages import (
     Appended,
     AppendEntries,
-    Entry,
     Fenced,
     InstallSnapshot,
     Message,
     Mismatch,
+    ShardEntry,
 )
 
 ME, NODE_EPOCH = NodeId(300), 7
@@ -41,7 +41,7 @@ def appends(draw: st.DrawFn) -> AppendEntries:
         epochs[1:] = [epochs[-1]] * (len(epochs) - 1)
     revision = draw(st.integers(0, REVISION_MAX - len(epochs)))
     entries = [
-        Entry(epoch, revision + 1 + at, draw(st.binary(max_size=20)))
+        ShardEntry(epoch, revision + 1 + at, draw(st.binary(max_size=20)))
         for at, epoch in enumerate(epochs[1:-1])
     ]
     prev = LogPosition(epochs[0], revision)

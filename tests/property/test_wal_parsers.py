@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition
-from ssgovern.sim.disk import DiskImage, SimDisk
+from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.storage import CUT, EPOCH, LogEntry, Wal, WalRecord, load_snapshots
 from ssgovern.storage.format import (
     ENTRY,

@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 from peers import Post, identity_of
 
 from ssgovern.model import NodeId
-from ssgovern.sim.process import Process
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.transport.handshake import PeerIdentity
 
 T = TypeVar("T")

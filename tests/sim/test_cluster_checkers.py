@@ -10,19 +10,19 @@ import pytest
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.node.cluster_node import ClusterNode
 from ssgovern.raft.core import Raft
-from ssgovern.raft.membership import Config
+from ssgovern.raft.membership import RaftConfig
 from ssgovern.raft.messages import HardState, Snapshot
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import PrimaryLog
-from ssgovern.sim.cluster_checkers import ClusterChecker, NodeWatch
-from ssgovern.sim.cluster_scenario import draw_cluster
-from ssgovern.sim.cluster_taps import ClusterTaps
-from ssgovern.sim.process import Process
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
+from ssgovern.sim.cluster.scenario import draw_cluster
+from ssgovern.sim.cluster.taps import ClusterTaps
 from ssgovern.sim.taps import Taps
-from ssgovern.sim.world import World
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 from ssgovern.wire.records import decode_record, encode_record
@@ -320,7 +320,7 @@ def test_the_ears_are_where_the_cores_are_asked() -> None:
             state.apply(1, 1, record)
             table = SessionTable(SessionTiming(), Protection(ProtectionPolicy(1.0, 9, 0.0, 1.0)))
             table.hear(table.open(ME, 0.0), 0.0)
-            config = Config((NodeId(1),))
+            config = RaftConfig((NodeId(1),))
             raft = Raft(
                 b"c",
                 NodeId(1),

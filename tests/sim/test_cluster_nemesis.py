@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 
 from ssgovern.errors import SsGovernError
-from ssgovern.sim.cluster_checkers import ClusterChecker, NodeWatch
-from ssgovern.sim.cluster_nemesis import ClusterNemesis
-from ssgovern.sim.cluster_scenario import (
+from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
+from ssgovern.sim.cluster.nemesis import ClusterNemesis
+from ssgovern.sim.cluster.scenario import (
     ADMIN_FAULTS,
     FAULTS,
     LASTING_FAULTS,
@@ -20,9 +20,9 @@ from ssgovern.sim.cluster_scenario import (
     ClusterScenario,
     draw_cluster,
 )
-from ssgovern.sim.process import Process
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 
 async def _idle(runtime: SimRuntime) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from ssgovern.model import slots
-from ssgovern.sim.cluster_harness import simulate_cluster
-from ssgovern.sim.few_shards import few_shards
-from ssgovern.sim.harness import Result
+from ssgovern.sim.cluster.few_shards import few_shards
+from ssgovern.sim.cluster.harness import simulate_cluster
+from ssgovern.sim.single.harness import Result
 from ssgovern.sim.swarm import Totals
 
 # A seed takes another course whenever the simulator draws otherwise: what older ones found is kept

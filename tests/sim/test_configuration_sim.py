@@ -10,7 +10,7 @@ from ssgovern.capabilities.configuration.preparing import Preparing
 from ssgovern.capabilities.configuration.sdk import following
 from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.model import LogPosition, Outcome
-from ssgovern.sim.cluster_harness import simulate_cluster
+from ssgovern.sim.cluster.harness import simulate_cluster
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 PUBLISHING = 9

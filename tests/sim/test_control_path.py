@@ -8,18 +8,18 @@ import pytest
 
 from ssgovern import limits
 from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import Settings
+from ssgovern.controller.state import ClusterSettings
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,
     SsGovernError,
 )
 from ssgovern.model import NodeId
-from ssgovern.sim.control_mutants import GapIgnored, GrantsWhileFencing, StallIsSilence
-from ssgovern.sim.control_nodes import ControlNode
-from ssgovern.sim.control_walk import ControlWorld, address_of
-from ssgovern.sim.controller_judge import ViolationError
-from ssgovern.sim.process import Process
+from ssgovern.sim.control.mutants import GapIgnored, GrantsWhileFencing, StallIsSilence
+from ssgovern.sim.control.nodes import ControlNode
+from ssgovern.sim.control.walk import ControlWorld, address_of
+from ssgovern.sim.cores.controller_judge import ViolationError
+from ssgovern.sim.world.process import Process
 from ssgovern.wire.pb import native_pb2
 
 
@@ -394,7 +394,7 @@ def test_settings_are_changed_and_checked(cluster: ControlWorld) -> None:
 
 def test_nothing_is_founded_until_all_candidates_are_there() -> None:
     """The first placement waits for them; then every shard has its copies at once."""
-    with ControlWorld(3, settings=Settings(copies=3, nodes_initial=3)) as cluster:
+    with ControlWorld(3, settings=ClusterSettings(copies=3, nodes_initial=3)) as cluster:
         cluster.agreement.is_harsh = False
         cluster.add(1)
         cluster.add(2)

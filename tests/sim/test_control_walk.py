@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from walk_checks import check_clean, check_finds, check_visits
 
-from ssgovern.sim.control_walk import WALKS
+from ssgovern.sim.control.walk import WALKS
 
 
 def test_walks_find_nothing() -> None:

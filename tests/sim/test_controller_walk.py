@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
-from ssgovern.sim.controller_walk import WALKS
+from ssgovern.sim.cores.controller_walk import WALKS
 
 WALKS_TO_FIND = {
     "balance-ignored": 20,

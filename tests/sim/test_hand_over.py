@@ -17,11 +17,11 @@ import pytest
 from ssgovern.client.registry import Registry, connect
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.node.cluster_node import ClusterNode
-from ssgovern.sim.cluster_scenario import cast_cluster
-from ssgovern.sim.few_shards import few_shards
-from ssgovern.sim.process import Process
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.cluster.few_shards import few_shards
+from ssgovern.sim.cluster.scenario import cast_cluster
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 PACE_S = 0.02
 SERVICES = [f"orders-{number}" for number in range(4)]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ssgovern.model import ServiceKey
-from ssgovern.sim.histories import Answer, Histories, Request, describe
-from ssgovern.sim.linearizability import Verdict
+from ssgovern.sim.judges.histories import Answer, Histories, Request, describe
+from ssgovern.sim.judges.linearizability import Verdict
 
 KEY = ServiceKey("default", "default", "recorded")
 

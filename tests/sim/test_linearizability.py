@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from ssgovern.sim.linearizability import Judgement, Operation, Verdict, judge
+from ssgovern.sim.judges.linearizability import Judgement, Operation, Verdict, judge
 
 State = int
 Request = tuple[str, int]

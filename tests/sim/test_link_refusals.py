@@ -14,8 +14,8 @@ from sim_actors import Line
 
 from ssgovern.errors import ErrorCode, FencedError, PeerRefusedError
 from ssgovern.model import NodeId
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.handshake import PeerSaid

@@ -8,7 +8,7 @@ from peers import ASK, TELL, Answering
 
 from ssgovern import limits
 from ssgovern.errors import OverloadedError
-from ssgovern.sim.world import World
+from ssgovern.sim.world.world import World
 
 
 def test_a_node_that_does_not_read_costs_a_bounded_memory() -> None:

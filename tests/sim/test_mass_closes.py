@@ -14,17 +14,17 @@ from typing import cast
 import pytest
 from builders import session_of
 
+from ssgovern.client.following.subscription import Subscription
 from ssgovern.client.registry import connect
-from ssgovern.client.subscription import Subscription
 from ssgovern.model import SessionId
-from ssgovern.node.config import ListenConfig, ServerConfig
+from ssgovern.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.node.node import Node
 from ssgovern.node.session_driver import SessionDriver
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import Connection, Session, SessionTable, SessionTiming
-from ssgovern.sim.process import Process
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 CONFIG = ServerConfig(listen=ListenConfig(host="0.0.0.0", insecure=True))
 PORT = 7420

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.sim.harness import simulate
-from ssgovern.sim.mutants import MUTANTS
+from ssgovern.sim.single.harness import simulate
+from ssgovern.sim.single.mutants import MUTANTS
 
 # The first seed that finds each, when it was last looked. From there on it is looked for, so that
 # a simulator that has changed costs some seeds more, and one that has become blind is noticed.

@@ -10,7 +10,7 @@ from elsewhere import outputs_elsewhere
 from walk_checks import check_clean, check_finds, check_visits
 
 from ssgovern.model import NodeId
-from ssgovern.sim.candidates import WALKS, Run
+from ssgovern.sim.control.candidates import WALKS, Run
 
 SEEDS_TO_FIND = {
     "ack-before-sync": 60,
@@ -58,7 +58,7 @@ def test_planted_bugs_are_found(name: str) -> None:
 def test_a_seed_is_the_whole_run() -> None:
     """The same seeds give the same events in processes with different hash seeds."""
     program = (
-        "from ssgovern.sim.candidates import Run\n"
+        "from ssgovern.sim.control.candidates import Run\n"
         "print([(r.digest, sorted(r.counts.items())) for r in (Run(s).play() for s in (3, 4))])"
     )
     one, other = outputs_elsewhere("-c", program)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
-from ssgovern.sim.replication_walk import WALKS
+from ssgovern.sim.cores.replication_walk import WALKS
 
 WALKS_TO_FIND = {
     "counts-itself-before-sync": 30,

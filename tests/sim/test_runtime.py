@@ -9,10 +9,10 @@ import pytest
 from sim_actors import forever
 
 from ssgovern.runtime import Runtime
-from ssgovern.sim.disk import PowerCut
-from ssgovern.sim.process import Process
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.disk import PowerCut
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 
 def runtime_of(process: Process) -> SimRuntime:

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from ssgovern.runtime import SyncError
-from ssgovern.sim.disk import SECTOR_BYTES, DiskImage, PowerCut
+from ssgovern.sim.world.disk import SECTOR_BYTES, DiskImage, PowerCut
 
 MODES = list(PowerCut)
 CUTS = 200

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.sim.harness import simulate
+from ssgovern.sim.single.harness import simulate
 
 
 @pytest.mark.parametrize("seed", range(8))

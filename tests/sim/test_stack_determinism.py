@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from elsewhere import digests_elsewhere
 
-from ssgovern.sim.harness import simulate
+from ssgovern.sim.single.harness import simulate
 
 
 @pytest.mark.parametrize("seed", [pytest.param(2, marks=pytest.mark.slow), 15])

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
-from ssgovern.sim.storage_fuzz import WALKS
+from ssgovern.sim.storage.fuzz import WALKS
 
 RUNS_TO_FIND = {
     "ack-before-sync": 50,

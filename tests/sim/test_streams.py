@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.sim.streams import RECEIVE_BUFFER_BYTES, ReceiveStream, Segment, SendStream
+from ssgovern.sim.world.streams import RECEIVE_BUFFER_BYTES, ReceiveStream, Segment, SendStream
 
 
 def segments_of(chunks: list[bytes]) -> list[Segment]:

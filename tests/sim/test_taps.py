@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
-from ssgovern.sim.process import Process
-from ssgovern.sim.runtime import SimRuntime
 from ssgovern.sim.taps import Taps, current_process
-from ssgovern.sim.world import World
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 
 class Counter:

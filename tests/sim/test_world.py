@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from sim_actors import call, forever, spawn
 
-from ssgovern.sim.process import Process
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.trace import Kind
-from ssgovern.sim.world import World
+from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.trace import TraceKind
+from ssgovern.sim.world.world import World
 
 
 def test_events_run_in_the_order_of_time_and_then_of_calls() -> None:
@@ -434,7 +434,7 @@ def test_the_trace_tells_the_story_when_asked_to() -> None:
         entries = world.trace.entries
         assert entries is not None
         kinds = [entry.kind for entry in entries]
-        assert kinds == [Kind.START, Kind.BATCH, Kind.NOTE, Kind.KILL]
+        assert kinds == [TraceKind.START, TraceKind.BATCH, TraceKind.NOTE, TraceKind.KILL]
         assert str(entries[2]) == "    1.000000 NOTE       enough"
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from elsewhere import outputs_elsewhere
 
-from ssgovern.sim.walks import Walks
+from ssgovern.sim.cores.walks import Walks
 
 
 def check_clean(walks: Walks[Any], count: int, *, first_seed: int = 0) -> None:

@@ -7,10 +7,10 @@ import json
 from google.protobuf.struct_pb2 import Struct
 
 from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.asked import Asked
 from ssgovern.api.http.bodies import Body
-from ssgovern.api.http.desk import Desk
+from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.operation import FORWARDED, SERVICE, Operation
+from ssgovern.api.http.request import ApiRequest
 from ssgovern.errors import ErrorCode
 from ssgovern.model import valid_key
 from ssgovern.model.topics import topic_of
@@ -27,11 +27,11 @@ class NoteBody(Body):
     at_ms: int
 
 
-async def _read(desk: Desk, asked: Asked) -> Answer:
+async def _read(context: ApiContext, asked: ApiRequest) -> Answer:
     key = valid_key(asked.path["namespace"], asked.path["group"], asked.path["service"])
     request = Struct()
     request.update(key._asdict())
-    found = await desk.backend.gateway.call(
+    found = await context.backend.gateway.call(
         MessageType.CAPABILITY,
         request_to("notes", "read", request),
         model_pb2.Document,

@@ -6,7 +6,7 @@ from typing import Any
 
 from google.protobuf.struct_pb2 import Struct
 
-from ssgovern.api.native.capabilities import Asked, Operation
+from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.model import Outcome, ServiceKey, valid_key
 from ssgovern.replication.primary import Proposal
 from ssgovern.wire.codec import key_to_wire
@@ -22,7 +22,7 @@ def _about(request: Struct) -> model_pb2.ServiceKey:
     return key_to_wire(_service(request))
 
 
-def _write(asked: Asked[Struct]) -> None:
+def _write(asked: NativeRequest[Struct]) -> None:
     service = _service(asked.request)
     target = "/".join(service)
     text = str(dict(asked.request).get("text", ""))
@@ -36,12 +36,12 @@ def _write(asked: Asked[Struct]) -> None:
     )
 
 
-def _read(asked: Asked[Struct]) -> None:
+def _read(asked: NativeRequest[Struct]) -> None:
     found = asked.service.read(_service(asked.request))
     asked.reply(model_pb2.Document.FromString(found))
 
 
-OPERATIONS: dict[str, Operation[Any]] = {
-    "write": Operation(Struct, _write, "notes-write", _about),
-    "read": Operation(Struct, _read, "notes-read", _about),
+OPERATIONS: dict[str, NativeOperation[Any]] = {
+    "write": NativeOperation(Struct, _write, "notes-write", _about),
+    "read": NativeOperation(Struct, _read, "notes-read", _about),
 }

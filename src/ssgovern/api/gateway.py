@@ -17,12 +17,12 @@ from typing import TypeVar
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.api.news import News
-from ssgovern.client.auditing import AuditPage, audit_page
+from ssgovern.api.remote_changes import RemoteChanges
+from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.following.view import PositionView
+from ssgovern.client.following.watch import Target
+from ssgovern.client.operating.audit import AuditPage, audit_page
 from ssgovern.client.registry import Registry
-from ssgovern.client.session import Session
-from ssgovern.client.view import PositionView
-from ssgovern.client.watch import Target
 from ssgovern.errors import ShuttingDownError, SsGovernError, UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.runtime.tasks import TaskGroup
@@ -72,12 +72,12 @@ class Gateway:
         view._reach = reach
         return view
 
-    async def session(self) -> Session:
+    async def session(self) -> ClientSession:
         """Return the client's session, for requests worded by the caller."""
         # The command line and this are parts of the same program: no public face for it.
         return (await self.registry())._session
 
-    async def news(self, target: Target, reach: Reach | None = None) -> News:
+    async def news(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
         """Follow where something changes: a service, or those of a pattern. As `registry`."""
         async with self._opening:
             self._check_open()
@@ -86,7 +86,7 @@ class Gateway:
                 listener._watches.view_of = PositionView
                 await listener.open()
                 self._listener = listener
-            return News(self._listener._watches, target, reach)
+            return RemoteChanges(self._listener._watches, target, reach)
 
     async def _open(self) -> Registry:
         async with self._opening:

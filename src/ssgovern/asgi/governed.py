@@ -16,10 +16,10 @@ from typing import Any, TypeAlias, TypedDict, Unpack, cast
 
 from ssgovern.asgi.listening import is_reached, listening_at
 from ssgovern.asgi.stopping import Stopping
-from ssgovern.client.credentials import TokenSource
-from ssgovern.client.presence import DRAIN_S, GRACE_S, Place, Presence
+from ssgovern.client.connecting.credentials import TokenSource
+from ssgovern.client.connecting.tls import TlsOption
+from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
 from ssgovern.client.registry import connect
-from ssgovern.client.tls import TlsOption
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.runtime.tasks import cancelled

@@ -9,8 +9,8 @@ from typing import Self
 
 from ssgovern.blocking.subscription import within
 from ssgovern.blocking.thread import LoopThread
-from ssgovern.client.event_feed import EventFeed as AsyncEventFeed
-from ssgovern.client.observed import Event
+from ssgovern.client.operating.event_feed import EventFeed as AsyncEventFeed
+from ssgovern.client.operating.observed import Event
 from ssgovern.errors import ClosedError
 
 

@@ -8,8 +8,8 @@ from typing import Literal, Self, overload
 
 from ssgovern.blocking.thread import LoopThread
 from ssgovern.blocking.waiting import waits
-from ssgovern.client.registration import Registration as AsyncRegistration
-from ssgovern.client.subscribers import Release
+from ssgovern.client.operating.subscribers import Release
+from ssgovern.client.registering.registration import Registration as AsyncRegistration
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import Instance, ServiceKey
 

@@ -19,7 +19,7 @@ from ssgovern.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
 from ssgovern.blocking.waiting import makes, waits, waits_for
 from ssgovern.capabilities.configuration.sdk.blocking import Configuring
 from ssgovern.client import registry as client
-from ssgovern.client.tls import TlsOption
+from ssgovern.client.connecting.tls import TlsOption
 from ssgovern.client.values import ConnectionState
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance

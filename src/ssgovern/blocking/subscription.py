@@ -13,9 +13,9 @@ from types import TracebackType
 from typing import Any, Generic, Self, TypeVar
 
 from ssgovern.blocking.thread import LoopThread
-from ssgovern.client.balancer import Strategy
-from ssgovern.client.subscription import PrefixSubscription as AsyncPrefixSubscription
-from ssgovern.client.subscription import Subscription as AsyncSubscription
+from ssgovern.client.following.balancer import Strategy
+from ssgovern.client.following.subscription import PrefixSubscription as AsyncPrefixSubscription
+from ssgovern.client.following.subscription import Subscription as AsyncSubscription
 from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError
 from ssgovern.model import Instance

@@ -34,27 +34,30 @@ from ssgovern.version import __version__
 
 _OURS = {
     "server": ("ssgovern.cli.server:server", "Run a node."),
-    "demo": ("ssgovern.cli.demo:demo", "Show in a minute what a node does."),
+    "demo": ("ssgovern.cli.demo.command:demo", "Show in a minute what a node does."),
 }
 _FOR_OPERATORS = {
-    "sessions": ("ssgovern.cli.observing:sessions", "List sessions of clients, and leases."),
+    "sessions": ("ssgovern.cli.admin.activity:sessions", "List sessions of clients, and leases."),
     "events": (
-        "ssgovern.cli.observing:events",
+        "ssgovern.cli.admin.activity:events",
         "Show what happened lately, and as it happens.",
     ),
-    "audit": ("ssgovern.cli.audit:audit", "Show who changed what, and who was refused."),
-    "status": ("ssgovern.cli.status:status", "Show how a node is doing."),
-    "access": ("ssgovern.cli.access:access", "Say who may do what: users, tokens, roles."),
-    "cluster": ("ssgovern.cli.cluster:cluster", "Look at a cluster, add and remove nodes."),
-    "backup": ("ssgovern.cli.backup:backup", "Write all that is registered into one file."),
-    "restore": ("ssgovern.cli.backup:restore", "Make a node's data directory from a backup."),
-    "fsck": ("ssgovern.cli.fsck:fsck", "Check and repair the data directory of a stopped node."),
+    "audit": ("ssgovern.cli.admin.audit:audit", "Show who changed what, and who was refused."),
+    "status": ("ssgovern.cli.admin.status:status", "Show how a node is doing."),
+    "access": ("ssgovern.cli.admin.access:access", "Say who may do what: users, tokens, roles."),
+    "cluster": ("ssgovern.cli.cluster.command:cluster", "Look at a cluster, add and remove nodes."),
+    "backup": ("ssgovern.cli.files.backup:backup", "Write all that is registered into one file."),
+    "restore": ("ssgovern.cli.files.backup:restore", "Make a node's data directory from a backup."),
+    "fsck": (
+        "ssgovern.cli.files.fsck:fsck",
+        "Check and repair the data directory of a stopped node.",
+    ),
     "tls": (
-        "ssgovern.cli.tls:tls",
+        "ssgovern.cli.files.tls:tls",
         "Make certificates for trying TLS out, look into certificates.",
     ),
-    "wal": ("ssgovern.cli.wal:wal", "Look into the data directory of a stopped node."),
-    "bench": ("ssgovern.cli.bench:bench", "Measure a node."),
+    "wal": ("ssgovern.cli.files.wal:wal", "Look into the data directory of a stopped node."),
+    "bench": ("ssgovern.cli.bench.command:bench", "Measure a node."),
 }
 
 

@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 from ssgovern.cli.options import DEFAULT_SERVER
 from ssgovern.cli.output import counted, toned
 from ssgovern.model import instance_id
-from ssgovern.node.topology import is_any
+from ssgovern.node.config.topology import is_any
 from ssgovern.version import __version__
 
 if TYPE_CHECKING:
-    from ssgovern.node.config import ServerConfig
-    from ssgovern.node.node import Ready
+    from ssgovern.node.config.keys import ServerConfig
+    from ssgovern.node.node import NodeReady
 
 
-def banner(config: ServerConfig, ready: Ready, source: str) -> str:
+def banner(config: ServerConfig, ready: NodeReady, source: str) -> str:
     """Return the lines; `source` is the configuration's file, if there was one."""
     out = sys.stdout
     address = instance_id(ready.host, ready.port)
@@ -82,7 +82,7 @@ def _tls(config: ServerConfig) -> str:
     return f"on all ports; a certificate is asked of {asked[config.tls.client_auth]}"
 
 
-def _part(config: ServerConfig, ready: Ready) -> str:
+def _part(config: ServerConfig, ready: NodeReady) -> str:
     reached = f"reached at {config.advertised(ready.port)}"
     if config.is_candidate:
         ids = ", ".join(str(candidate.node_id) for candidate in config.candidates)

@@ -12,8 +12,8 @@ import click
 
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import print_json
-from ssgovern.client.credentials import read_token
-from ssgovern.client.tls import Tls, TlsOption
+from ssgovern.client.connecting.credentials import read_token
+from ssgovern.client.connecting.tls import Tls, TlsOption
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 
 DEFAULT_SERVER = "127.0.0.1:7420"

@@ -17,12 +17,12 @@ from ssgovern.cli.banner import banner
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import Cell, is_terminal, print_facts, print_json, visible
 from ssgovern.model import instance_id
-from ssgovern.node.config import ConfigKey, ServerConfig, config_keys
-from ssgovern.node.config_load import DEFAULT_FILE, load_config
+from ssgovern.node.config.keys import ConfigKey, ServerConfig, config_keys
+from ssgovern.node.config.load import DEFAULT_FILE, load_config
 
 if TYPE_CHECKING:
-    from ssgovern.node.node import Ready
-    from ssgovern.node.recovery import Progress
+    from ssgovern.node.node import NodeReady
+    from ssgovern.node.shards.recovery import StartProgress
 
 _SHORT = {
     "listen.host": ("--host",),
@@ -137,7 +137,7 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
     setup = set_up_logs(config.log)
     progress = StartProgressLine(sys.stderr, time.monotonic)
 
-    def on_ready(ready: Ready) -> None:
+    def on_ready(ready: NodeReady) -> None:
         progress.end()
         if config.log.style != "json":
             print(banner(config, ready, source), flush=True)
@@ -173,7 +173,7 @@ class StartProgressLine:
         self._waiting = ""
         self._open = False
 
-    def on_progress(self, progress: Progress) -> None:
+    def on_progress(self, progress: StartProgress) -> None:
         """Take how far recovery is, or who is waited for: nothing can be counted then."""
         in_place = is_terminal(self._out)
         if progress.what.startswith(_WAITING):

@@ -12,14 +12,14 @@ from typing import Protocol, TypeVar, cast
 from google.protobuf.message import Message
 
 from ssgovern.client import arguments
-from ssgovern.client.documents import Document
-from ssgovern.client.listing import Listed, list_all
-from ssgovern.client.releasing import OnDelivery
-from ssgovern.client.session import Session
-from ssgovern.client.subscribers import Delivery, ServiceSubscribers
-from ssgovern.client.tries import Tries
+from ssgovern.client.connecting.retries import Tries
+from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.following.documents import ReceivedDocument
+from ssgovern.client.following.watches import Watches
+from ssgovern.client.operating.listing import Listed, list_all
+from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
+from ssgovern.client.registering.draining import OnDelivery
 from ssgovern.client.values import Change
-from ssgovern.client.watches import Watches
 from ssgovern.errors import UnavailableError
 from ssgovern.model import DEFAULT_GROUP, LogPosition, ServiceKey, check_name
 from ssgovern.model.topics import topic_of
@@ -36,7 +36,7 @@ class Client(Protocol):
     namespace: str
     _client_name: str
     _zone: str
-    _session: Session
+    _session: ClientSession
     _watches: Watches
 
     def _seconds(self, timeout: float | None) -> float: ...
@@ -159,7 +159,7 @@ class CapabilityClient:
 
     async def follow(
         self, key: ServiceKey, *, timeout: float | None = None
-    ) -> AsyncIterator[tuple[Document, ...]]:
+    ) -> AsyncIterator[tuple[ReceivedDocument, ...]]:
         """Yield what nodes tell of something: now, and as often as it changes.
 
         Raises UnavailableError if no node tells it in time.
@@ -174,7 +174,7 @@ class CapabilityClient:
                 raise UnavailableError(f"no node told of {key.service} in time") from None
             while watch.error is None:
                 reader.changed.clear()
-                yield cast("tuple[Document, ...]", watch.views[self.topic(key)].instances)
+                yield cast("tuple[ReceivedDocument, ...]", watch.views[self.topic(key)].instances)
                 await reader.changed.wait()
             raise watch.error
         finally:

@@ -1,6 +1,7 @@
 """The SDK's face: what a program does with the registry.
 
-Knows names, instances and how requests are worded; dialling and retries are `Session`'s, lists
+Knows names, instances and how requests are worded; dialling and retries are `ClientSession`'s,
+lists
 are `Watches`'. Values are checked here, before anything is sent, by the same rules as at the
 node. Every request has a deadline; every method may be called by many tasks at once.
 """
@@ -19,23 +20,28 @@ from typing import Self
 from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.configuration import Configuring
 from ssgovern.client import arguments
-from ssgovern.client.addresses import parse_addresses
-from ssgovern.client.administration import Administration
-from ssgovern.client.background import Pending
-from ssgovern.client.cache import Cache
 from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.credentials import TokenSource
-from ssgovern.client.discovering import Discovering
-from ssgovern.client.holdings import Holdings
-from ssgovern.client.observing import Observing
-from ssgovern.client.own_host import OwnHost, why_unreachable
-from ssgovern.client.registering import Registering
-from ssgovern.client.registration import Registration, check_pairs, checked, checked_revision
-from ssgovern.client.releasing import Releasing
-from ssgovern.client.session import Session
-from ssgovern.client.tls import TlsOption, dialler_of
+from ssgovern.client.connecting.addresses import parse_addresses
+from ssgovern.client.connecting.credentials import TokenSource
+from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.connecting.tls import TlsOption, dialler_of
+from ssgovern.client.following.cache import Cache
+from ssgovern.client.following.discovering import Discovering
+from ssgovern.client.following.watches import Watches
+from ssgovern.client.operating.administration import Administration
+from ssgovern.client.operating.observing import Observing
+from ssgovern.client.registering.background import Pending
+from ssgovern.client.registering.batches import Registering
+from ssgovern.client.registering.draining import Releasing
+from ssgovern.client.registering.holdings import Holdings
+from ssgovern.client.registering.own_host import OwnHost, why_unreachable
+from ssgovern.client.registering.registration import (
+    Registration,
+    check_pairs,
+    checked,
+    checked_revision,
+)
 from ssgovern.client.values import ConnectionState, NodeStatus
-from ssgovern.client.watches import Watches
 from ssgovern.errors import ClosedError, NotFoundError, SsGovernError
 from ssgovern.model import (
     DEFAULT_GROUP,
@@ -106,7 +112,7 @@ class Registry(Administration, Configuring, Discovering, Observing, Releasing):
         self._own_host = OwnHost(self._holdings, runtime, self._register_at, self._deregister_at)
         self._warned_of_loopback = False
         self._watches = Watches(runtime)
-        self._session = Session(
+        self._session = ClientSession(
             self._addresses,
             runtime=runtime,
             client_name=client_name,

@@ -26,7 +26,7 @@ ALONE_MS: Final = 1_500
 """Longer than the dead are taken for living, once their primary has noticed that they are gone."""
 
 
-class Attempts:
+class MoveAttempts:
     """Owned by one controller, from its election to its end. Times are the loop's, in ms."""
 
     __slots__ = (

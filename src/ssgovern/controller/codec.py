@@ -11,22 +11,22 @@ from collections.abc import Iterable
 from ssgovern import limits
 from ssgovern.controller.access import NOBODY_YET
 from ssgovern.controller.access_codec import change_from_wire, change_to_wire
-from ssgovern.controller.nodes import Registration
+from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.rows import ShardRow
 from ssgovern.controller.state import (
     AccessChanged,
     Change,
+    ClusterSettings,
     ClusterState,
     Founded,
-    Node,
     NodeMarked,
     NodeRegistered,
     NodeRemoved,
+    NodeRow,
     NodesFenced,
     Record,
     RowsChanged,
-    Settings,
     SettingsChanged,
 )
 from ssgovern.errors import InvalidArgumentError, UnsupportedVersionError
@@ -163,7 +163,7 @@ def decode_snapshot(body: bytes) -> tuple[ClusterState, int]:
 # --- what nodes ask -------------------------------------------------------------------------
 
 
-def registration_to_wire(asked: Registration) -> peer_pb2.NodeRegisterRequest:
+def registration_to_wire(asked: NodeRegistration) -> peer_pb2.NodeRegisterRequest:
     """Return the request by which a node asks for a session.
 
     Not said: `cluster_id`, which was compared when the link was made.
@@ -186,7 +186,7 @@ def registration_to_wire(asked: Registration) -> peer_pb2.NodeRegisterRequest:
     )
 
 
-def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> Registration:
+def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> NodeRegistration:
     """Return what a node says of itself. Raises InvalidArgumentError if it says too much."""
     node = message.node
     for field, said, bytes_max in (
@@ -203,7 +203,7 @@ def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> Registratio
             raise InvalidArgumentError(
                 f"a {field} has 1 to {limits.IDENTITY_BYTES_MAX} bytes", field=field
             )
-    return Registration(
+    return NodeRegistration(
         NodeId(node.node_id),
         node.name,
         node.address,
@@ -281,7 +281,7 @@ def _ids(numbers: Iterable[int]) -> tuple[NodeId, ...]:
     return tuple(NodeId(number) for number in numbers)
 
 
-def _settings_to_wire(settings: Settings) -> metadata_pb2.ClusterSettings:
+def _settings_to_wire(settings: ClusterSettings) -> metadata_pb2.ClusterSettings:
     return metadata_pb2.ClusterSettings(
         format_version=settings.format_version,
         copies=settings.copies,
@@ -295,8 +295,8 @@ def _settings_to_wire(settings: Settings) -> metadata_pb2.ClusterSettings:
     )
 
 
-def _settings_from_wire(message: metadata_pb2.ClusterSettings) -> Settings:
-    return Settings(
+def _settings_from_wire(message: metadata_pb2.ClusterSettings) -> ClusterSettings:
+    return ClusterSettings(
         message.format_version,
         message.copies,
         message.min_in_sync,
@@ -309,7 +309,7 @@ def _settings_from_wire(message: metadata_pb2.ClusterSettings) -> Settings:
     )
 
 
-def _node_to_wire(node: Node) -> metadata_pb2.ClusterNode:
+def _node_to_wire(node: NodeRow) -> metadata_pb2.ClusterNode:
     return metadata_pb2.ClusterNode(
         node_id=node.id,
         name=node.name,
@@ -325,8 +325,8 @@ def _node_to_wire(node: Node) -> metadata_pb2.ClusterNode:
     )
 
 
-def _node_from_wire(message: metadata_pb2.ClusterNode) -> Node:
-    return Node(
+def _node_from_wire(message: metadata_pb2.ClusterNode) -> NodeRow:
+    return NodeRow(
         NodeId(message.node_id),
         message.name,
         message.address,

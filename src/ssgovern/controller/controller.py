@@ -16,7 +16,7 @@ from dataclasses import replace
 
 from ssgovern.controller.moves import add_first_placement, add_moves, add_progress
 from ssgovern.controller.nodes import (
-    Registration,
+    NodeRegistration,
     add_given_up,
     add_gone_left,
     add_removed,
@@ -47,12 +47,12 @@ from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import (
     FORMAT_VERSION_MAX,
     AccessChanged,
+    ClusterSettings,
     ClusterState,
     Founded,
     NodeRegistered,
     NodesFenced,
     Record,
-    Settings,
 )
 from ssgovern.errors import FencedError
 from ssgovern.model import LogPosition, NodeId, ShardId, ShardMap
@@ -61,8 +61,8 @@ from ssgovern.model import LogPosition, NodeId, ShardId, ShardMap
 def decide_founding(
     state: ClusterState,
     cluster_id: bytes,
-    settings: Settings,
-    inherited: tuple[Registration, ShardMap] | None = None,
+    settings: ClusterSettings,
+    inherited: tuple[NodeRegistration, ShardMap] | None = None,
 ) -> Decision:
     """Found a cluster: the first records of its log.
 
@@ -168,7 +168,7 @@ class Controller:
         """Take note that this node's own loop stalled: heartbeats waited, nobody was silent."""
         self.soft.suspend(ms)
 
-    def decide_registration(self, asked: Registration, now_ms: float) -> Decision:
+    def decide_registration(self, asked: NodeRegistration, now_ms: float) -> Decision:
         """Grant a session (`nodes.decide_registration`)."""
         decision = decide_registration(self.state, self.soft, self.rules, asked, now_ms)
         if not decision.records:
@@ -196,7 +196,7 @@ class Controller:
         """Hand a shard over (`replicas.decide_transfer`)."""
         return decide_transfer(self.state, shard, to)
 
-    def decide_settings(self, settings: Settings) -> Decision:
+    def decide_settings(self, settings: ClusterSettings) -> Decision:
         """Change the settings (`settings.decide_settings`)."""
         return decide_settings(self.state, settings)
 

@@ -18,7 +18,7 @@ from typing import Protocol
 
 
 @dataclass(frozen=True, slots=True)
-class Entry:
+class MetadataEntry:
     """A committed entry, or a snapshot in place of all entries up to its index.
 
     The body of an entry holds records that were decided together; an empty one is the log's
@@ -43,6 +43,6 @@ class MetadataLog(Protocol):
         There is no other end to waiting while this node is the controller.
         """
 
-    def read(self, after: int) -> Sequence[Entry] | None:
+    def read(self, after: int) -> Sequence[MetadataEntry] | None:
         """Return the entries behind an index that were replayed here; None: a snapshot is in
         their place, and the replayed state has to do."""

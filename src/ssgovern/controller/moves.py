@@ -12,8 +12,8 @@ can bring it up to date. At most `moves_max` rows have something under way.
 from __future__ import annotations
 
 from ssgovern.controller import rows
-from ssgovern.controller.attempts import ALONE_MS, COPY_TIMEOUT_MS, Attempts
-from ssgovern.controller.placement import Move, Placement, Primaries
+from ssgovern.controller.attempts import ALONE_MS, COPY_TIMEOUT_MS, MoveAttempts
+from ssgovern.controller.placement import CopyBalance, Move, PrimaryBalance
 from ssgovern.controller.rows import NOBODY, ShardRow
 from ssgovern.controller.rules import Draft, Rules, counted, named
 from ssgovern.controller.soft import SoftState
@@ -30,7 +30,7 @@ def add_first_placement(draft: Draft, epoch: int) -> None:
     takers = sum(node.takes_shards for node in state.nodes.values())
     if not fresh or takers < max(1, state.settings.nodes_initial):
         return
-    placement = Placement(state)
+    placement = CopyBalance(state)
     for shard in fresh:
         placement.movable[shard] = True
         while len(placement.holders[shard]) < placement.copies:
@@ -49,7 +49,7 @@ def add_first_placement(draft: Draft, epoch: int) -> None:
         primary = min(holders, key=lambda node: (count[node], node))
         count[primary] += 1
         tried.rows[shard] = rows.placed(state.rows[shard], holders, primary, epoch)
-    primaries = Primaries(tried)
+    primaries = PrimaryBalance(tried)
     while (move := primaries.next_move()) is not None:
         primaries.apply(move)
         holders = placement.holders[move.shard]
@@ -181,7 +181,7 @@ def _follow_the_lonely(draft: Draft, soft: SoftState, rules: Rules, now_ms: floa
 
 
 def _successor(
-    state: ClusterState, attempts: Attempts, row: ShardRow, count: dict[NodeId, int]
+    state: ClusterState, attempts: MoveAttempts, row: ShardRow, count: dict[NodeId, int]
 ) -> NodeId:
     """Return who in sync and here to stay has the fewest primaries, and is well."""
     able = [node for node in row.in_sync if node != row.primary and state.nodes[node].takes_shards]
@@ -200,7 +200,7 @@ def _primaries(state: ClusterState) -> dict[NodeId, int]:
     return count
 
 
-def _empty_leaving_primaries(draft: Draft, attempts: Attempts, rules: Rules) -> None:
+def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     """A node that leaves stops being primary first: then nobody waits for it any more."""
     state = draft.state
     if not any(node.leaving and node.live for node in state.nodes.values()):
@@ -231,11 +231,11 @@ def _goes_first(state: ClusterState, row: ShardRow) -> NodeId:
     return min(going, key=lambda node: (not state.nodes[node].lost, node), default=NOBODY)
 
 
-def _restore_copies(draft: Draft, attempts: Attempts, rules: Rules) -> None:
+def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     """Give shards with too few copies one more, in place of one that goes."""
     state = draft.state
     room = rules.room(state)
-    placement = Placement(state, attempts.may_copy_to)
+    placement = CopyBalance(state, attempts.may_copy_to)
     begun: list[tuple[ShardId, ShardRow]] = []
     for number, row in enumerate(state.rows):
         shard = ShardId(number)
@@ -255,11 +255,11 @@ def _restore_copies(draft: Draft, attempts: Attempts, rules: Rules) -> None:
     )
 
 
-def _drop_surplus(draft: Draft, attempts: Attempts, rules: Rules) -> None:
+def _drop_surplus(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     """Drop copies beyond the number wanted, those of nodes that go before all others."""
     state = draft.state
     room = rules.room(state)
-    placement = Placement(state, attempts.may_copy_to)
+    placement = CopyBalance(state, attempts.may_copy_to)
     count = _primaries(state)
     changed = []
     for number, row in enumerate(state.rows):
@@ -285,7 +285,7 @@ def _drop_surplus(draft: Draft, attempts: Attempts, rules: Rules) -> None:
     )
 
 
-def _least_wanted(placement: Placement, row: ShardRow, staying: list[NodeId]) -> NodeId:
+def _least_wanted(placement: CopyBalance, row: ShardRow, staying: list[NodeId]) -> NodeId:
     zones = [placement.zone_of[node] for node in staying]
 
     def unwanted(node: NodeId) -> tuple[bool, bool, bool, int, int]:
@@ -296,12 +296,12 @@ def _least_wanted(placement: Placement, row: ShardRow, staying: list[NodeId]) ->
     return max(staying, key=unwanted)
 
 
-def _balance_copies(draft: Draft, attempts: Attempts, rules: Rules) -> None:
+def _balance_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     state = draft.state
     room = rules.room(state)
     if room <= 0:
         return
-    placement = Placement(state, attempts.may_copy_to)
+    placement = CopyBalance(state, attempts.may_copy_to)
     begun: list[tuple[ShardId, ShardRow]] = []
     while len(begun) < room and (move := placement.next_move()) is not None:
         placement.remove(move.shard, move.source)
@@ -317,12 +317,12 @@ def _balance_copies(draft: Draft, attempts: Attempts, rules: Rules) -> None:
     )
 
 
-def _balance_primaries(draft: Draft, attempts: Attempts, rules: Rules) -> None:
+def _balance_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     state = draft.state
     room = rules.room(state)
     if room <= 0:
         return
-    primaries = Primaries(state, attempts.may_hand_over, attempts.may_copy_to)
+    primaries = PrimaryBalance(state, attempts.may_hand_over, attempts.may_copy_to)
     begun: list[Move] = []
     while len(begun) < room and (move := primaries.next_move()) is not None:
         primaries.apply(move)

@@ -26,10 +26,10 @@ from ssgovern.controller.state import (
     FORMAT_VERSION,
     FORMAT_VERSION_MAX,
     ClusterState,
-    Node,
     NodeMarked,
     NodeRegistered,
     NodeRemoved,
+    NodeRow,
     NodesFenced,
     Record,
 )
@@ -45,7 +45,7 @@ from ssgovern.model import NodeId, ShardId
 
 
 @dataclass(frozen=True, slots=True)
-class Registration:
+class NodeRegistration:
     """What a node says of itself when it asks for a session."""
 
     node: NodeId
@@ -70,7 +70,7 @@ class Registration:
 
 
 @dataclass(frozen=True, slots=True)
-class Stopping:
+class NodeStopping:
     """A node takes no writes any more: it stops in good order, or stands back."""
 
     node: NodeId
@@ -80,7 +80,7 @@ class Stopping:
 
 
 def decide_registration(
-    state: ClusterState, soft: SoftState, rules: Rules, asked: Registration, now_ms: float
+    state: ClusterState, soft: SoftState, rules: Rules, asked: NodeRegistration, now_ms: float
 ) -> Decision:
     """Grant a node a session, its old one fenced first. No records: it has this one already.
 
@@ -113,9 +113,9 @@ def decide_registration(
     return draft.decision()
 
 
-def node_of(asked: Registration, session: int) -> Node:
+def node_of(asked: NodeRegistration, session: int) -> NodeRow:
     """Return the node as the state keeps it."""
-    return Node(
+    return NodeRow(
         asked.node,
         asked.name,
         asked.address,
@@ -127,7 +127,7 @@ def node_of(asked: Registration, session: int) -> Node:
     )
 
 
-def _check_cluster(state: ClusterState, asked: Registration) -> None:
+def _check_cluster(state: ClusterState, asked: NodeRegistration) -> None:
     ours = state.cluster_id.hex()
     if asked.cluster_id and asked.cluster_id != state.cluster_id:
         raise InvalidArgumentError(
@@ -160,7 +160,7 @@ def _check_cluster(state: ClusterState, asked: Registration) -> None:
 
 
 def _check_identity(
-    state: ClusterState, soft: SoftState, asked: Registration, now_ms: float
+    state: ClusterState, soft: SoftState, asked: NodeRegistration, now_ms: float
 ) -> None:
     if asked.node < 1:
         raise InvalidArgumentError("a node id is a number from 1", field="node_id")
@@ -226,7 +226,7 @@ def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) 
 
 
 def decide_stopping(
-    state: ClusterState, soft: SoftState, rules: Rules, asked: Stopping
+    state: ClusterState, soft: SoftState, rules: Rules, asked: NodeStopping
 ) -> Decision:
     """End the session of a node that stops, and let others follow it at once.
 
@@ -345,7 +345,7 @@ def decide_leave(state: ClusterState, node_id: NodeId) -> Decision:
     return draft.decision()
 
 
-def _votes_left(state: ClusterState, going: Node) -> str:
+def _votes_left(state: ClusterState, going: NodeRow) -> str:
     """Return what to do if an even number votes without a node; empty if nothing is."""
     left = sum(node.candidate and not node.leaving for node in state.nodes.values()) - 1
     if not going.candidate or left % 2:
@@ -384,7 +384,7 @@ def decide_stay(state: ClusterState, node_id: NodeId) -> Decision:
     return draft.decision()
 
 
-def _known(state: ClusterState, node_id: NodeId) -> Node:
+def _known(state: ClusterState, node_id: NodeId) -> NodeRow:
     node = state.nodes.get(node_id)
     if node is None:
         raise NotFoundError(f"there is no node {node_id} in this cluster", node=node_id)

@@ -65,7 +65,7 @@ def shares(zones: Mapping[str, list[NodeId]], shards: int, copies: int) -> dict[
     return result
 
 
-class Placement:
+class CopyBalance:
     """Who holds what once everything under way is done, and what would be better."""
 
     def __init__(
@@ -177,7 +177,7 @@ class Placement:
         return found
 
 
-class Primaries:
+class PrimaryBalance:
     """Who is primary of what once everything under way is done, and what would be more even."""
 
     def __init__(

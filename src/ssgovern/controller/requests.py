@@ -13,8 +13,8 @@ from typing import NamedTuple, assert_never
 
 from ssgovern.controller.access import ChangeAccess, decide_access
 from ssgovern.controller.nodes import (
-    Registration,
-    Stopping,
+    NodeRegistration,
+    NodeStopping,
     decide_candidates,
     decide_leave,
     decide_registration,
@@ -32,7 +32,7 @@ from ssgovern.controller.replicas import (
 from ssgovern.controller.rules import Decision, Rules, named
 from ssgovern.controller.settings import decide_settings
 from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import AccessChanged, ClusterState, Record, Settings
+from ssgovern.controller.state import AccessChanged, ClusterSettings, ClusterState, Record
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
 
@@ -81,10 +81,10 @@ class Candidates:
 
 
 Request = (
-    Registration
+    NodeRegistration
     | InSyncRequest
     | Resigned
-    | Stopping
+    | NodeStopping
     | Leave
     | Stay
     | Transfer
@@ -147,13 +147,13 @@ def _decide(
     state: ClusterState, soft: SoftState, rules: Rules, request: Request, now_ms: float
 ) -> Decision:
     match request:
-        case Registration():
+        case NodeRegistration():
             return decide_registration(state, soft, rules, request, now_ms)
         case InSyncRequest():
             return decide_in_sync(state, rules, request)
         case Resigned():
             return decide_resigned(state, soft, rules, request)
-        case Stopping():
+        case NodeStopping():
             return decide_stopping(state, soft, rules, request)
         case Leave():
             return decide_leave(state, request.node)
@@ -175,7 +175,7 @@ def _decide(
     assert_never(request)
 
 
-def _changed(state: ClusterState, wanted: ChangeSettings) -> Settings:
+def _changed(state: ClusterState, wanted: ChangeSettings) -> ClusterSettings:
     settings = state.settings
     if wanted.copies is not None:
         settings = replace(settings, copies=wanted.copies)

@@ -12,7 +12,7 @@ from ssgovern import limits
 from ssgovern.controller import rows
 from ssgovern.controller.rows import NOBODY, ShardRow
 from ssgovern.controller.soft import SoftState
-from ssgovern.controller.state import ClusterState, Node, Record, RowsChanged, Settings
+from ssgovern.controller.state import ClusterSettings, ClusterState, NodeRow, Record, RowsChanged
 from ssgovern.model import NodeId, ShardId
 
 
@@ -26,7 +26,7 @@ class Decision(NamedTuple):
 class Rules:
     """How the controller judges. Stateless."""
 
-    def must_fence(self, silence_ms: float, settings: Settings) -> bool:
+    def must_fence(self, silence_ms: float, settings: ClusterSettings) -> bool:
         """Whether a node has been silent for too long."""
         return silence_ms >= settings.fence_after_ms
 
@@ -37,7 +37,7 @@ class Rules:
         """
         return silence_ms >= limits.NODE_GONE_AFTER_MS
 
-    def session_is_current(self, node: Node | None, session: int) -> bool:
+    def session_is_current(self, node: NodeRow | None, session: int) -> bool:
         """Whether a node's request comes from the life that the cluster knows."""
         return node is not None and node.live and node.session == session
 

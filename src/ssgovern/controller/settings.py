@@ -20,9 +20,9 @@ from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import (
     FORMAT_VERSION,
     FORMAT_VERSION_MAX,
+    ClusterSettings,
     ClusterState,
     Record,
-    Settings,
     SettingsChanged,
 )
 from ssgovern.errors import InvalidArgumentError
@@ -34,7 +34,7 @@ FENCE_AFTER_MS_MIN: Final = (
 )
 
 
-def check_settings(settings: Settings) -> None:
+def check_settings(settings: ClusterSettings) -> None:
     """Raise InvalidArgumentError for settings that cannot work."""
     copies = settings.copies
     rules = {
@@ -84,7 +84,7 @@ def add_newly_known(draft: Draft, soft: SoftState) -> None:
         draft.add(Record(said, SettingsChanged(settings)))
 
 
-def decide_settings(state: ClusterState, settings: Settings) -> Decision:
+def decide_settings(state: ClusterState, settings: ClusterSettings) -> Decision:
     """Change the settings. Raises InvalidArgumentError for values that cannot work."""
     check_settings(settings)
     if settings == state.settings:

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from ssgovern import limits
-from ssgovern.controller.attempts import Attempts
+from ssgovern.controller.attempts import MoveAttempts
 from ssgovern.controller.state import ClusterState
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId
 
@@ -33,7 +33,7 @@ class SoftState:
     )
 
     def __init__(self, state: ClusterState, now_ms: float) -> None:
-        self.attempts = Attempts()
+        self.attempts = MoveAttempts()
         self._heard: dict[NodeId, float] = {}
         self._away_since: dict[NodeId, float] = {}
         self._positions: dict[NodeId, dict[ShardId, LogPosition]] = {}

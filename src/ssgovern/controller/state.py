@@ -18,11 +18,11 @@ FORMAT_VERSION = 1
 """What a cluster begins with: every version since the first understands it."""
 FORMAT_VERSION_MAX = 2
 """The newest that this version understands. 2: entries of shards have rules (`Record.rules`), and
-nodes of the first version are not taken for nodes any more (`Settings.accepts_older`)."""
+nodes of the first version are not taken for nodes any more (`ClusterSettings.accepts_older`)."""
 
 
 @dataclass(frozen=True, slots=True)
-class Settings:
+class ClusterSettings:
     """What holds for the whole cluster."""
 
     format_version: int = FORMAT_VERSION
@@ -48,7 +48,7 @@ class Settings:
 
 
 @dataclass(frozen=True, slots=True)
-class Node:
+class NodeRow:
     """A node as the cluster knows it. Not live: its last session is fenced."""
 
     id: NodeId
@@ -80,17 +80,17 @@ class Founded:
     """The first record of a log."""
 
     cluster_id: bytes
-    settings: Settings
+    settings: ClusterSettings
 
 
 @dataclass(frozen=True, slots=True)
 class SettingsChanged:
-    settings: Settings
+    settings: ClusterSettings
 
 
 @dataclass(frozen=True, slots=True)
 class NodeRegistered:
-    node: Node
+    node: NodeRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,9 +157,9 @@ class ClusterState:
 
     def __init__(self, shards: int) -> None:
         self.cluster_id = b""
-        self.settings = Settings()
+        self.settings = ClusterSettings()
         self.access = NOBODY_YET
-        self.nodes: dict[NodeId, Node] = {}
+        self.nodes: dict[NodeId, NodeRow] = {}
         self.retired: dict[NodeId, None] = {}
         self.rows: list[ShardRow] = [ShardRow()] * shards
         self.map_version = 0
@@ -225,7 +225,7 @@ class ClusterState:
         found = self.nodes.get(node)
         return found is not None and found.live and found.session == session
 
-    def sorted_nodes(self) -> list[Node]:
+    def sorted_nodes(self) -> list[NodeRow]:
         """Return the nodes in the order of their ids."""
         return [self.nodes[node] for node in sorted(self.nodes)]
 

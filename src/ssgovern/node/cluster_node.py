@@ -17,7 +17,7 @@ from ssgovern import limits
 from ssgovern.api.native.peer import PeerAcceptor
 from ssgovern.capability import with_entries
 from ssgovern.controller.access import AccessState
-from ssgovern.controller.nodes import Registration
+from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.standalone import decide_shard_map
 from ssgovern.errors import (
     NotControllerError,
@@ -26,26 +26,26 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import NodeId, ShardId, ShardMap
-from ssgovern.node import access_cluster
-from ssgovern.node import identity as identities
-from ssgovern.node.access_setup import check_set_up
-from ssgovern.node.candidate import Candidate
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.damages import Damages
+from ssgovern.node.access import cluster as access_cluster
+from ssgovern.node.access.setup import check_set_up
+from ssgovern.node.candidate.candidate import Candidate
+from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.duties import run_duties
-from ssgovern.node.handing_over import HandingOver
-from ssgovern.node.identity import Identity
-from ssgovern.node.member_driver import MemberDriver
-from ssgovern.node.metadata import Metadata, MetadataChange
-from ssgovern.node.node import Node, Ready
-from ssgovern.node.recovery import Progress, RecoveredShards, recover_replicated
-from ssgovern.node.replicated_log_driver import ReplicatedLogDriver
-from ssgovern.node.shard_host import ShardHost
-from ssgovern.node.shard_placement import ShardPlacement
-from ssgovern.node.shedding import send_elsewhere
-from ssgovern.node.snapshot_driver import SnapshotDriver
+from ssgovern.node.membership import identity as identities
+from ssgovern.node.membership.damages import Damages
+from ssgovern.node.membership.hand_over import HandingOver
+from ssgovern.node.membership.identity import Identity
+from ssgovern.node.membership.member_driver import MemberDriver
+from ssgovern.node.membership.metadata import Metadata, MetadataChange
+from ssgovern.node.membership.shedding import send_elsewhere
+from ssgovern.node.membership.standing_back import StandingBack
+from ssgovern.node.node import Node, NodeReady
+from ssgovern.node.shards.host import ShardHost
+from ssgovern.node.shards.placement import ShardPlacement
+from ssgovern.node.shards.recovery import RecoveredShards, StartProgress, recover_replicated
+from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver
+from ssgovern.node.shards.snapshot_driver import SnapshotDriver
 from ssgovern.node.space import when_it_fits
-from ssgovern.node.standing_back import StandingBack
 from ssgovern.replication.messages import ACKS_ALL
 from ssgovern.replication.replicated import ReplicationSettings
 from ssgovern.runtime import Disk, Runtime
@@ -74,8 +74,8 @@ class ClusterNode(Node):
         config: ServerConfig,
         runtime: Runtime,
         *,
-        on_progress: Callable[[Progress], None] | None = None,
-        on_ready: Callable[[Ready], None] | None = None,
+        on_progress: Callable[[StartProgress], None] | None = None,
+        on_ready: Callable[[NodeReady], None] | None = None,
         resident_bytes: Callable[[], int] | None = None,
         clock: Callable[[], float] | None = None,
         descriptors_max: int = 0,
@@ -251,7 +251,7 @@ class ClusterNode(Node):
         await self._become(candidate=True)
         return candidate
 
-    def _inherited(self) -> tuple[Registration, ShardMap] | None:
+    def _inherited(self) -> tuple[NodeRegistration, ShardMap] | None:
         """Return what this node brings if it served alone before the cluster was founded.
 
         Raises ConfigError if nobody could use a cluster that this node founds.
@@ -264,9 +264,9 @@ class ClusterNode(Node):
         old_map = decide_shard_map(identity.node_id, tails, self._promises, identity.first_epoch)
         return self._registration(), old_map
 
-    def _registration(self) -> Registration:
+    def _registration(self) -> NodeRegistration:
         identity, config = self._identity, self._config
-        return Registration(
+        return NodeRegistration(
             identity.node_id,
             config.node.name,
             self._me.address,
@@ -353,7 +353,7 @@ class ClusterNode(Node):
             missing = self._missing()
             if missing != waited_for:
                 waited_for = missing
-                self._on_progress(Progress(f"waiting for {missing}", 0, 0))
+                self._on_progress(StartProgress(f"waiting for {missing}", 0, 0))
             await asyncio.sleep(_LOOK_S)
         self._say_ready(*self._address, entries_found)
 

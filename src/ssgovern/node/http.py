@@ -11,17 +11,19 @@ from collections.abc import Mapping
 from typing import Any
 
 from ssgovern.api.gateway import Gateway
-from ssgovern.api.http.auth import Gate
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.front import Front
-from ssgovern.api.http.outside import Outside
-from ssgovern.api.http.server import Bounds, HttpServer
+from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.auth import Gate
+from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capability import with_piece
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
 from ssgovern.model.hosts import folded
 from ssgovern.node.cluster_node import ClusterNode
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.metrics import (
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.topology import Address, is_loopback, parse_address
+from ssgovern.node.metrics.cluster import ClusterMetrics
+from ssgovern.node.metrics.node import (
     Families,
     Metrics,
     NodeMetrics,
@@ -30,11 +32,9 @@ from ssgovern.node.metrics import (
     counter,
     gauge,
 )
-from ssgovern.node.metrics_cluster import ClusterMetrics
-from ssgovern.node.metrics_shards import ShardMetrics
-from ssgovern.node.metrics_tls import TlsMetrics
+from ssgovern.node.metrics.shards import ShardMetrics
+from ssgovern.node.metrics.tls import TlsMetrics
 from ssgovern.node.node import Node
-from ssgovern.node.topology import Address, is_loopback, parse_address
 from ssgovern.runtime import Runtime
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, TextIO
 from ssgovern.errors import ConfigError
 
 if TYPE_CHECKING:
-    from ssgovern.node.config import LogConfig
+    from ssgovern.node.config.keys import LogConfig
 
 LOG_FILE = "ss-govern.log"
 ERROR_FILE = "ss-govern.error"

@@ -29,23 +29,23 @@ from ssgovern.model import (
     ShardId,
     ShardMap,
 )
-from ssgovern.node import access_store
-from ssgovern.node.access_commands import AccessCommands, Asker
-from ssgovern.node.access_setup import check_set_up, open_access, warn_if_open
-from ssgovern.node.audit_log import AuditLog
-from ssgovern.node.cluster_secrets import ClusterSecrets
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.config_values import parse_keeping
+from ssgovern.node.access import store as access_store
+from ssgovern.node.access.audit_log import AuditLog
+from ssgovern.node.access.commands import AccessCommands, Asker
+from ssgovern.node.access.setup import check_set_up, open_access, warn_if_open
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.values import parse_keeping
 from ssgovern.node.duties import run_duties
-from ssgovern.node.epochs import Epochs
-from ssgovern.node.identity import Identity, load_or_create
-from ssgovern.node.lately import Lately, replica_lags
-from ssgovern.node.log_driver import LogDriver
+from ssgovern.node.membership.cluster_secrets import ClusterSecrets
+from ssgovern.node.membership.identity import Identity, load_or_create
+from ssgovern.node.metrics.recent import RecentMetrics, replica_lags
 from ssgovern.node.own_client import client_of
 from ssgovern.node.push_driver import PushDriver
-from ssgovern.node.recovery import Progress, Recovered, recover
 from ssgovern.node.session_driver import SessionDriver
-from ssgovern.node.snapshot_driver import SnapshotDriver
+from ssgovern.node.shards.epochs import Epochs
+from ssgovern.node.shards.log_driver import LogDriver
+from ssgovern.node.shards.recovery import Recovered, StartProgress, recover
+from ssgovern.node.shards.snapshot_driver import SnapshotDriver
 from ssgovern.node.space import when_it_fits
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
@@ -66,7 +66,7 @@ from ssgovern.wire.pb import native_pb2
 
 if TYPE_CHECKING:
     from ssgovern.node.http import HttpPort
-    from ssgovern.node.tls import NodeTls
+    from ssgovern.node.tls.ports import NodeTls
 
 log = logging.getLogger("ssgovern.node")
 
@@ -74,7 +74,7 @@ SESSION_TICK_MS = 250.0
 _BRIEFLY = native_pb2.StatusRequest()
 
 
-class Ready(NamedTuple):
+class NodeReady(NamedTuple):
     """What a node says when it serves."""
 
     host: str
@@ -108,8 +108,8 @@ class Node:
         config: ServerConfig,
         runtime: Runtime,
         *,
-        on_progress: Callable[[Progress], None] | None = None,
-        on_ready: Callable[[Ready], None] | None = None,
+        on_progress: Callable[[StartProgress], None] | None = None,
+        on_ready: Callable[[NodeReady], None] | None = None,
         resident_bytes: Callable[[], int] | None = None,
         clock: Callable[[], float] | None = None,
         descriptors_max: int = 0,
@@ -192,7 +192,7 @@ class Node:
     def _open_tls(self) -> None:
         if self._config.tls.cert:
             # With a library that nobody else needs, and that the simulator must not see.
-            from ssgovern.node.tls import NodeTls
+            from ssgovern.node.tls.ports import NodeTls
 
             self.tls = NodeTls(self._config.tls, self._runtime.wall_ms)
             self.tls.start()
@@ -212,7 +212,7 @@ class Node:
 
     # --- recovery --------------------------------------------------------------------------
 
-    def _on_recovered(self, progress: Progress) -> None:
+    def _on_recovered(self, progress: StartProgress) -> None:
         """Report what was read. Ends the recovery, as a crash may at any time, if it is in vain."""
         if self._stop.is_set():
             raise _StoppedEarlyError
@@ -324,7 +324,7 @@ class Node:
             self.registry, parse_keeping(config.persistent.remove_after), wall_ms()
         )
         self._session_driver.remove_lost = lambda: lost.remove(states, wall_ms())
-        self._lately = Lately(lambda: self._log_driver.entries, self._push_driver.delays)
+        self._lately = RecentMetrics(lambda: self._log_driver.entries, self._push_driver.delays)
         self._session_driver.on_tick = self._lately.tick
         self.server = NativeServer(
             self.registry,
@@ -457,7 +457,7 @@ class Node:
     def _say_ready(self, host: str, port: int, entries_replayed: int) -> None:
         services, instances = self.registry.totals()
         self._on_ready(
-            Ready(
+            NodeReady(
                 host,
                 port,
                 self._identity,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from ssgovern.client.credentials import Answering
+from ssgovern.client.connecting.credentials import Answering
 from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import UnavailableError
-from ssgovern.node.topology import Address, is_any
+from ssgovern.node.config.topology import Address, is_any
 from ssgovern.runtime import Runtime
 
 if TYPE_CHECKING:

@@ -13,8 +13,8 @@ from itertools import islice
 
 from ssgovern import limits
 from ssgovern.api.native.server import NativeServer
-from ssgovern.node.histogram import Histogram
-from ssgovern.registry.topics import Change
+from ssgovern.node.metrics.histogram import Histogram
+from ssgovern.registry.topics import TopicChange
 from ssgovern.service.push import PushService
 from ssgovern.transport.signal import Signal
 
@@ -44,7 +44,7 @@ class PushDriver:
         """There is something to tell somebody."""
         self._wake.set()
 
-    def offer(self, changes: list[Change]) -> None:
+    def offer(self, changes: list[TopicChange]) -> None:
         """Take committed changes."""
         if self._push.offer(changes, self.clock()):
             self._wake.set()

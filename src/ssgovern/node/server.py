@@ -17,9 +17,9 @@ from pathlib import Path
 
 from ssgovern import limits
 from ssgovern.node.cluster_node import ClusterNode
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.node import Node, Ready
-from ssgovern.node.recovery import Progress
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.node import Node, NodeReady
+from ssgovern.node.shards.recovery import StartProgress
 from ssgovern.runtime.real import RealRuntime, precise_s
 
 log = logging.getLogger("ssgovern.node")
@@ -29,8 +29,8 @@ def run(
     config: ServerConfig,
     *,
     failpoints: str = "",
-    on_progress: Callable[[Progress], None] | None = None,
-    on_ready: Callable[[Ready], None] | None = None,
+    on_progress: Callable[[StartProgress], None] | None = None,
+    on_ready: Callable[[NodeReady], None] | None = None,
 ) -> None:
     """Run a node in this process until SIGTERM or SIGINT; a second signal stops at once.
 
@@ -44,11 +44,11 @@ def run(
 async def _run_node(
     config: ServerConfig,
     failpoints: str,
-    on_progress: Callable[[Progress], None] | None,
-    on_ready: Callable[[Ready], None] | None,
+    on_progress: Callable[[StartProgress], None] | None,
+    on_ready: Callable[[NodeReady], None] | None,
     descriptors_max: int,
 ) -> None:
-    def ready(what: Ready) -> None:
+    def ready(what: NodeReady) -> None:
         # A full pass of the collector walks every instance and would stop the loop for a second
         # per million. Nothing here that lives long is part of a cycle, so only the young are
         # looked at; the old go when nobody refers to them.

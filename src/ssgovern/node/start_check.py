@@ -14,11 +14,12 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from ssgovern.errors import ConfigError, SsGovernError
-from ssgovern.node import access_store, identity
-from ssgovern.node.access_setup import check_set_up, open_access
-from ssgovern.node.cluster_secrets import ClusterSecrets, check_strength
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.marks import check_finished
+from ssgovern.node.access import store as access_store
+from ssgovern.node.access.setup import check_set_up, open_access
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.membership import identity
+from ssgovern.node.membership.cluster_secrets import ClusterSecrets, check_strength
+from ssgovern.node.offline.marks import check_finished
 from ssgovern.runtime.real import RealDisk, RealRuntime
 from ssgovern.transport.listening import listen
 
@@ -69,7 +70,7 @@ def _noted(faults: list[str]) -> Iterator[None]:
 def _check_tls(config: ServerConfig) -> None:
     if config.tls.cert:
         # With a library that nobody else needs.
-        from ssgovern.node.tls import NodeTls
+        from ssgovern.node.tls.ports import NodeTls
 
         NodeTls(config.tls, RealRuntime().wall_ms)
 

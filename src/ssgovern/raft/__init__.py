@@ -5,25 +5,25 @@ and decides; its owner does what it says, in the order that `Ready` states. No c
 no network, no randomness: ticks and jitter are handed in.
 """
 
-from ssgovern.raft.core import Raft, Ready, Role
+from ssgovern.raft.core import Raft, RaftRole, Ready
 from ssgovern.raft.log import RaftLog
-from ssgovern.raft.membership import Config
-from ssgovern.raft.messages import Entry, HardState, Message, Snapshot, describe
-from ssgovern.raft.state import Accepted, Refusal, SafetyViolationError, Settings
+from ssgovern.raft.membership import RaftConfig
+from ssgovern.raft.messages import HardState, Message, RaftEntry, Snapshot, describe
+from ssgovern.raft.state import Accepted, RaftSettings, Refusal, SafetyViolationError
 
 __all__ = [
     "Accepted",
-    "Config",
-    "Entry",
     "HardState",
     "Message",
     "Raft",
+    "RaftConfig",
+    "RaftEntry",
     "RaftLog",
+    "RaftRole",
+    "RaftSettings",
     "Ready",
     "Refusal",
-    "Role",
     "SafetyViolationError",
-    "Settings",
     "Snapshot",
     "describe",
 ]

@@ -30,32 +30,39 @@ from ssgovern.raft.log import RaftLog
 from ssgovern.raft.messages import (
     Append,
     AppendAnswer,
-    Entry,
     HardState,
     Heartbeat,
     HeartbeatAnswer,
-    InstallSnapshot,
     Message,
     NewerTerm,
     PreVote,
     PreVoteAnswer,
+    RaftEntry,
     Snapshot,
     SnapshotAnswer,
+    SnapshotPiece,
     TimeoutNow,
     Vote,
     VoteAnswer,
 )
-from ssgovern.raft.state import Accepted, Jitter, Refusal, SafetyViolationError, Settings, State
+from ssgovern.raft.state import (
+    Accepted,
+    Jitter,
+    RaftSettings,
+    RaftState,
+    Refusal,
+    SafetyViolationError,
+)
 
 GONE_TICKS = 3
 """Time for all voters to notice that their leader is dead."""
 
 _NO_PROMISE = HardState()
 _NOTHING = Snapshot()
-_DEFAULTS = Settings()
+_DEFAULTS = RaftSettings()
 
 
-class Role(Enum):
+class RaftRole(Enum):
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"
     CANDIDATE = "candidate"
@@ -68,13 +75,13 @@ class Ready(NamedTuple):
     snapshot: Snapshot | None
     """Replaces the whole log on disk (and, when it is applied, the state)."""
     hard_state: HardState | None
-    entries: tuple[Entry, ...]
+    entries: tuple[RaftEntry, ...]
     """Continue the log on disk; what it has from `entries[0].index` on is dropped first."""
     messages: tuple[Message, ...]
     """To be sent after the sync of all above."""
     last: tuple[int, int]
     """Index and term up to which the disk then holds the log."""
-    committed: tuple[Entry, ...]
+    committed: tuple[RaftEntry, ...]
     reads: tuple[tuple[int, object], ...]
     """Contexts of reads to be served after `committed` was applied, with the index they see."""
     lost_reads: tuple[object, ...]
@@ -100,8 +107,8 @@ class Raft:
         *,
         hard_state: HardState = _NO_PROMISE,
         snapshot: Snapshot = _NOTHING,
-        entries: Iterable[Entry] = (),
-        settings: Settings = _DEFAULTS,
+        entries: Iterable[RaftEntry] = (),
+        settings: RaftSettings = _DEFAULTS,
     ) -> None:
         """Start from what the disk holds.
 
@@ -109,8 +116,10 @@ class Raft:
         index 0; a node that is to join starts with none, and learns who there is.
         """
         assert node > 0, "ids of nodes begin at 1"
-        self.state = State(cluster, node, settings, hard_state, self.log_type(snapshot, entries))
-        self.role = Role.FOLLOWER
+        self.state = RaftState(
+            cluster, node, settings, hard_state, self.log_type(snapshot, entries)
+        )
+        self.role = RaftRole.FOLLOWER
         self.leader_id: NodeId | None = None
         self.leader: Leader | None = None
         """Present while this node leads."""
@@ -195,7 +204,7 @@ class Raft:
         Only a hint: where it is wrong, the leader's next message is obeyed as ever. Those who
         noticed are given a moment, and stand for election in the order of their ids.
         """
-        if self.role is not Role.FOLLOWER or self.leader_id != node:
+        if self.role is not RaftRole.FOLLOWER or self.leader_id != node:
             return
         self.leader_id = None
         place = sum(other not in (self.id, node) and other > self.id for other in self._voters())
@@ -208,7 +217,7 @@ class Raft:
 
     def _pre_campaign(self) -> None:
         state, log = self.state, self.state.log
-        self.role, self.leader_id = Role.PRE_CANDIDATE, None
+        self.role, self.leader_id = RaftRole.PRE_CANDIDATE, None
         self._granted = {self.id: True}
         self._reset_timer()
         for node in log.config.all_voters():
@@ -227,7 +236,7 @@ class Raft:
 
     def _campaign(self, *, transfer: bool) -> None:
         state, log = self.state, self.state.log
-        self.role, self.leader_id = Role.CANDIDATE, None
+        self.role, self.leader_id = RaftRole.CANDIDATE, None
         # Our own vote counts when it is on disk, like any other.
         self._granted = {}
         state.promise(state.term + 1, self.id)
@@ -250,14 +259,14 @@ class Raft:
     def _count_votes(self) -> None:
         if not self.state.log.config.has_majority(self._granted):
             return
-        if self.role is Role.PRE_CANDIDATE:
+        if self.role is RaftRole.PRE_CANDIDATE:
             self._campaign(transfer=False)
         else:
-            assert self.role is Role.CANDIDATE, f"who else counts votes: {self!r}"
+            assert self.role is RaftRole.CANDIDATE, f"who else counts votes: {self!r}"
             self._become_leader()
 
     def _become_leader(self) -> None:
-        self.role, self.leader_id = Role.LEADER, self.id
+        self.role, self.leader_id = RaftRole.LEADER, self.id
         self.leader = self.leader_type(self.state)
         self.state.note("leads")
 
@@ -269,11 +278,11 @@ class Raft:
             self.leader = None
         if term > state.term:
             state.promise(term, None)
-        if self.role is not Role.FOLLOWER or leader is not None:
+        if self.role is not RaftRole.FOLLOWER or leader is not None:
             # A higher term alone says nothing of a leader to wait for: a candidate that cannot
             # win must not put off those that can.
             self._reset_timer()
-        self.role, self.leader_id = Role.FOLLOWER, leader
+        self.role, self.leader_id = RaftRole.FOLLOWER, leader
 
     def _step_down_if_finished(self) -> None:
         if self.leader is not None and self.leader.finished:
@@ -305,7 +314,7 @@ class Raft:
 
     def _dispatch(self, message: Message) -> None:
         match message:
-            case Append() | Heartbeat() | InstallSnapshot():
+            case Append() | Heartbeat() | SnapshotPiece():
                 self._obey(message)
             case AppendAnswer() | HeartbeatAnswer() | SnapshotAnswer():
                 self._lead(message)
@@ -333,7 +342,7 @@ class Raft:
                 return True
             case Vote(transfer=False) if self._is_loyal():
                 return False
-            case Append() | Heartbeat() | InstallSnapshot():
+            case Append() | Heartbeat() | SnapshotPiece():
                 self._become_follower(message.term, message.source)
             case _:
                 self._become_follower(message.term, None)
@@ -343,7 +352,7 @@ class Raft:
         """Tell who is behind what term it is; a stale leader and a stuck candidate need it."""
         state = self.state
         match message:
-            case Append() | Heartbeat() | InstallSnapshot():
+            case Append() | Heartbeat() | SnapshotPiece():
                 state.say_now(NewerTerm(state.cluster, state.id, message.source, state.term))
             case PreVote():
                 state.say_now(
@@ -365,7 +374,7 @@ class Raft:
 
     def _on_pre_vote_answer(self, message: PreVoteAnswer) -> None:
         asked = message.term == self.term + 1
-        if self.role is Role.PRE_CANDIDATE and message.granted and asked:
+        if self.role is RaftRole.PRE_CANDIDATE and message.granted and asked:
             self._granted[message.source] = True
             self._count_votes()
 
@@ -379,29 +388,29 @@ class Raft:
         granted = free and self._has_all_of_mine(message)
         if granted:
             state.promise(state.term, message.source)
-            self.role = Role.FOLLOWER if self.role is Role.PRE_CANDIDATE else self.role
+            self.role = RaftRole.FOLLOWER if self.role is RaftRole.PRE_CANDIDATE else self.role
             self._reset_timer()
         answer = VoteAnswer(state.cluster, state.id, message.source, state.term, granted)
         (state.say if granted else state.say_now)(answer)
 
     def _on_vote_answer(self, message: VoteAnswer) -> None:
-        if self.role is Role.CANDIDATE and message.granted:
+        if self.role is RaftRole.CANDIDATE and message.granted:
             self._granted[message.source] = True
             self._count_votes()
 
-    def _obey(self, message: Append | Heartbeat | InstallSnapshot) -> None:
+    def _obey(self, message: Append | Heartbeat | SnapshotPiece) -> None:
         if self.leader is not None:
             raise SafetyViolationError(f"node {message.source} leads in my term: {self!r}")
         if self.leader_id not in (None, message.source):
             raise SafetyViolationError(f"node {message.source} is the second leader: {self!r}")
-        self.role, self.leader_id = Role.FOLLOWER, message.source
+        self.role, self.leader_id = RaftRole.FOLLOWER, message.source
         self._reset_timer()
         match message:
             case Append():
                 self._follower.on_append(message)
             case Heartbeat():
                 self._follower.on_heartbeat(message)
-            case InstallSnapshot():
+            case SnapshotPiece():
                 self._follower.on_install(message)
 
     def _lead(self, message: AppendAnswer | HeartbeatAnswer | SnapshotAnswer) -> None:
@@ -416,7 +425,7 @@ class Raft:
                 self.leader.on_snapshot_answer(message)
 
     def _on_timeout_now(self, message: TimeoutNow) -> None:
-        if self.role is Role.FOLLOWER and self.state.log.may_campaign(self.id):
+        if self.role is RaftRole.FOLLOWER and self.state.log.may_campaign(self.id):
             self._campaign(transfer=True)
 
     # --- requests --------------------------------------------------------------------------
@@ -508,7 +517,7 @@ class Raft:
         if batch.hard_state is not None:
             self._durable_term = batch.hard_state.term
         self.state.log.persisted(*batch.last)
-        if self.role is Role.CANDIDATE and self._durable_term == self.term:
+        if self.role is RaftRole.CANDIDATE and self._durable_term == self.term:
             self._granted[self.id] = True
             self._count_votes()
         if self.leader is not None:
@@ -520,10 +529,10 @@ class Raft:
         state = self.state
         state.log.validate()
         state.log.config.validate()
-        assert (self.role is Role.LEADER) == (self.leader is not None), repr(self)
+        assert (self.role is RaftRole.LEADER) == (self.leader is not None), repr(self)
         assert self._durable_term <= state.term, f"durable {self._durable_term}: {self!r}"
         assert state.log.last_term <= state.term, f"an entry of a later term: {self!r}"
-        if self.role in (Role.CANDIDATE, Role.LEADER):
+        if self.role in (RaftRole.CANDIDATE, RaftRole.LEADER):
             assert state.hard.vote == self.id, f"not its own vote: {self!r}"
         if self.leader is not None:
             assert self.leader_id == self.id, repr(self)

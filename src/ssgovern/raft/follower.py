@@ -7,18 +7,18 @@ Invariant: the commit index only follows what this leader is known to share with
 
 from __future__ import annotations
 
-from ssgovern.raft.membership import Config
+from ssgovern.raft.membership import RaftConfig
 from ssgovern.raft.messages import (
     Append,
     AppendAnswer,
-    Entry,
     Heartbeat,
     HeartbeatAnswer,
-    InstallSnapshot,
+    RaftEntry,
     Snapshot,
     SnapshotAnswer,
+    SnapshotPiece,
 )
-from ssgovern.raft.state import SafetyViolationError, State
+from ssgovern.raft.state import RaftState, SafetyViolationError
 
 
 class _Arriving:
@@ -26,14 +26,14 @@ class _Arriving:
 
     __slots__ = ("config", "index", "payload", "snapshot_term", "term")
 
-    def __init__(self, message: InstallSnapshot) -> None:
+    def __init__(self, message: SnapshotPiece) -> None:
         self.term = message.term
         self.index = message.index
         self.snapshot_term = message.snapshot_term
-        self.config: Config = message.config
+        self.config: RaftConfig = message.config
         self.payload = bytearray()
 
-    def belongs_with(self, message: InstallSnapshot) -> bool:
+    def belongs_with(self, message: SnapshotPiece) -> bool:
         # Another leader's snapshot of the same entry may be other bytes.
         return (self.term, self.index) == (message.term, message.index)
 
@@ -41,7 +41,7 @@ class _Arriving:
 class Follower:
     __slots__ = ("_arriving", "_state")
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: RaftState) -> None:
         self._state = state
         self._arriving: _Arriving | None = None
 
@@ -64,7 +64,7 @@ class Follower:
         self._follow_commit(message.commit, last_new)
         self._answer(message, last_new)
 
-    def _store(self, entries: tuple[Entry, ...]) -> None:
+    def _store(self, entries: tuple[RaftEntry, ...]) -> None:
         """Add what is new. Only a conflict cuts the log: an old append that comes late says
         nothing about what came after it."""
         log = self._state.log
@@ -87,7 +87,7 @@ class Follower:
         self._state.note(f"drops {log.last_index - first + 1} entries from {first} on")
         log.truncate(first)
 
-    def _answer(self, message: Append | InstallSnapshot, index: int) -> None:
+    def _answer(self, message: Append | SnapshotPiece, index: int) -> None:
         state = self._state
         state.say(
             AppendAnswer(
@@ -132,7 +132,7 @@ class Follower:
             )
         )
 
-    def on_install(self, message: InstallSnapshot) -> None:
+    def on_install(self, message: SnapshotPiece) -> None:
         state, log = self._state, self._state.log
         if message.index <= log.commit:
             self._answer(message, log.commit)
@@ -167,7 +167,7 @@ class Follower:
             )
         )
 
-    def _holds(self, message: InstallSnapshot) -> bool:
+    def _holds(self, message: SnapshotPiece) -> bool:
         return self._state.log.matches(message.index, message.snapshot_term)
 
     def _install(self, arriving: _Arriving) -> None:

@@ -13,27 +13,27 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ssgovern.model import NodeId
-from ssgovern.raft.membership import Config
+from ssgovern.raft.membership import RaftConfig
 from ssgovern.raft.messages import (
     Append,
     AppendAnswer,
-    Entry,
     Heartbeat,
     HeartbeatAnswer,
-    InstallSnapshot,
     Payload,
+    RaftEntry,
     SnapshotAnswer,
+    SnapshotPiece,
     TimeoutNow,
 )
-from ssgovern.raft.progress import Mode, Progress
+from ssgovern.raft.progress import FollowerMode, FollowerProgress
 from ssgovern.raft.reads import Reads
-from ssgovern.raft.state import Accepted, Refusal, State
+from ssgovern.raft.state import Accepted, RaftState, Refusal
 
 
 class Leader:
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: RaftState) -> None:
         self._state = state
-        self.progress: dict[NodeId, Progress] = {}
+        self.progress: dict[NodeId, FollowerProgress] = {}
         self.reads = Reads()
         self.finished: str = ""
         """Why it must step down, empty while it need not."""
@@ -91,7 +91,7 @@ class Leader:
             return Refusal.NOT_HELD
         return self._append_config(config)
 
-    def _next_config(self, voters: list[NodeId], learners: set[NodeId]) -> Config:
+    def _next_config(self, voters: list[NodeId], learners: set[NodeId]) -> RaftConfig:
         return self._state.log.config.towards(voters, learners)
 
     def _refuse_change(self) -> Refusal | None:
@@ -135,13 +135,13 @@ class Leader:
 
     def _append(self, payload: Payload) -> Accepted:
         log, term = self._state.log, self._state.term
-        entry = Entry(log.last_index + 1, term, payload)
+        entry = RaftEntry(log.last_index + 1, term, payload)
         log.append(entry)
         self.uncommitted_bytes += entry.size_bytes
         self._stirred = True
         return Accepted(entry.index, term)
 
-    def _append_config(self, config: Config) -> Accepted:
+    def _append_config(self, config: RaftConfig) -> Accepted:
         self._state.note(f"appends {config!r}")
         accepted = self._append(config)
         self._follow_members()
@@ -154,7 +154,7 @@ class Leader:
         for node in state.log.config.members():
             if node != state.id:
                 peer = old.get(node)
-                self.progress[node] = peer or Progress(state.log.last_index + 1, state.now)
+                self.progress[node] = peer or FollowerProgress(state.log.last_index + 1, state.now)
         if self.transferee not in self.progress:
             self.transferee = None
 
@@ -179,7 +179,7 @@ class Leader:
         """
         return self._ticks_agreed(self._state.log.config)
 
-    def _ticks_agreed(self, config: Config) -> int:
+    def _ticks_agreed(self, config: RaftConfig) -> int:
         """Return how much is left of the election time since a majority was heard."""
         state = self._state
 
@@ -200,7 +200,7 @@ class Leader:
             )
         self._release_reads()
 
-    def _commit_within(self, peer: Progress) -> int:
+    def _commit_within(self, peer: FollowerProgress) -> int:
         """Only what this node acknowledged: the rest of its log may not be ours."""
         return min(self._state.log.commit, peer.match)
 
@@ -304,23 +304,25 @@ class Leader:
             for node, peer in self.progress.items():
                 self._feed(node, peer)
 
-    def _feed(self, node: NodeId, peer: Progress) -> None:
+    def _feed(self, node: NodeId, peer: FollowerProgress) -> None:
         log, settings = self._state.log, self._state.settings
         while True:
-            if peer.mode is not Mode.SNAPSHOT and peer.next <= log.base_index:
+            if peer.mode is not FollowerMode.SNAPSHOT and peer.next <= log.base_index:
                 self._state.note(f"sends {node} the snapshot at {log.snapshot.index}")
                 peer.send_snapshot(log.snapshot)
-            if peer.mode is Mode.SNAPSHOT:
+            if peer.mode is FollowerMode.SNAPSHOT:
                 self._send_piece(node, peer)
                 return
             if peer.waiting:
                 return
-            entries: tuple[Entry, ...] = ()
+            entries: tuple[RaftEntry, ...] = ()
             if len(peer.in_flight) < settings.appends_in_flight_max:
                 entries = log.batch(
                     peer.next, settings.append_bytes_max, settings.append_entries_max
                 )
-            unsure = peer.nudged or (peer.mode is Mode.PROBE and peer.match < log.last_index)
+            unsure = peer.nudged or (
+                peer.mode is FollowerMode.PROBE and peer.match < log.last_index
+            )
             tells_commit = peer.commit_sent < log.commit and peer.next > log.last_index
             if not (entries or unsure or tells_commit):
                 return
@@ -328,7 +330,9 @@ class Leader:
             if not entries:
                 return
 
-    def _send_append(self, node: NodeId, peer: Progress, entries: tuple[Entry, ...]) -> None:
+    def _send_append(
+        self, node: NodeId, peer: FollowerProgress, entries: tuple[RaftEntry, ...]
+    ) -> None:
         state, log = self._state, self._state.log
         prev_index = peer.next - 1
         prev_term = log.term_at(prev_index)
@@ -348,14 +352,14 @@ class Leader:
         peer.commit_sent = log.commit
         peer.on_sent(prev_index + len(entries))
 
-    def _send_piece(self, node: NodeId, peer: Progress) -> None:
+    def _send_piece(self, node: NodeId, peer: FollowerProgress) -> None:
         state, snapshot = self._state, peer.snapshot
         assert snapshot is not None, "set with the mode"
         if peer.waiting:
             return
         end = peer.offset + state.settings.snapshot_chunk_bytes
         state.say_now(
-            InstallSnapshot(
+            SnapshotPiece(
                 state.cluster,
                 state.id,
                 node,
@@ -378,7 +382,7 @@ class Leader:
         size_bytes = sum(entry.size_bytes for entry in waiting)
         assert self.uncommitted_bytes == size_bytes, f"{self.uncommitted_bytes} != {size_bytes}"
         assert all(e.term <= state.term for e in waiting), f"an entry of a later term: {log!r}"
-        changes = [e for e in waiting if isinstance(e.payload, Config)]
+        changes = [e for e in waiting if isinstance(e.payload, RaftConfig)]
         # A new leader does not know yet how much of what it inherited is committed.
         assert len(changes) <= 1 or log.commit < self.term_start, (
             f"changes of members in flight: {changes}"

@@ -12,8 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from ssgovern.model import NodeId
-from ssgovern.raft.membership import Config
-from ssgovern.raft.messages import Entry, Snapshot
+from ssgovern.raft.membership import RaftConfig
+from ssgovern.raft.messages import RaftEntry, Snapshot
 
 
 class RaftLog:
@@ -30,7 +30,7 @@ class RaftLog:
         "snapshot",
     )
 
-    def __init__(self, snapshot: Snapshot, entries: Iterable[Entry]) -> None:
+    def __init__(self, snapshot: Snapshot, entries: Iterable[RaftEntry]) -> None:
         """Start from what the disk holds: a snapshot, and entries that may begin below it."""
         self.snapshot = snapshot
         self.base_index = snapshot.index
@@ -46,7 +46,7 @@ class RaftLog:
         """The last entry handed out to be written."""
         self._installed: Snapshot | None = None
         """A leader's snapshot that was not handed out to be written yet."""
-        self._configs: list[tuple[int, Config]] = [(snapshot.index, snapshot.config)]
+        self._configs: list[tuple[int, RaftConfig]] = [(snapshot.index, snapshot.config)]
         self._note_configs(self._entries)
 
     def __repr__(self) -> str:
@@ -66,7 +66,7 @@ class RaftLog:
         return self._entries[-1].term if self._entries else self.base_term
 
     @property
-    def config(self) -> Config:
+    def config(self) -> RaftConfig:
         """The members in force."""
         return self._configs[-1][1]
 
@@ -74,7 +74,7 @@ class RaftLog:
     def config_index(self) -> int:
         return self._configs[-1][0]
 
-    def config_at(self, index: int) -> Config:
+    def config_at(self, index: int) -> RaftConfig:
         """Return the members at `index`, which is not below the snapshot."""
         return next(config for at, config in reversed(self._configs) if at <= index)
 
@@ -101,11 +101,11 @@ class RaftLog:
     def matches(self, index: int, term: int) -> bool:
         return self.term_at(index) == term
 
-    def entries(self, first: int, last: int) -> Sequence[Entry]:
+    def entries(self, first: int, last: int) -> Sequence[RaftEntry]:
         assert first > self.base_index, f"entry {first} was compacted away: {self!r}"
         return self._entries[first - self.base_index - 1 : last - self.base_index]
 
-    def batch(self, first: int, bytes_max: int, count_max: int) -> tuple[Entry, ...]:
+    def batch(self, first: int, bytes_max: int, count_max: int) -> tuple[RaftEntry, ...]:
         """Return entries from `first` on, at least one if there is one."""
         found = self.entries(first, first + count_max - 1)
         size_bytes = 0
@@ -128,11 +128,11 @@ class RaftLog:
 
     # --- writing ---------------------------------------------------------------------------
 
-    def append(self, entry: Entry) -> None:
+    def append(self, entry: RaftEntry) -> None:
         assert entry.index == self.last_index + 1, f"a gap before {entry.index}: {self!r}"
         assert entry.term >= self.last_term, f"term {entry.term} after {self.last_term}"
         self._entries.append(entry)
-        if isinstance(entry.payload, Config):
+        if isinstance(entry.payload, RaftConfig):
             self._configs.append((entry.index, entry.payload))
 
     def truncate(self, first: int) -> None:
@@ -160,7 +160,7 @@ class RaftLog:
         if index > self.durable and self.matches(index, term):
             self.durable = index
 
-    def take_committed(self) -> tuple[Entry, ...]:
+    def take_committed(self) -> tuple[RaftEntry, ...]:
         """Hand out what is committed and was not handed out before."""
         found = tuple(self.entries(self.applied + 1, self.commit))
         self.applied = self.commit
@@ -195,9 +195,9 @@ class RaftLog:
         self.commit = self.applied = self.handed = self.durable = snapshot.index
         self._configs = [(snapshot.index, snapshot.config)]
 
-    def _note_configs(self, entries: Iterable[Entry]) -> None:
+    def _note_configs(self, entries: Iterable[RaftEntry]) -> None:
         for entry in entries:
-            if isinstance(entry.payload, Config):
+            if isinstance(entry.payload, RaftConfig):
                 self._configs.append((entry.index, entry.payload))
 
     def validate(self) -> None:
@@ -214,19 +214,19 @@ class RaftLog:
         expected += [
             (entry.index, entry.payload)
             for entry in self._entries
-            if isinstance(entry.payload, Config) and entry.index > self.snapshot.index
+            if isinstance(entry.payload, RaftConfig) and entry.index > self.snapshot.index
         ]
         assert self._configs == expected, f"{self._configs} != {expected}"
 
 
-def _after_snapshot(snapshot: Snapshot, entries: Iterable[Entry]) -> list[Entry]:
+def _after_snapshot(snapshot: Snapshot, entries: Iterable[RaftEntry]) -> list[RaftEntry]:
     """Return the entries that continue the snapshot.
 
     A crash between writing an installed snapshot and dropping the log it replaces leaves a log
     that may be of another history. It continues the snapshot only if it holds the snapshot's
     own entry, or begins right after it.
     """
-    kept: list[Entry] = []
+    kept: list[RaftEntry] = []
     continues = False
     for position, entry in enumerate(entries):
         if entry.index == snapshot.index:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from ssgovern.model import NodeId
 
 
-class Config(NamedTuple):
+class RaftConfig(NamedTuple):
     """The members of the group. With `outgoing` it is joint: both majorities are needed.
 
     No voters at all is what a node has that is about to join: it decides nothing.
@@ -61,16 +61,16 @@ class Config(NamedTuple):
         found = frozenset(nodes)
         return bool(self.voters) and self.agreed(lambda node: node in found) == 1
 
-    def towards(self, voters: Iterable[NodeId], learners: Iterable[NodeId]) -> Config:
+    def towards(self, voters: Iterable[NodeId], learners: Iterable[NodeId]) -> RaftConfig:
         """Return the next step from this config to the wanted one; joint if voters change."""
         assert not self.outgoing, "one change at a time"
         wanted = tuple(sorted(set(voters)))
         outgoing = self.voters if wanted != self.voters else ()
-        return Config(wanted, outgoing, tuple(sorted(set(learners))))
+        return RaftConfig(wanted, outgoing, tuple(sorted(set(learners))))
 
-    def settled(self) -> Config:
+    def settled(self) -> RaftConfig:
         """Return what a joint config becomes once it is committed."""
-        return Config(self.voters, (), self.learners)
+        return RaftConfig(self.voters, (), self.learners)
 
     def validate(self) -> None:
         for ids in self:

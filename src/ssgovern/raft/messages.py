@@ -9,13 +9,13 @@ from __future__ import annotations
 from typing import NamedTuple, TypeAlias
 
 from ssgovern.model import NodeId
-from ssgovern.raft.membership import Config
+from ssgovern.raft.membership import RaftConfig
 
-Payload: TypeAlias = bytes | Config | None
+Payload: TypeAlias = bytes | RaftConfig | None
 """A command, a change of members, or nothing (what a new leader begins its term with)."""
 
 
-class Entry(NamedTuple):
+class RaftEntry(NamedTuple):
     """One entry of the log. Equal (index, term) means an equal entry and an equal prefix."""
 
     index: int  # type: ignore[assignment]  # not tuple.index
@@ -39,7 +39,7 @@ class Snapshot(NamedTuple):
 
     index: int = 0  # type: ignore[assignment]  # not tuple.index
     term: int = 0
-    config: Config = Config()
+    config: RaftConfig = RaftConfig()
     payload: bytes = b""
 
 
@@ -90,7 +90,7 @@ class Append(NamedTuple):
     term: int
     prev_index: int
     prev_term: int
-    entries: tuple[Entry, ...]
+    entries: tuple[RaftEntry, ...]
     commit: int
 
 
@@ -130,7 +130,7 @@ class HeartbeatAnswer(NamedTuple):
     tick: int
 
 
-class InstallSnapshot(NamedTuple):
+class SnapshotPiece(NamedTuple):
     """A piece of the snapshot at (index, snapshot_term), from `offset` bytes on."""
 
     cluster: bytes
@@ -139,7 +139,7 @@ class InstallSnapshot(NamedTuple):
     term: int
     index: int  # type: ignore[assignment]  # not tuple.index
     snapshot_term: int
-    config: Config
+    config: RaftConfig
     offset: int
     chunk: bytes
     done: bool
@@ -183,18 +183,18 @@ Message: TypeAlias = (
     | AppendAnswer
     | Heartbeat
     | HeartbeatAnswer
-    | InstallSnapshot
+    | SnapshotPiece
     | SnapshotAnswer
     | NewerTerm
     | TimeoutNow
 )
 
 
-def describe_entry(entry: Entry) -> str:
+def describe_entry(entry: RaftEntry) -> str:
     payload = entry.payload
     if payload is None:
         text = "no-op"
-    elif isinstance(payload, Config):
+    elif isinstance(payload, RaftConfig):
         text = repr(payload)
     elif len(payload) <= 16:
         text = payload.decode("ascii", "backslashreplace")
@@ -225,7 +225,7 @@ def describe(message: Message) -> str:
             tail = f"commit={message.commit} round={message.round}"
         case HeartbeatAnswer():
             tail = f"round={message.round}"
-        case InstallSnapshot():
+        case SnapshotPiece():
             tail = f"at={message.snapshot_term}/{message.index} offset={message.offset}"
             tail += f" {len(message.chunk)} bytes{' done' if message.done else ''}"
         case SnapshotAnswer():

@@ -15,13 +15,13 @@ from enum import Enum
 from ssgovern.raft.messages import Snapshot
 
 
-class Mode(Enum):
+class FollowerMode(Enum):
     PROBE = "probe"
     REPLICATE = "replicate"
     SNAPSHOT = "snapshot"
 
 
-class Progress:
+class FollowerProgress:
     __slots__ = (
         "commit_sent",
         "heard_tick",
@@ -37,7 +37,7 @@ class Progress:
     )
 
     def __init__(self, next_index: int, now: int) -> None:
-        self.mode = Mode.PROBE
+        self.mode = FollowerMode.PROBE
         self.match = 0
         """The node's disk equals our log up to here."""
         self.next = next_index
@@ -60,14 +60,14 @@ class Progress:
         return f"<Progress {self.mode.value} match={self.match} next={self.next}{waiting}>"
 
     def probe(self, next_index: int) -> None:
-        self.mode = Mode.PROBE
+        self.mode = FollowerMode.PROBE
         self.next = max(self.match + 1, next_index)
         self.in_flight.clear()
         self.waiting = False
         self.snapshot = None
 
     def send_snapshot(self, snapshot: Snapshot) -> None:
-        self.mode = Mode.SNAPSHOT
+        self.mode = FollowerMode.SNAPSHOT
         self.snapshot = snapshot
         self.offset = 0
         self.in_flight.clear()
@@ -76,7 +76,7 @@ class Progress:
     def on_sent(self, last_index: int) -> None:
         """An append with entries up to `last_index` left."""
         self.nudged = False
-        if self.mode is Mode.PROBE:
+        if self.mode is FollowerMode.PROBE:
             self.waiting = True
         elif last_index >= self.next:
             self.in_flight.append(last_index)
@@ -88,11 +88,11 @@ class Progress:
         self.match = max(self.match, index)
         while self.in_flight and self.in_flight[0] <= index:
             self.in_flight.popleft()
-        if self.mode is Mode.PROBE and index >= self.match:
-            self.mode = Mode.REPLICATE
+        if self.mode is FollowerMode.PROBE and index >= self.match:
+            self.mode = FollowerMode.REPLICATE
             self.next = self.match + 1
             self.waiting = False
-        elif self.mode is Mode.SNAPSHOT:
+        elif self.mode is FollowerMode.SNAPSHOT:
             assert self.snapshot is not None, "set with the mode"
             if self.match >= self.snapshot.index:
                 self.probe(self.match + 1)
@@ -101,9 +101,9 @@ class Progress:
 
     def on_mismatch(self, refused_index: int, meeting_index: int) -> bool:
         """The node does not have `refused_index`. Return False if that is an old story."""
-        if self.mode is Mode.SNAPSHOT or refused_index <= self.match:
+        if self.mode is FollowerMode.SNAPSHOT or refused_index <= self.match:
             return False
-        if self.mode is Mode.PROBE and refused_index != self.next - 1:
+        if self.mode is FollowerMode.PROBE and refused_index != self.next - 1:
             return False
         self.probe(min(refused_index, meeting_index + 1))
         return True
@@ -119,4 +119,4 @@ class Progress:
         assert self.match < self.next, repr(self)
         assert list(self.in_flight) == sorted(self.in_flight), f"{self!r} {self.in_flight}"
         assert all(self.match < index < self.next for index in self.in_flight), repr(self)
-        assert (self.mode is Mode.SNAPSHOT) == (self.snapshot is not None), repr(self)
+        assert (self.mode is FollowerMode.SNAPSHOT) == (self.snapshot is not None), repr(self)

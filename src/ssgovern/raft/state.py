@@ -28,7 +28,7 @@ class SafetyViolationError(Exception):
     disk that forgot. The node stops and keeps its bytes; going on could lose more."""
 
 
-class Settings(NamedTuple):
+class RaftSettings(NamedTuple):
     """Times are in ticks. An election time-out is at least ten times what a message and a sync
     take in bad times."""
 
@@ -72,7 +72,7 @@ class Accepted(NamedTuple):
     term: int
 
 
-class State:
+class RaftState:
     """Owned by one `Raft`; its roles work on it."""
 
     __slots__ = (
@@ -91,7 +91,7 @@ class State:
     )
 
     def __init__(
-        self, cluster: bytes, node: NodeId, settings: Settings, hard: HardState, log: RaftLog
+        self, cluster: bytes, node: NodeId, settings: RaftSettings, hard: HardState, log: RaftLog
     ) -> None:
         self.cluster = cluster
         self.id = node

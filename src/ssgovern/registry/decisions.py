@@ -14,7 +14,7 @@ from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 
 
-class Decision(NamedTuple):
+class OperatorDecision(NamedTuple):
     """What operators decided about an id. It holds for every owner."""
 
     out_of_service: bool = False
@@ -39,11 +39,11 @@ class Decision(NamedTuple):
         return self.left_ms > 0 and time_ms - self.left_ms > limits.DECISION_KEPT_MS
 
 
-UNDECIDED = Decision()
-OUT_OF_SERVICE = Decision(out_of_service=True)
+UNDECIDED = OperatorDecision()
+OUT_OF_SERVICE = OperatorDecision(out_of_service=True)
 
 
-def put_over(document: model_pb2.Instance, decision: Decision | None) -> None:
+def put_over(document: model_pb2.Instance, decision: OperatorDecision | None) -> None:
     """Apply a decision to an owner's document."""
     if decision is None:
         return
@@ -61,8 +61,8 @@ def put_over(document: model_pb2.Instance, decision: Decision | None) -> None:
 
 
 def decide(
-    before: Decision, change: native_pb2.InstanceChange, document: model_pb2.Instance
-) -> Decision | SsGovernError:
+    before: OperatorDecision, change: native_pb2.InstanceChange, document: model_pb2.Instance
+) -> OperatorDecision | SsGovernError:
     """Return the decision after an operator's change, or an error. `document` is the owner's."""
     decision = before
     if change.reset:
@@ -107,7 +107,7 @@ def decide(
     return decision
 
 
-def decision_to_wire(instance_id: str, decision: Decision) -> log_pb2.Decision:
+def decision_to_wire(instance_id: str, decision: OperatorDecision) -> log_pb2.Decision:
     """Return a decision as snapshots keep it."""
     return log_pb2.Decision(
         instance_id=instance_id,
@@ -119,9 +119,9 @@ def decision_to_wire(instance_id: str, decision: Decision) -> log_pb2.Decision:
     )
 
 
-def decision_from_wire(message: log_pb2.Decision) -> Decision:
+def decision_from_wire(message: log_pb2.Decision) -> OperatorDecision:
     """Return a decision from a snapshot."""
-    return Decision(
+    return OperatorDecision(
         message.out_of_service,
         message.weight if message.HasField("weight") else None,
         tuple(sorted(message.metadata_set.items())),

@@ -9,16 +9,16 @@ from __future__ import annotations
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey, SessionId
-from ssgovern.registry.decisions import Decision
+from ssgovern.registry.decisions import OperatorDecision
 from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import model_pb2
-from ssgovern.wire.records import Registered
+from ssgovern.wire.records import InstanceToRegister
 
 NO_SESSION = SessionId(b"")
 
 
-class Entry:
+class StoredInstance:
     """One registered instance. Never changed once made, so that snapshots may share it.
 
     It names its service and does not refer to it: a state that is replaced has to go by itself,
@@ -59,7 +59,7 @@ class Entry:
         return f"<Entry {self.key} {self.id}>"
 
 
-class Service(Topic[Entry]):
+class Service(Topic[StoredInstance]):
     """A service that has instances, or had some recently."""
 
     __slots__ = ("available", "decisions", "instances", "owners", "size_bytes")
@@ -71,10 +71,10 @@ class Service(Topic[Entry]):
         self.available = 0
         self.size_bytes = 0
         """Of its instances, as each of their owners registered them."""
-        self.owners: dict[str, tuple[Entry, ...]] = {}
+        self.owners: dict[str, tuple[StoredInstance, ...]] = {}
         """What each owner registered, oldest first, of the instances that have several. The one
         in `instances` is among them, and is what followers are told."""
-        self.decisions: dict[str, Decision] = {}
+        self.decisions: dict[str, OperatorDecision] = {}
         """What operators decided, by instance id, registered or not."""
 
     def __repr__(self) -> str:
@@ -84,11 +84,11 @@ class Service(Topic[Entry]):
     def is_needed(self) -> bool:
         return bool(self.instances or self.history or self.decisions)
 
-    def owners_of(self, entry: Entry) -> tuple[Entry, ...]:
+    def owners_of(self, entry: StoredInstance) -> tuple[StoredInstance, ...]:
         """Return what each owner of an instance registered, oldest first."""
         return self.owners.get(entry.id, (entry,))
 
-    def bytes_of(self, entry: Entry) -> int:
+    def bytes_of(self, entry: StoredInstance) -> int:
         """Return how much of `size_bytes` is of an instance."""
         if entry.id not in self.owners:
             return len(entry.encoded)
@@ -99,7 +99,7 @@ class Service(Topic[Entry]):
         entry = self.instances.get(instance_id)
         return entry is not None and owned_by(session_id, self.owners_of(entry)) is not None
 
-    def decision_at(self, instance_id: str, time_ms: int) -> Decision | None:
+    def decision_at(self, instance_id: str, time_ms: int) -> OperatorDecision | None:
         """Return what was decided of an id that is registered now, if not too long ago."""
         decision = self.decisions.get(instance_id)
         if decision is not None and decision.has_lapsed(time_ms):
@@ -109,7 +109,7 @@ class Service(Topic[Entry]):
             decision = self.decisions[instance_id] = decision._replace(left_ms=0)
         return decision
 
-    def note_decision(self, instance_id: str, decision: Decision) -> SsGovernError | None:
+    def note_decision(self, instance_id: str, decision: OperatorDecision) -> SsGovernError | None:
         """Keep the decision about an id, or return an error."""
         decisions = self.decisions
         if decision.is_empty:
@@ -130,8 +130,10 @@ class Service(Topic[Entry]):
         return None
 
 
-def entry_of(key: ServiceKey, instance: model_pb2.Instance, session_id: SessionId) -> Entry:
-    return Entry(
+def entry_of(
+    key: ServiceKey, instance: model_pb2.Instance, session_id: SessionId
+) -> StoredInstance:
+    return StoredInstance(
         key,
         instance.id,
         encode(instance),
@@ -152,7 +154,7 @@ def is_available(instance: model_pb2.Instance) -> bool:
     )
 
 
-def own_document(entry: Entry) -> model_pb2.Instance:
+def own_document(entry: StoredInstance) -> model_pb2.Instance:
     """Return an instance as its owner says it is, without what operators decided."""
     return undecided(model_pb2.Instance.FromString(entry.encoded))
 
@@ -171,12 +173,12 @@ def undecided(instance: model_pb2.Instance) -> model_pb2.Instance:
     return instance
 
 
-def owned_by(session_id: bytes, owners: tuple[Entry, ...]) -> Entry | None:
+def owned_by(session_id: bytes, owners: tuple[StoredInstance, ...]) -> StoredInstance | None:
     """Return what a session or lease registered, if it is an owner; of `NO_SESSION`: nobody's."""
     return next((each for each in owners if each.session_id == session_id), None)
 
 
-def joins_there(registered: Registered, there: Entry) -> bool:
+def joins_there(registered: InstanceToRegister, there: StoredInstance) -> bool:
     """Whether a registration adds an owner to an instance instead of replacing it."""
     said = model_pb2.Instance.FromString(registered.instance)
     old = model_pb2.Instance.FromString(there.encoded)
@@ -184,7 +186,7 @@ def joins_there(registered: Registered, there: Entry) -> bool:
     return (said.host, said.port) == (old.host, old.port) and not old.unhealthy
 
 
-def speaker_of(owners: tuple[Entry, ...]) -> Entry:
+def speaker_of(owners: tuple[StoredInstance, ...]) -> StoredInstance:
     """Return the owner whose document subscribers get: the newest that is up, else the newest."""
     if len(owners) > 1:
         for each in reversed(owners):
@@ -200,11 +202,11 @@ def say_the_same(document: model_pb2.Instance, old: model_pb2.Instance) -> bool:
     return old == document
 
 
-def repeats(entry: Entry, before: Entry) -> bool:
+def repeats(entry: StoredInstance, before: StoredInstance) -> bool:
     """Whether an owner repeats its registration unchanged, as it does to renew it."""
     return say_the_same(own_document(entry), own_document(before))
 
 
-def revision_in(entry: Entry) -> int:
+def revision_in(entry: StoredInstance) -> int:
     """Return the revision at which an instance was last changed."""
     return model_pb2.Instance.FromString(entry.encoded).revision

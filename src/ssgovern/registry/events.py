@@ -17,23 +17,23 @@ from ssgovern import limits
 from ssgovern.model import LogPosition
 
 if TYPE_CHECKING:
-    from ssgovern.registry.entries import Entry
+    from ssgovern.registry.entries import StoredInstance
 
 
-class Event(NamedTuple):
+class InstanceEvent(NamedTuple):
     """One instance changed. `before` and `after` are None where there was none, or is none."""
 
     time_ms: int
     position: LogPosition
-    before: Entry | None
-    after: Entry | None
+    before: StoredInstance | None
+    after: StoredInstance | None
     session_id: bytes
     """Who asked for it; of an end of a session, that session."""
     cause: int
     """What kind of entry did it; of an end of a session, why it ended (`log_pb2.SessionEnd`)."""
 
     @property
-    def entry(self) -> Entry:
+    def entry(self) -> StoredInstance:
         """The instance, as it is now or as it last was."""
         found = self.after or self.before
         assert found is not None, "nothing is no event"
@@ -44,7 +44,7 @@ REGISTERED = -1
 UPDATED = -2
 DEREGISTERED = -3
 
-_Noted = tuple[int, LogPosition, "Entry | None", "Entry | None", bytes, int]
+_Noted = tuple[int, LogPosition, "StoredInstance | None", "StoredInstance | None", bytes, int]
 
 
 class RecentEvents:
@@ -85,8 +85,8 @@ class RecentEvents:
         self,
         time_ms: int,
         position: LogPosition,
-        before: Entry | None,
-        after: Entry | None,
+        before: StoredInstance | None,
+        after: StoredInstance | None,
         session_id: bytes,
         cause: int,
     ) -> None:
@@ -107,14 +107,14 @@ class RecentEvents:
                 size_bytes -= len(after.encoded)
         self._bytes = size_bytes
 
-    def after(self, number: int) -> Iterator[tuple[int, Event]]:
+    def after(self, number: int) -> Iterator[tuple[int, InstanceEvent]]:
         """Yield events behind a number with their numbers, oldest first."""
         first = self.first
         skipped = max(0, number + 1 - first)
-        events = map(Event._make, islice(self._events, skipped, None))
+        events = map(InstanceEvent._make, islice(self._events, skipped, None))
         return enumerate(events, first + skipped)
 
-    def newest(self) -> Iterator[tuple[int, Event]]:
+    def newest(self) -> Iterator[tuple[int, InstanceEvent]]:
         """Yield events with their numbers, newest first."""
-        events = map(Event._make, reversed(self._events))
+        events = map(InstanceEvent._make, reversed(self._events))
         return zip(range(self.last, 0, -1), events, strict=False)

@@ -9,7 +9,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Outcome
-from ssgovern.registry.entries import Entry, revision_in
+from ssgovern.registry.entries import StoredInstance, revision_in
 from ssgovern.wire.pb import native_pb2
 
 
@@ -19,7 +19,7 @@ def refused_by_limit(what: str, most: int) -> Outcome:
 
 
 def refusal(
-    entry: Entry, mine: Entry | None, *, any_owner: bool, if_revision: int
+    entry: StoredInstance, mine: StoredInstance | None, *, any_owner: bool, if_revision: int
 ) -> Outcome | None:
     """Return why an instance may not be changed; `mine`: as whoever asks registered it."""
     if not any_owner and mine is None:
@@ -39,7 +39,7 @@ def refusal(
 
 
 def unmet(
-    condition: native_pb2.Condition, instance_id: str, there: Entry | None, *, joins: bool
+    condition: native_pb2.Condition, instance_id: str, there: StoredInstance | None, *, joins: bool
 ) -> SsGovernError | None:
     """Return why the condition of a registration does not hold."""
     if condition.none:
@@ -52,7 +52,7 @@ def unmet(
     return other_revision(there, condition.revision) if condition.revision else None
 
 
-def other_revision(entry: Entry, wanted: int) -> SsGovernError | None:
+def other_revision(entry: StoredInstance, wanted: int) -> SsGovernError | None:
     """Return why an instance is not what a request takes it for."""
     revision = revision_in(entry)
     if revision == wanted:

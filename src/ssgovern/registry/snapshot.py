@@ -13,11 +13,11 @@ from ssgovern import limits
 from ssgovern.model import LogPosition, ServiceKey, SessionId
 from ssgovern.registry.decisions import (
     OUT_OF_SERVICE,
-    Decision,
+    OperatorDecision,
     decision_from_wire,
     decision_to_wire,
 )
-from ssgovern.registry.entries import Entry, Service, is_available
+from ssgovern.registry.entries import Service, StoredInstance, is_available
 from ssgovern.registry.parts import Frozen
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.codec import encode, key_to_wire
@@ -29,9 +29,9 @@ class CapturedService(NamedTuple):
 
     key: ServiceKey
     revision: int
-    entries: tuple[Entry, ...]
-    owners: dict[str, tuple[Entry, ...]]
-    decisions: dict[str, Decision]
+    entries: tuple[StoredInstance, ...]
+    owners: dict[str, tuple[StoredInstance, ...]]
+    decisions: dict[str, OperatorDecision]
 
 
 class Captured(NamedTuple):
@@ -102,7 +102,7 @@ def encode_chunks(captured: Captured) -> Iterator[bytes]:
     yield encode(chunk)
 
 
-def _add_decisions(service: log_pb2.SnapshotService, decisions: dict[str, Decision]) -> int:
+def _add_decisions(service: log_pb2.SnapshotService, decisions: dict[str, OperatorDecision]) -> int:
     """Put what operators decided into a chunk; return about how many bytes that are."""
     for instance_id, decision in decisions.items():
         # In their order, which says whose is forgotten first: the short ones are read first.
@@ -115,7 +115,9 @@ def _add_decisions(service: log_pb2.SnapshotService, decisions: dict[str, Decisi
     )
 
 
-def _add_owners(saved: log_pb2.SnapshotInstance, told: Entry, owners: tuple[Entry, ...]) -> int:
+def _add_owners(
+    saved: log_pb2.SnapshotInstance, told: StoredInstance, owners: tuple[StoredInstance, ...]
+) -> int:
     size_bytes = 0
     place = saved.older
     for each in owners:
@@ -173,11 +175,11 @@ def _restored(
     key: ServiceKey,
     instance_id: str,
     item: log_pb2.SnapshotInstance | log_pb2.SnapshotOwner,
-) -> Entry:
+) -> StoredInstance:
     """Return what an owner registered, put among what is its own."""
     session_id = SessionId(item.session_id)
     instance = model_pb2.Instance.FromString(item.instance)
-    entry = Entry(
+    entry = StoredInstance(
         key,
         instance_id,
         item.instance,
@@ -221,8 +223,8 @@ def digest_chunks(state: ShardState) -> list[bytes]:
     return list(encode_chunks(captured._replace(services=tuple(ordered), parts=parts)))
 
 
-def _in_order(entry: Entry) -> Entry:
-    return Entry(
+def _in_order(entry: StoredInstance) -> StoredInstance:
+    return StoredInstance(
         entry.key,
         entry.id,
         encode(model_pb2.Instance.FromString(entry.encoded)),
@@ -233,7 +235,7 @@ def _in_order(entry: Entry) -> Entry:
     )
 
 
-def _entry_id(entry: Entry) -> str:
+def _entry_id(entry: StoredInstance) -> str:
     return entry.id
 
 

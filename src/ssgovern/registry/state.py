@@ -22,8 +22,8 @@ from ssgovern.model.topics import split_group
 from ssgovern.registry.decisions import UNDECIDED, decide, put_over
 from ssgovern.registry.entries import (
     NO_SESSION,
-    Entry,
     Service,
+    StoredInstance,
     entry_of,
     is_available,
     joins_there,
@@ -38,11 +38,11 @@ from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, RecentEv
 from ssgovern.registry.parts import Part, make_part
 from ssgovern.registry.patch import patch_instance
 from ssgovern.registry.refusals import refusal, refused_by_limit, unmet
-from ssgovern.registry.topics import CatchUp, Change, Topic, Topics
+from ssgovern.registry.topics import CatchUp, Topic, TopicChange, Topics
 from ssgovern.wire.codec import encode
 from ssgovern.wire.handmade import registered_instance
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
-from ssgovern.wire.records import Record, Registered, registered_of
+from ssgovern.wire.records import InstanceToRegister, Record, registered_of
 
 
 class ShardState(Topics[Service]):
@@ -56,11 +56,11 @@ class ShardState(Topics[Service]):
         self.services = self.topics
         self.parts: dict[str, Part] = {}
         """What other capabilities keep here, by their names."""
-        self.owned: dict[SessionId, dict[Entry, None]] = {}
+        self.owned: dict[SessionId, dict[StoredInstance, None]] = {}
         self.emptied: dict[SessionId, None] = {}
         """Sessions that, since changes were last taken, owned nothing here for a moment at least,
         other than by their end."""
-        self.lost: dict[tuple[ServiceKey, str], Entry] = {}
+        self.lost: dict[tuple[ServiceKey, str], StoredInstance] = {}
         """Persistent instances whose last owner is gone."""
         self.epoch_starts: list[LogPosition] = []
         self.instances = 0
@@ -83,7 +83,7 @@ class ShardState(Topics[Service]):
             f"{self!r} asked to apply {epoch}/{revision}: entries commit in order"
         )
         self.position = LogPosition(epoch, revision)
-        if isinstance(record, Registered):
+        if isinstance(record, InstanceToRegister):
             return self._registered(revision, record)
         self._rules = record.rules
         match record.WhichOneof("change"):
@@ -106,7 +106,7 @@ class ShardState(Topics[Service]):
                 # A newer version's record: its node must not have granted it to us.
                 raise AssertionError(f"{self!r}: record {epoch}/{revision} of an unknown kind")
 
-    def take_changes(self) -> list[Change]:
+    def take_changes(self) -> list[TopicChange]:
         """Return what changed since the last call, one item per topic, oldest first."""
         self.emptied.clear()
         changes = super().take_changes()
@@ -114,7 +114,7 @@ class ShardState(Topics[Service]):
             changes += part.take_changes()
         return changes
 
-    def _registered(self, revision: int, registered: Registered) -> Outcome:
+    def _registered(self, revision: int, registered: InstanceToRegister) -> Outcome:
         instance_id = registered.instance_id
         session_id = registered.session_id
         service = self.services.get(registered.key)
@@ -163,7 +163,7 @@ class ShardState(Topics[Service]):
                 put_over(document, decision)
                 encoded, available = encode(document), is_available(document)
             available = available and not decision.out_of_service
-        entry = Entry(
+        entry = StoredInstance(
             service.key,
             instance_id,
             encoded,
@@ -182,7 +182,12 @@ class ShardState(Topics[Service]):
         return DONE if old is None else Outcome(before=old.encoded)
 
     def _joined(
-        self, service: Service, old: Entry, entry: Entry, revision: int, registered: Registered
+        self,
+        service: Service,
+        old: StoredInstance,
+        entry: StoredInstance,
+        revision: int,
+        registered: InstanceToRegister,
     ) -> Outcome:
         """Add an owner to an instance, or let one say anew what it is."""
         before = service.owners_of(old)
@@ -269,7 +274,7 @@ class ShardState(Topics[Service]):
         )
         if isinstance(decision, SsGovernError):
             return Outcome(error=decision)
-        changed: dict[Entry, Entry] = {}
+        changed: dict[StoredInstance, StoredInstance] = {}
         for each in owners if mine is None else (mine,):
             document = own_document(each)
             error = patch_instance(document, own)
@@ -302,7 +307,7 @@ class ShardState(Topics[Service]):
             if len(service.owners_of(entry)) > 1:
                 self._leave(entry, mine, revision, session_id, change.reason, time_ms)
                 continue
-            after: Entry | None = None
+            after: StoredInstance | None = None
             if entry.persistent:
                 instance = model_pb2.Instance.FromString(entry.encoded)
                 instance.unhealthy = True
@@ -321,7 +326,13 @@ class ShardState(Topics[Service]):
         return Outcome(removed=True)
 
     def _leave(
-        self, entry: Entry, mine: Entry, revision: int, session_id: bytes, cause: int, time_ms: int
+        self,
+        entry: StoredInstance,
+        mine: StoredInstance,
+        revision: int,
+        session_id: bytes,
+        cause: int,
+        time_ms: int,
     ) -> None:
         """Let one of several owners go; the others say what the instance is."""
         owners = self.services[entry.key].owners_of(entry)
@@ -332,11 +343,13 @@ class ShardState(Topics[Service]):
 
     # --- changing one instance -------------------------------------------------------------
 
-    def _find(self, key: model_pb2.ServiceKey, instance_id: str) -> Entry | None:
+    def _find(self, key: model_pb2.ServiceKey, instance_id: str) -> StoredInstance | None:
         service = self.services.get(ServiceKey(key.namespace, key.group, key.service))
         return None if service is None else service.instances.get(instance_id)
 
-    def _put(self, service: Service, entry: Entry, revision: int, old: Entry | None) -> None:
+    def _put(
+        self, service: Service, entry: StoredInstance, revision: int, old: StoredInstance | None
+    ) -> None:
         """Let an entry take its place, which is that of all owners of `old` if there is one."""
         if old is None:
             self.instances += 1
@@ -357,12 +370,12 @@ class ShardState(Topics[Service]):
     def _settle(
         self,
         service: Service,
-        old: Entry,
-        owners: tuple[Entry, ...],
+        old: StoredInstance,
+        owners: tuple[StoredInstance, ...],
         revision: int,
         *,
         always: bool = False,
-    ) -> Entry:
+    ) -> StoredInstance:
         """Make an instance what its owners, oldest first, say now; return it.
 
         What followers have stays as it is, bytes and revision, if it says the same; `always`: it
@@ -376,7 +389,7 @@ class ShardState(Topics[Service]):
             document.revision = revision
             encoded = encode(document)
             self.note(service, revision, old.id, encoded)
-        shown = Entry(
+        shown = StoredInstance(
             service.key,
             old.id,
             encoded,
@@ -400,7 +413,7 @@ class ShardState(Topics[Service]):
             self.lost[service.key, old.id] = shown
         return shown
 
-    def _remove(self, entry: Entry, revision: int, time_ms: int) -> None:
+    def _remove(self, entry: StoredInstance, revision: int, time_ms: int) -> None:
         """Remove an instance with all its owners."""
         service = self.services[entry.key]
         self.note(service, revision, entry.id, None)
@@ -415,7 +428,7 @@ class ShardState(Topics[Service]):
             decision = service.decisions[entry.id]
             service.decisions[entry.id] = decision._replace(left_ms=time_ms)
 
-    def _own(self, entry: Entry) -> None:
+    def _own(self, entry: StoredInstance) -> None:
         session_id = entry.session_id
         if session_id:
             owned = self.owned.get(session_id)
@@ -423,7 +436,7 @@ class ShardState(Topics[Service]):
                 owned = self.owned[session_id] = {}
             owned[entry] = None
 
-    def _disown(self, entry: Entry) -> None:
+    def _disown(self, entry: StoredInstance) -> None:
         owned = self.owned.get(entry.session_id)
         if owned is not None and entry in owned:
             del owned[entry]
@@ -508,7 +521,7 @@ class ShardState(Topics[Service]):
                 )
         return False
 
-    def entries(self) -> Iterator[Entry]:
+    def entries(self) -> Iterator[StoredInstance]:
         """Yield every registered instance."""
         for service in self.services.values():
             yield from service.instances.values()

@@ -47,7 +47,7 @@ class Topic(Generic[D]):
         return bool(self.documents or self.history)
 
 
-class Change:
+class TopicChange:
     """What became of a topic between two revisions, for those who follow it.
 
     `since` is the revision of the topic's change before these. `whole` says that the topic was
@@ -76,7 +76,7 @@ class Change:
             self.removed.pop(document_id, None)
             self.upserted[document_id] = encoded
 
-    def merge(self, later: Change) -> None:
+    def merge(self, later: TopicChange) -> None:
         """Take in a change of the same topic that follows this one."""
         for document_id in later.removed:
             self.note(later.revision, document_id, None)
@@ -105,9 +105,9 @@ class Topics(Generic[T]):
         self.history_floor = 0
         """Changes up to this revision are not in the history."""
         self._history: deque[T] = deque()
-        self._changed: dict[T, Change] = {}
+        self._changed: dict[T, TopicChange] = {}
 
-    def take_changes(self) -> list[Change]:
+    def take_changes(self) -> list[TopicChange]:
         """Return what changed since the last call, one item per topic, oldest first."""
         changes = list(self._changed.values())
         self._changed.clear()
@@ -117,7 +117,7 @@ class Topics(Generic[T]):
         """Remember a change for followers and for those who resume; before it is made."""
         change = self._changed.get(topic)
         if change is None:
-            change = Change(topic, topic.revision, revision, whole=not topic.documents)
+            change = TopicChange(topic, topic.revision, revision, whole=not topic.documents)
             self._changed[topic] = change
         change.note(revision, document_id, encoded)
         topic.revision = revision
@@ -140,7 +140,7 @@ class Topics(Generic[T]):
             if topic.revision <= known and topic.documents:
                 return CatchUp("current", known, now, [], [])
             if known >= self.history_floor:
-                missed = Change(topic, known, now, whole=False)
+                missed = TopicChange(topic, known, now, whole=False)
                 first = bisect_right(topic.history, known, key=_revision_of)
                 for revision, document_id, encoded in topic.history[first:]:
                     missed.note(revision, document_id, encoded)

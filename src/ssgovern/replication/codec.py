@@ -18,11 +18,11 @@ from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.replication.messages import (
     Appended,
     AppendEntries,
-    Entry,
     Fenced,
     InstallSnapshot,
     Message,
     Mismatch,
+    ShardEntry,
 )
 from ssgovern.wire.codec import MALFORMED
 from ssgovern.wire.handmade import append_entries, appended, replication_batch
@@ -143,13 +143,13 @@ def _append_from_wire(source: NodeId, wire: peer_pb2.AppendEntries) -> AppendEnt
     shard, epoch, committed = wire.shard, wire.epoch, wire.committed
     prev_epoch, revision = prev = LogPosition(wire.prev_epoch, wire.prev_revision)
     epochs = wire.epochs
-    entries: list[Entry] = []
+    entries: list[ShardEntry] = []
     longest = 0
     for body in wire.bodies:
         revision += 1
         if len(body) > longest:
             longest = len(body)
-        entries.append(Entry(epoch, revision, body))
+        entries.append(ShardEntry(epoch, revision, body))
     if epochs:
         _check_epochs(shard, epochs, len(entries), prev_epoch, epoch)
         for entry, entry_epoch in zip(entries, epochs, strict=True):

@@ -30,7 +30,7 @@ class LogItem(Protocol):
     def body(self) -> bytes: ...
 
 
-class Entry:
+class ShardEntry:
     """An entry as a replica gets it: bytes whose meaning only `registry` knows."""
 
     __slots__ = ("body", "epoch", "revision")

@@ -13,7 +13,7 @@ from enum import Enum
 from ssgovern.model import LogPosition, NodeId
 
 
-class Mode(Enum):
+class ReplicaMode(Enum):
     PROBE = "probe"
     """Looking for where the logs agree: one append at a time."""
     STREAM = "stream"
@@ -22,7 +22,7 @@ class Mode(Enum):
     """What the replica needs is gone from the log: a snapshot is on its way."""
 
 
-class Progress:
+class ReplicaProgress:
     """One replica, as its primary sees it."""
 
     __slots__ = (
@@ -76,7 +76,7 @@ class Progress:
 
     def probe(self, next_revision: int) -> None:
         """Begin to look for where the logs agree, with the append of `next_revision`."""
-        self.mode = Mode.PROBE
+        self.mode = ReplicaMode.PROBE
         self.next_revision = next_revision
         self.probed = -1
         self.told = -1
@@ -87,13 +87,13 @@ class Progress:
 
     def expect_snapshot(self, replaces: LogPosition | None) -> None:
         self.probe(self.next_revision)
-        self.mode = Mode.SNAPSHOT
+        self.mode = ReplicaMode.SNAPSHOT
         self.replaces = replaces
 
     def on_sent(self, prev_revision: int, count: int, committed: int) -> None:
         self.told = committed
         self.in_flight.append(prev_revision + count)
-        if self.mode is Mode.STREAM:
+        if self.mode is ReplicaMode.STREAM:
             self.next_revision = prev_revision + count + 1
         else:
             self.probed = prev_revision
@@ -103,10 +103,10 @@ class Progress:
         self.answered = True
         self.confirmed = True
         self.matched = max(self.matched, held)
-        if self.mode is not Mode.STREAM:
+        if self.mode is not ReplicaMode.STREAM:
             told = self.told
             self.probe(self.matched + 1)
-            self.mode = Mode.STREAM
+            self.mode = ReplicaMode.STREAM
             self.told = told
             return
         self.next_revision = max(self.next_revision, self.matched + 1)
@@ -115,19 +115,19 @@ class Progress:
 
     def is_stale(self, prev_revision: int) -> bool:
         """Tell whether a mismatch at `prev_revision` is about something no longer asked."""
-        if self.mode is Mode.STREAM:
+        if self.mode is ReplicaMode.STREAM:
             return prev_revision <= self.matched
-        return self.mode is Mode.SNAPSHOT or prev_revision != self.probed
+        return self.mode is ReplicaMode.SNAPSHOT or prev_revision != self.probed
 
     def on_tick(self, snapshot_ticks_max: int) -> None:
         """Take what was not answered since the last tick for lost."""
         self.silent_ticks += 1
-        if self.answered or not (self.in_flight or self.mode is Mode.SNAPSHOT):
+        if self.answered or not (self.in_flight or self.mode is ReplicaMode.SNAPSHOT):
             self.answered = False
             self.quiet_ticks = 0
             return
         self.quiet_ticks += 1
-        if self.mode is not Mode.SNAPSHOT:
+        if self.mode is not ReplicaMode.SNAPSHOT:
             self.probe(self.matched + 1 if self.confirmed else self.next_revision)
         elif self.quiet_ticks > snapshot_ticks_max:
             self.probe(self.next_revision)

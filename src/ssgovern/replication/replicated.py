@@ -45,7 +45,7 @@ from ssgovern.replication.messages import (
     StepDown,
 )
 from ssgovern.replication.primary import PrimaryLog, Proposal, Waiter
-from ssgovern.replication.progress import Mode, Progress
+from ssgovern.replication.progress import ReplicaMode, ReplicaProgress
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.wire.records import Record
 
@@ -131,10 +131,10 @@ class ReplicatedPrimary(PrimaryLog):
         self._proposed: list[tuple[Member, ...]] = []
         """In-sync sets asked for at this version: one of them may be in force already."""
         self._asked: ProposeInSync | None = None
-        self._counted: list[Progress | None] | None = None
+        self._counted: list[ReplicaProgress | None] | None = None
         """All others that have to hold an entry before it commits; None: to be found anew."""
         self._sent = 0
-        self._progress: dict[NodeId, Progress] = {}
+        self._progress: dict[NodeId, ReplicaProgress] = {}
         self._story: deque[str] = deque(maxlen=STORY_LINES)
         self._follow_row(assigned, now_ms)
 
@@ -404,12 +404,12 @@ class ReplicatedPrimary(PrimaryLog):
                 # Who is in sync has kept its copy since it joined; others may be about to drop
                 # theirs, for rows before this one that they have not heard of.
                 since = 0 if node in node_epochs else row.version
-                progress = Progress(node, node_epoch, self.tail, now_ms, since)
+                progress = ReplicaProgress(node, node_epoch, self.tail, now_ms, since)
             elif node_epoch > progress.node_epoch:
                 progress.begin_life(node_epoch, self.tail)
             self._progress[node] = progress
 
-    def _speaker(self, event: Appended | Mismatch) -> Progress | None:
+    def _speaker(self, event: Appended | Mismatch) -> ReplicaProgress | None:
         """Return who said this, if it counts: in this epoch, by this life of a replica."""
         if self.deposed or event.epoch != self.epoch:
             return None
@@ -439,11 +439,13 @@ class ReplicatedPrimary(PrimaryLog):
         self.deposed = reason
         self._story.append(f"deposed: {reason}")
 
-    def _send_to(self, progress: Progress, effects: list[Effect], *, news: bool = True) -> None:
+    def _send_to(
+        self, progress: ReplicaProgress, effects: list[Effect], *, news: bool = True
+    ) -> None:
         """Send what can be sent; with `news`, also if it is the commit position alone."""
         settings = self._settings
-        while progress.mode is not Mode.SNAPSHOT:
-            streaming = progress.mode is Mode.STREAM
+        while progress.mode is not ReplicaMode.SNAPSHOT:
+            streaming = progress.mode is ReplicaMode.STREAM
             if len(progress.in_flight) >= (settings.in_flight_max if streaming else 1):
                 return
             after = progress.next_revision - 1
@@ -473,7 +475,7 @@ class ReplicatedPrimary(PrimaryLog):
         entries = log.entries(after, settings.append_entries_max, settings.append_bytes_max)
         return AppendEntries(self.shard, self.node, self.epoch, prev, entries, self.committed)
 
-    def _send_snapshot(self, progress: Progress, replaces: LogPosition | None) -> Effect:
+    def _send_snapshot(self, progress: ReplicaProgress, replaces: LogPosition | None) -> Effect:
         progress.expect_snapshot(replaces)
         self._story.append(f"node {progress.node} needs a snapshot")
         return SendSnapshot(progress.node, self.shard, self.epoch, replaces)
@@ -518,7 +520,7 @@ class ReplicatedPrimary(PrimaryLog):
             members += proposed
         return [member for member in dict.fromkeys(members) if member.node != self.node]
 
-    def _in_life(self, member: Member) -> Progress | None:
+    def _in_life(self, member: Member) -> ReplicaProgress | None:
         """Return what is known of a member, None if it has restarted since.
 
         The controller has taken it out of the set before that, and may have let others go on.
@@ -538,7 +540,7 @@ class ReplicatedPrimary(PrimaryLog):
                 members.append(Member(node, progress.node_epoch))
         return tuple(sorted(members))
 
-    def _joins(self, progress: Progress) -> bool:
+    def _joins(self, progress: ReplicaProgress) -> bool:
         """Tell whether a replica that is in no set in force or asked for may be in one."""
         if self._counted is not None and progress in self._counted:
             return False
@@ -556,7 +558,7 @@ class ReplicatedPrimary(PrimaryLog):
             self._counted = None
         return ProposeInSync(self.shard, self.node, self.epoch, self.version, wanted)
 
-    def _may_join(self, progress: Progress) -> bool:
+    def _may_join(self, progress: ReplicaProgress) -> bool:
         """Tell whether a replica has all that any primary can have committed, and lives.
 
         The controller would refuse any other; until the next version no write could commit
@@ -568,7 +570,7 @@ class ReplicatedPrimary(PrimaryLog):
             and self._lives(Member(progress.node, progress.node_epoch))
         )
 
-    def _is_outdated(self, progress: Progress) -> bool:
+    def _is_outdated(self, progress: ReplicaProgress) -> bool:
         """Tell whether a replica in no set in force was last heard under a session that ended."""
         return (
             progress.confirmed

@@ -29,7 +29,7 @@ from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import applied_pb2
 
 if TYPE_CHECKING:
-    from ssgovern.service.push import PushService, Subscriber
+    from ssgovern.service.push import PushReceiver, PushService
     from ssgovern.service.registry import RegistryService
 
 _TELL_AGAIN_S = 0.5
@@ -55,7 +55,7 @@ class _Departed(NamedTuple):
 class _Lack(NamedTuple):
     """Who lacks a position."""
 
-    connected: dict[Subscriber, None]
+    connected: dict[PushReceiver, None]
     departed: list[_Departed]
 
     def __bool__(self) -> bool:
@@ -90,9 +90,9 @@ class Wait:
         """What has to be applied; None while this node itself lacks the position."""
         self.lack: _Lack | None = None
         """Who lacked it when it was last looked; None: to be found out."""
-        self.asked: dict[Subscriber, float] = {}
+        self.asked: dict[PushReceiver, float] = {}
         """Who was asked to say it, and when; at infinity if told it again besides."""
-        self.have_said: dict[Subscriber, None] = {}
+        self.have_said: dict[PushReceiver, None] = {}
         """Who has said it meanwhile, whether or not that is still kept."""
         self.is_over = False
 
@@ -108,8 +108,8 @@ class AppliedPositions:
         self._push = push
         self._waits: dict[ServiceKey, dict[Wait, None]] = {}
         self._shares: Shares[str] = Shares(limits.AWAIT_APPLIED_MAX)
-        self._asking: dict[Subscriber, None] = {}
-        self._departed: dict[Subscriber, _Departed] = {}
+        self._asking: dict[PushReceiver, None] = {}
+        self._departed: dict[PushReceiver, _Departed] = {}
         self._recent: OrderedDict[ServiceKey, list[tuple[LogPosition, float]]] = OrderedDict()
         """Changes that were told lately, and when they were ready to be told."""
         self.wake: Callable[[], None] = _nothing
@@ -139,7 +139,7 @@ class AppliedPositions:
         if self._waits and key in self._waits:
             self.wake()
 
-    def on_said(self, subscriber: Subscriber, said: applied_pb2.Applied, now_s: float) -> None:
+    def on_said(self, subscriber: PushReceiver, said: applied_pb2.Applied, now_s: float) -> None:
         """Take what a subscriber says. What it does not follow is passed over."""
         applied = subscriber.applied
         if applied is None:
@@ -165,7 +165,7 @@ class AppliedPositions:
             del applied[next(iter(applied))]
 
     def _on_progress(
-        self, waits: dict[Wait, None], subscriber: Subscriber, position: LogPosition
+        self, waits: dict[Wait, None], subscriber: PushReceiver, position: LogPosition
     ) -> None:
         for wait in waits:
             if wait.lack is None or wait.target is None or position < wait.target:
@@ -175,17 +175,17 @@ class AppliedPositions:
             if not wait.lack:
                 self.wake()
 
-    def _follows(self, subscriber: Subscriber, key: ServiceKey) -> bool:
+    def _follows(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
         return self._push.subscriptions.follows(subscriber, key)
 
-    def unsubscribed(self, subscriber: Subscriber, target: Target) -> None:
+    def unsubscribed(self, subscriber: PushReceiver, target: Target) -> None:
         """A subscriber follows something no more, by that subscription."""
         applied = subscriber.applied
         if applied and isinstance(target, ServiceKey) and not self._follows(subscriber, target):
             applied.pop(target, None)
         self.wake_waits()
 
-    def gone(self, subscriber: Subscriber, targets: Iterable[Target], now_s: float) -> None:
+    def gone(self, subscriber: PushReceiver, targets: Iterable[Target], now_s: float) -> None:
         """A subscriber's connection is lost: unless its session ends, it still has its lists."""
         self._asking.pop(subscriber, None)
         for departed in list(islice(self._departed, 64)):
@@ -340,7 +340,7 @@ class AppliedPositions:
             del lack.connected[subscriber]
             # It may have gone without its list: `_lacking` finds it among the departed.
 
-    def _audience(self, key: ServiceKey) -> list[Subscriber]:
+    def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         return self._push.subscriptions.audience(key)
 
     def _see_to(self, wait: Wait, lack: _Lack, now_s: float) -> None:
@@ -427,7 +427,7 @@ class AppliedPositions:
         return ORIGIN if service is None else position_at(state, service.revision)
 
     def _row(
-        self, subscriber: Subscriber, key: ServiceKey, now_s: float
+        self, subscriber: PushReceiver, key: ServiceKey, now_s: float
     ) -> applied_pb2.ServiceSubscriber:
         who, applied = subscriber.who, subscriber.applied
         row = applied_pb2.ServiceSubscriber(

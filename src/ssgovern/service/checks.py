@@ -34,7 +34,7 @@ from ssgovern.registry.subscriptions import MaskedPattern, Target, within
 from ssgovern.service.placement import ALL_SHARDS, mask_from_wire
 from ssgovern.wire.codec import encode, key_from_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
-from ssgovern.wire.records import Registered
+from ssgovern.wire.records import InstanceToRegister
 
 
 def service_key(message: model_pb2.ServiceKey) -> ServiceKey:
@@ -86,7 +86,7 @@ def registered(
     lease_ms: int = 0,
     condition: native_pb2.Condition | None = None,
     rules: int = 0,
-) -> Registered:
+) -> InstanceToRegister:
     """Return the record of an instance that asks to be registered, checked.
 
     Its id is filled in if it brings none, and what keeps it alive, whatever it says of that.
@@ -120,7 +120,7 @@ def registered(
             field="instance",
             limit=limits.INSTANCE_BYTES_MAX,
         )
-    return Registered(
+    return InstanceToRegister(
         key,
         name,
         encoded,
@@ -190,7 +190,7 @@ def listing(request: native_pb2.ListServicesRequest) -> None:
     check_prefix("prefix", request.prefix)
 
 
-def distinct(records: Sequence[Registered]) -> None:
+def distinct(records: Sequence[InstanceToRegister]) -> None:
     """Check that no instance is in a batch twice: which of the two was meant?"""
     seen: dict[tuple[ServiceKey, str], None] = {}
     for record in records:

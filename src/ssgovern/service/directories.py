@@ -11,7 +11,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.model.topics import split_group
 from ssgovern.registry.directory import Directory
 from ssgovern.registry.state import ShardState
-from ssgovern.registry.topics import Change
+from ssgovern.registry.topics import TopicChange
 
 
 class Directories:
@@ -35,7 +35,7 @@ class Directories:
         for name in dict.fromkeys(("", *before.parts, *state.parts)):
             self._called(name).replace(_told(before, name), _told(state, name))
 
-    def follow(self, changes: Iterable[Change]) -> None:
+    def follow(self, changes: Iterable[TopicChange]) -> None:
         """Add topics that have something to tell since these changes, and remove others."""
         for change in changes:
             topic = change.topic

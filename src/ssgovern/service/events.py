@@ -16,7 +16,7 @@ from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, Reach, ServiceKey, check_name, shard_of
 from ssgovern.model.hosts import Address
-from ssgovern.registry.events import DEREGISTERED, REGISTERED, Event, RecentEvents
+from ssgovern.registry.events import DEREGISTERED, REGISTERED, InstanceEvent, RecentEvents
 from ssgovern.service.cluster_events import ClusterEvents, add_cluster
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 
@@ -108,8 +108,10 @@ def _wants(request: native_pb2.EventsRequest, kind: native_pb2.EventKind) -> boo
 
 
 def _wanted(
-    events: Iterable[tuple[int, Event]], request: native_pb2.EventsRequest, reach: Reach | None
-) -> Iterator[tuple[int, Event]]:
+    events: Iterable[tuple[int, InstanceEvent]],
+    request: native_pb2.EventsRequest,
+    reach: Reach | None,
+) -> Iterator[tuple[int, InstanceEvent]]:
     namespace, group, service = request.namespace, request.group, request.service
     text = request.text.casefold()
     from_ms, before_ms = request.from_ms, request.before_ms
@@ -147,7 +149,7 @@ def changes_between(
 # --- words --------------------------------------------------------------------------------
 
 
-def _said(event: Event) -> native_pb2.Event:
+def _said(event: InstanceEvent) -> native_pb2.Event:
     """Return an event as it is told."""
     before = None if event.before is None else _decoded(event.before.encoded)
     after = None if event.after is None else _decoded(event.after.encoded)
@@ -195,7 +197,7 @@ _CHANGES = frozenset(
 _ANY = model_pb2.Instance()
 
 
-def _is_of(event: Event, kinds: frozenset[int]) -> bool:
+def _is_of(event: InstanceEvent, kinds: frozenset[int]) -> bool:
     """Tell whether an event is of one of these kinds.
 
     Decodes instances only to tell changes of fields apart: a question for rare events looks at
@@ -212,7 +214,7 @@ def _is_of(event: Event, kinds: frozenset[int]) -> bool:
 
 
 def _kind(
-    event: Event, before: model_pb2.Instance | None, after: model_pb2.Instance | None
+    event: InstanceEvent, before: model_pb2.Instance | None, after: model_pb2.Instance | None
 ) -> native_pb2.EventKind:
     if after is None:
         if event.cause == DEREGISTERED:

@@ -13,10 +13,10 @@ from collections.abc import Iterable
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.hosts import why_uncallable, without_brackets
-from ssgovern.registry.entries import Entry
+from ssgovern.registry.entries import StoredInstance
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import model_pb2, native_pb2
-from ssgovern.wire.records import Registered
+from ssgovern.wire.records import InstanceToRegister
 
 log = logging.getLogger("ssgovern.service")
 
@@ -48,7 +48,7 @@ class Hosts:
             )
 
     def check(
-        self, registration: native_pb2.Registration, record: Registered, state: ShardState
+        self, registration: native_pb2.Registration, record: InstanceToRegister, state: ShardState
     ) -> None:
         """Raise InvalidArgumentError if nobody can call a new instance."""
         host = registration.instance.host
@@ -67,7 +67,7 @@ class Hosts:
             )
 
 
-def _is_there(host: str, record: Registered, state: ShardState) -> bool:
+def _is_there(host: str, record: InstanceToRegister, state: ShardState) -> bool:
     """Tell whether the instance was at this host before."""
     service = state.services.get(record.key)
     entry = None if service is None else service.instances.get(record.instance_id)
@@ -76,11 +76,11 @@ def _is_there(host: str, record: Registered, state: ShardState) -> bool:
     return without_brackets(_host_of(entry)) == host
 
 
-def _host_of(entry: Entry) -> str:
+def _host_of(entry: StoredInstance) -> str:
     return model_pb2.Instance.FromString(entry.encoded).host
 
 
-def _is_restored(record: Registered) -> bool:
+def _is_restored(record: InstanceToRegister) -> bool:
     """Tell whether a client registers an instance again: only then the SDK sends the condition that
     no other client has the id, with a session and no lease."""
     condition = record.condition

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome, Reach
-from ssgovern.registry.entries import Entry
+from ssgovern.registry.entries import StoredInstance
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import Proposal
 from ssgovern.service.registry import RegistryService
@@ -56,7 +56,7 @@ class LostInstances:
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         """Nothing to do: if the instance is still lost, the next turn finds it again."""
 
-    def _is_over(self, entry: Entry, now_ms: int) -> bool:
+    def _is_over(self, entry: StoredInstance, now_ms: int) -> bool:
         keep_ms = next((rule.ms for rule in self._rules if rule.services.matches(entry.key)), None)
         if keep_ms is None:
             return False
@@ -64,7 +64,7 @@ class LostInstances:
         return now_ms - (since_ms or self._began_ms) >= keep_ms
 
 
-def _removal(entry: Entry) -> native_pb2.DeregisterRequest:
+def _removal(entry: StoredInstance) -> native_pb2.DeregisterRequest:
     return native_pb2.DeregisterRequest(
         service=key_to_wire(entry.key),
         instance_id=entry.id,

@@ -34,7 +34,7 @@ from ssgovern.model import (
 )
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import MaskedPattern, SubscriptionTable, Target
-from ssgovern.registry.topics import CatchUp, Change, Topic
+from ssgovern.registry.topics import CatchUp, Topic, TopicChange
 from ssgovern.service.applied import AppliedPositions, position_at
 from ssgovern.service.placement import ALL_SHARDS, check_holds
 from ssgovern.service.registry import RegistryService
@@ -51,7 +51,7 @@ class Who(NamedTuple):
     address: str
 
 
-class Subscriber(Protocol):
+class PushReceiver(Protocol):
     """The far end of subscriptions: in practice a connection."""
 
     behind: dict[ServiceKey, LogPosition]
@@ -91,20 +91,20 @@ class PushService:
 
     def __init__(self, registry: RegistryService) -> None:
         self._registry = registry
-        self._pending: OrderedDict[Topic[Any], Change] = OrderedDict()
-        self._half_told: dict[Subscriber, list[bytes]] = {}
+        self._pending: OrderedDict[Topic[Any], TopicChange] = OrderedDict()
+        self._half_told: dict[PushReceiver, list[bytes]] = {}
         self._snapshots = SnapshotCache()
-        self._telling: Change | None = None
+        self._telling: TopicChange | None = None
         """Its audience is being told, and may not all have been told yet."""
         self._suspended: dict[ShardId, Suspended] = {}
         registry.followers = self
-        self.subscriptions: SubscriptionTable[Subscriber] = SubscriptionTable()
+        self.subscriptions: SubscriptionTable[PushReceiver] = SubscriptionTable()
         self.applied = AppliedPositions(registry, self)
         self.pushes = 0
 
     # --- changes ---------------------------------------------------------------------------
 
-    def offer(self, changes: Iterable[Change], now_s: float = 0.0) -> bool:
+    def offer(self, changes: Iterable[TopicChange], now_s: float = 0.0) -> bool:
         """Take in committed changes; return whether anybody is to be told.
 
         `now_s` stays with a change, for who measures how long telling it takes.
@@ -128,7 +128,7 @@ class PushService:
                 waiting.merge(change)
         return bool(self._pending)
 
-    def next_change(self) -> tuple[Change, list[bytes], list[Subscriber]] | None:
+    def next_change(self) -> tuple[TopicChange, list[bytes], list[PushReceiver]] | None:
         """Return the oldest change that waits, its frames, and whom to tell."""
         while self._pending:
             service, change = self._pending.popitem(last=False)
@@ -141,7 +141,7 @@ class PushService:
         self._telling = None
         return None
 
-    def tell(self, subscriber: Subscriber, change: Change, frames: list[bytes]) -> None:
+    def tell(self, subscriber: PushReceiver, change: TopicChange, frames: list[bytes]) -> None:
         """Give a change to a subscriber that is up to date, or note that this one is not."""
         if subscriber.behind or subscriber in self._half_told or not subscriber.can_take:
             key = change.topic.key
@@ -160,16 +160,16 @@ class PushService:
             service.key == key for service in self._pending
         )
 
-    def lacks(self, subscriber: Subscriber, key: ServiceKey) -> bool:
+    def lacks(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
         """Whether a subscriber has yet to be told something of a service."""
         return key in subscriber.behind or subscriber in self._half_told
 
-    def tell_again(self, subscriber: Subscriber, key: ServiceKey, known: LogPosition) -> None:
+    def tell_again(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
         """Tell a subscriber a service from a position on, all of it from the origin."""
         subscriber.behind.setdefault(key, known)
         subscriber.lacks()
 
-    def _encode_change(self, change: Change) -> list[bytes]:
+    def _encode_change(self, change: TopicChange) -> list[bytes]:
         key = change.topic.key
         state = self._registry.state_of(key)
         epoch, _ = position_at(state, change.revision)
@@ -197,7 +197,7 @@ class PushService:
     # --- subscribers -----------------------------------------------------------------------
 
     def subscribe(
-        self, subscriber: Subscriber, target: Target, known: dict[ServiceKey, LogPosition]
+        self, subscriber: PushReceiver, target: Target, known: dict[ServiceKey, LogPosition]
     ) -> None:
         """Add a subscription. Call `catch_up` for the subscriber afterwards.
 
@@ -238,7 +238,7 @@ class PushService:
         return filter(target.matches, directory.part(target.reach).matching(target.pattern))
 
     def _known_within(
-        self, reach: Reach, subscriber: Subscriber, known: dict[ServiceKey, LogPosition]
+        self, reach: Reach, subscriber: PushReceiver, known: dict[ServiceKey, LogPosition]
     ) -> dict[ServiceKey, LogPosition]:
         """Return what a subscriber knows within a reach, and have it told that the rest is gone.
 
@@ -256,19 +256,19 @@ class PushService:
             self._half_told[subscriber] = frames[::-1] + self._half_told.get(subscriber, [])
         return readable
 
-    def unsubscribe(self, subscriber: Subscriber, target: Target) -> None:
+    def unsubscribe(self, subscriber: PushReceiver, target: Target) -> None:
         """Drop a subscription."""
         self.subscriptions.remove(subscriber, target)
         self.applied.unsubscribed(subscriber, target)
 
-    def forget(self, subscriber: Subscriber, targets: Iterable[Target]) -> None:
+    def forget(self, subscriber: PushReceiver, targets: Iterable[Target]) -> None:
         """Drop everything of a subscriber that is gone."""
         for target in targets:
             self.subscriptions.remove(subscriber, target)
         self._half_told.pop(subscriber, None)
         subscriber.behind.clear()
 
-    def catch_up(self, subscriber: Subscriber) -> bool:
+    def catch_up(self, subscriber: PushReceiver) -> bool:
         """Tell a subscriber some of what it lacks; return whether it could take more now."""
         # Looked up once: the front of a dict that is emptied from the front gets slow to find.
         lacking = list(islice(subscriber.behind, limits.CATCH_UP_SLICE))
@@ -301,7 +301,7 @@ class PushService:
 
     # --- shards come and go ----------------------------------------------------------------
 
-    def suspend(self, state: ShardState, untold: list[Change]) -> None:
+    def suspend(self, state: ShardState, untold: list[TopicChange]) -> None:
         """Tell nothing of a shard from now on, but remember what its followers know."""
         shard = state.shard
         has_audience = self.subscriptions.has_audience
@@ -334,7 +334,7 @@ class PushService:
         keys = dict.fromkeys(self.subscriptions.exact_in(state.shard))
         keys.update(dict.fromkeys(away.known))
         keys.update({each.key: None for each in state.all_topics() if each.documents})
-        lacking: dict[Subscriber, None] = {}
+        lacking: dict[PushReceiver, None] = {}
         for key in keys:
             known = away.known.get(key, away.position)
             for subscriber in self.subscriptions.audience(key):

@@ -36,7 +36,7 @@ from ssgovern.registry.events import RecentEvents
 from ssgovern.registry.session_counts import shards_of
 from ssgovern.registry.sessions import Connection, Session, SessionTable
 from ssgovern.registry.state import ShardState
-from ssgovern.registry.topics import Change
+from ssgovern.registry.topics import TopicChange
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import checks, sizes
 from ssgovern.service.directories import Directories
@@ -73,7 +73,7 @@ class Proposer(Protocol):
 class Followers(Protocol):
     """Who follows what changes in shards, and has to know when a state is replaced."""
 
-    def suspend(self, state: ShardState, untold: list[Change]) -> None:
+    def suspend(self, state: ShardState, untold: list[TopicChange]) -> None:
         """A state goes away. Nothing of its shard may be told until it is resumed.
 
         `untold` are its last changes, which were not offered.
@@ -577,9 +577,9 @@ class RegistryService:
             proposal.epoch, proposal.revision, proposal.record
         )
 
-    def take_changes(self, shards: Iterable[ShardId]) -> list[Change]:
+    def take_changes(self, shards: Iterable[ShardId]) -> list[TopicChange]:
         """Return what changed in these shards and bring the directory up to date."""
-        changes: list[Change] = []
+        changes: list[TopicChange] = []
         for shard in shards:
             state = self._states[shard]
             if state.emptied:

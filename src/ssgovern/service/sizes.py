@@ -12,10 +12,10 @@ from ssgovern.model import ServiceKey
 from ssgovern.registry.entries import own_document, owned_by
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import native_pb2
-from ssgovern.wire.records import Registered
+from ssgovern.wire.records import InstanceToRegister
 
 
-def check_registered(state: ShardState, record: Registered) -> None:
+def check_registered(state: ShardState, record: InstanceToRegister) -> None:
     """Raise LimitExceededError if there is no room for an instance.
 
     A process that was restarted may come back while its session before is still there.

@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 import sys
 
-from ssgovern.sim.cluster_mutants import CLUSTER_MUTANTS
-from ssgovern.sim.cluster_scenario import FAULTS
-from ssgovern.sim.harness import Result
-from ssgovern.sim.mutants import MUTANTS
+from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS
+from ssgovern.sim.cluster.scenario import FAULTS
+from ssgovern.sim.single.harness import Result
+from ssgovern.sim.single.mutants import MUTANTS
 from ssgovern.sim.swarm import Mode, Task, Totals, run_seed, run_swarm, wall_s
 
 # What a long run has to have seen, or it proves less than it says.

@@ -11,10 +11,10 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
-from ssgovern.sim import cluster_mutants
-from ssgovern.sim.cluster_harness import simulate_cluster
-from ssgovern.sim.harness import Result, simulate
-from ssgovern.sim.mutants import HONEST, MUTANTS
+from ssgovern.sim.cluster import mutants as cluster_mutants
+from ssgovern.sim.cluster.harness import simulate_cluster
+from ssgovern.sim.single.harness import Result, simulate
+from ssgovern.sim.single.mutants import HONEST, MUTANTS
 
 
 class Mode(Enum):

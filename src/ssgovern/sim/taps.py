@@ -13,8 +13,8 @@ import asyncio
 from collections.abc import Callable
 from types import ModuleType, TracebackType
 
-from ssgovern.sim.loop import SimLoop
-from ssgovern.sim.process import Process
+from ssgovern.sim.world.loop import SimLoop
+from ssgovern.sim.world.process import Process
 
 Method = Callable[..., object]
 """A method with its object as first argument."""

@@ -19,7 +19,7 @@ _CERTIFICATE = b"-----BEGIN CERTIFICATE-----"
 _KEY = b"PRIVATE KEY-----"
 
 
-class Shown(NamedTuple):
+class OwnCertificate(NamedTuple):
     """The certificate, with what leads to its CA, and the key of this side: paths of files."""
 
     cert: str
@@ -43,7 +43,7 @@ def marks_of(paths: Iterable[str]) -> Marks:
     return tuple(found)
 
 
-def dialling_context(ca: str | None, shown: Shown | None) -> ssl.SSLContext:
+def dialling_context(ca: str | None, shown: OwnCertificate | None) -> ssl.SSLContext:
     """Return what is demanded of who answers: a certificate of this CA (None: of the system's)
     for the name that was dialled. `shown` is this side's own."""
     if ca is not None:
@@ -58,7 +58,7 @@ def dialling_context(ca: str | None, shown: Shown | None) -> ssl.SSLContext:
     return context
 
 
-def pinned_context(leaf: str, shown: Shown) -> ssl.SSLContext:
+def pinned_context(leaf: str, shown: OwnCertificate) -> ssl.SSLContext:
     """Return a context that accepts nobody but who has the key of one certificate, in PEM form.
 
     It needs no name and no CA: to have that key is to be who is meant.
@@ -73,7 +73,7 @@ def pinned_context(leaf: str, shown: Shown) -> ssl.SSLContext:
 
 
 def listening_context(
-    shown: Shown, ca: str | None, demand: ssl.VerifyMode = ssl.CERT_NONE
+    shown: OwnCertificate, ca: str | None, demand: ssl.VerifyMode = ssl.CERT_NONE
 ) -> ssl.SSLContext:
     """Return what is shown to who dials, and what is demanded: a certificate of this CA, or none.
 
@@ -97,7 +97,7 @@ def listening_context(
     return context
 
 
-def _show(context: ssl.SSLContext, shown: Shown) -> None:
+def _show(context: ssl.SSLContext, shown: OwnCertificate) -> None:
     _check_pem("cert", shown.cert, _CERTIFICATE)
     key = _check_pem("key", shown.key, _KEY)
     if b"ENCRYPTED" in key:

@@ -17,7 +17,7 @@ RULES = 1
 """The newest rules by which this version applies entries, see `Record.rules`."""
 
 
-class Registered:
+class InstanceToRegister:
     """An instance asked to be registered. `instance` is encoded, as the client sent it."""
 
     __slots__ = (
@@ -66,12 +66,12 @@ class Registered:
         return f"<Registered {self.key} {self.instance_id}>"
 
 
-Record = Registered | log_pb2.Record
+Record = InstanceToRegister | log_pb2.Record
 
 
 def encode_record(record: Record) -> bytes:
     """Return the body of the log entry that says this."""
-    if not isinstance(record, Registered):
+    if not isinstance(record, InstanceToRegister):
         return encode(record)
     if record.condition is None:
         return registered_record(
@@ -97,16 +97,16 @@ def decode_record(body: bytes) -> Record:
     return _registered_of(raw) if raw.HasField("registered") else log_pb2.Record.FromString(body)
 
 
-def registered_of(record: log_pb2.Record) -> Registered:
+def registered_of(record: log_pb2.Record) -> InstanceToRegister:
     """Return the plain form of a record that is a registration."""
     return _registered_of(raw_pb2.RawRecord.FromString(encode(record)))
 
 
-def _registered_of(raw: raw_pb2.RawRecord) -> Registered:
+def _registered_of(raw: raw_pb2.RawRecord) -> InstanceToRegister:
     registered = raw.registered
     instance = registered.instance
     said = raw_pb2.RawInstance.FromString(instance)
-    return Registered(
+    return InstanceToRegister(
         _key_of(registered.service),
         said.id,
         instance,

@@ -20,20 +20,20 @@ from scenes import Stage, check, scenarios
 
 from ssgovern.controller.codec import decode_record, encode_record
 from ssgovern.controller.controller import Controller
-from ssgovern.controller.nodes import Registration
+from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest
 from ssgovern.controller.requests import Unclean, decide_requests
 from ssgovern.controller.rules import Decision
-from ssgovern.controller.state import ClusterState, Settings
+from ssgovern.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.sim.controller_scale import TameCluster
+from ssgovern.sim.cores.controller_scale import TameCluster
 
 
 class LoggedCluster(TameCluster):
     """A tame cluster that keeps its log, so that another controller can replay it."""
 
-    def __init__(self, settings: Settings, shards: int) -> None:
+    def __init__(self, settings: ClusterSettings, shards: int) -> None:
         super().__init__(settings, shards)
         self.founded = self.controller.state.copy()
         self.log: list[bytes] = []
@@ -63,7 +63,7 @@ class ControllerStage(Stage):
 
     def __init__(self) -> None:
         super().__init__()
-        self.cluster = LoggedCluster(Settings(), 2)
+        self.cluster = LoggedCluster(ClusterSettings(), 2)
 
     def run(self, line: str) -> None:
         try:
@@ -75,7 +75,7 @@ class ControllerStage(Stage):
         self.cluster.state.validate()
 
     def do_cluster(self, **options: str) -> None:
-        settings = Settings(
+        settings = ClusterSettings(
             copies=int(options.get("copies", 3)),
             min_in_sync=int(options.get("min", 1)),
             moves_max=int(options.get("moves", 8)),
@@ -88,7 +88,7 @@ class ControllerStage(Stage):
 
     def do_start(self, number: str, damaged: str = "", address: str = "") -> None:
         node = self.cluster.state.nodes[NodeId(int(number))]
-        asked = Registration(
+        asked = NodeRegistration(
             node.id,
             node.name,
             address or node.address,

@@ -32,8 +32,8 @@ from ssgovern.replication.messages import (
     ProposeInSync,
 )
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
-from ssgovern.sim.replication_controller import CONTROLLER, ModelController, Parcel
-from ssgovern.sim.replication_model import Cluster, Cores, Truth
+from ssgovern.sim.cores.replication_controller import CONTROLLER, ModelController, Parcel
+from ssgovern.sim.cores.replication_model import Cluster, Cores, Truth
 
 PARCELS_MAX = 5_000
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from ssgovern.node.cluster_node import ClusterNode
-from ssgovern.node.config import (
+from ssgovern.node.config.keys import (
     AccessConfig,
     ClusterConfig,
     ListenConfig,
     NodeConfig,
     ServerConfig,
 )
-from ssgovern.node.recovery import Progress
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.node.shards.recovery import StartProgress
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 CANDIDATES = "1@n1:7420,2@n2:7420,3@n3:7420"
 HASH = "0123456789:" + "ab" * 32
@@ -34,7 +34,7 @@ def test_a_cluster_is_founded_only_if_somebody_can_use_it(hash_: str) -> None:
             access=AccessConfig(admin_token_hash=hash_),
         )
 
-        def on_progress(progress: Progress) -> None:
+        def on_progress(progress: StartProgress) -> None:
             said[number] = progress.what
 
         async def run(runtime: SimRuntime) -> None:

@@ -6,13 +6,13 @@ import asyncio
 
 import pytest
 
+from ssgovern.client.following.subscription import PrefixSubscription
 from ssgovern.client.registry import Registry, connect
-from ssgovern.client.subscription import PrefixSubscription
 from ssgovern.errors import UnavailableError
-from ssgovern.node.config import ListenConfig, ServerConfig
+from ssgovern.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.node.node import Node
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 CONFIG = ServerConfig(listen=ListenConfig(host="0.0.0.0", insecure=True))
 

@@ -22,11 +22,11 @@ from nodes import (
 
 from ssgovern.api.native.access import GUARDS, guarded
 from ssgovern.api.native.server import NativeServer
-from ssgovern.client.access import TokenUses, merged_uses
+from ssgovern.client.operating.access import TokenUses, merged_uses
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.service.access import token_hash
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import access_pb2, model_pb2, native_pb2

@@ -13,7 +13,7 @@ from test_access_native import command, new_token, set_up
 import ssgovern
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import access_pb2, native_pb2

@@ -16,8 +16,8 @@ from ssgovern.errors import (
     PermissionDeniedError,
     RevisionConflictError,
 )
-from ssgovern.node.config import ConfigurationConfig
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.node.config.keys import ConfigurationConfig
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 

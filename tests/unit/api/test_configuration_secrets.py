@@ -20,8 +20,8 @@ from ssgovern.errors import (
     PermissionDeniedError,
     UnavailableError,
 )
-from ssgovern.node.config import ConfigurationConfig, ServerConfig
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.node.config.keys import ConfigurationConfig, ServerConfig
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2
 
 OLD, NEW = "0a" * 32, "0b" * 32

@@ -16,7 +16,7 @@ from web import in_loop
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.front import Front
+from ssgovern.api.http.port.app import Front
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import native_pb2

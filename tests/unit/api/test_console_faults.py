@@ -7,7 +7,7 @@ from guarded import Guarded, bearer
 
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.console.faults import fault
-from ssgovern.api.http.front import Front
+from ssgovern.api.http.port.app import Front
 from ssgovern.controller.access import (
     AccessCommand,
     AccessState,

@@ -11,8 +11,8 @@ from ssgovern.api.http.console.people import audit
 from ssgovern.api.http.console.words import LANGUAGES, Language
 from ssgovern.api.native.access import GUARDS
 from ssgovern.api.native.audit import name_of
-from ssgovern.client.auditing import AuditPage
-from ssgovern.client.observed import ClusterFact, Event, EventKind, EventPage
+from ssgovern.client.operating.audit import AuditPage
+from ssgovern.client.operating.observed import ClusterFact, Event, EventKind, EventPage
 from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.wire.pb import native_pb2
 

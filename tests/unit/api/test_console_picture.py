@@ -15,7 +15,7 @@ from ssgovern.api.http.console.look import looks
 from ssgovern.api.http.console.picture import Picture
 from ssgovern.api.http.console.recalled import Instances, Recalled
 from ssgovern.api.http.console.views import Asked, services
-from ssgovern.client.auditing import AuditPage
+from ssgovern.client.operating.audit import AuditPage
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.runtime.tasks import TaskGroup

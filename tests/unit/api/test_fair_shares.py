@@ -25,7 +25,7 @@ def test_a_token_leaves_room_for_streams_of_others() -> None:
 
     async def run() -> None:
         site = Guarded()
-        site.front.desk.watches._shares.room = 18
+        site.front.context.watches._shares.room = 18
         async with serving(site) as port:
             port.change("a")
             greedy, other = (

@@ -11,12 +11,12 @@ from guarded import BODY, HASH, ORDERS, ROLES, SECRET, Guarded, PlainPasswords, 
 from web import Site
 
 from ssgovern import limits
-from ssgovern.api.http.attempts import Attempts
-from ssgovern.api.http.auth import Gate
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.front import Front
 from ssgovern.api.http.operation import Operation
 from ssgovern.api.http.operations import OPERATIONS
+from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.attempts import Attempts
+from ssgovern.api.http.port.auth import Gate
 from ssgovern.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.errors import ErrorCode, TooManyAttemptsError
 from ssgovern.model import Reach, ServiceKey, shard_of

@@ -18,12 +18,12 @@ from web import FarNodes, Site
 
 from ssgovern import limits
 from ssgovern.api.http import bodies
-from ssgovern.api.http.front import Front
-from ssgovern.api.http.listing import glob_matches
+from ssgovern.api.http.endpoints.listing import glob_matches
 from ssgovern.api.http.openapi import openapi_document
 from ssgovern.api.http.operation import Operation
 from ssgovern.api.http.operations import DOCUMENT_PATH, OPERATIONS
-from ssgovern.api.http.outside import Outside
+from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.proxies import Outside
 from ssgovern.api.http.problems import STATUSES
 from ssgovern.errors import DeadlineExceededError, ErrorCode
 from ssgovern.model import NodeId, ServiceKey, shard_of

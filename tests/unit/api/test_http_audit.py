@@ -6,9 +6,9 @@ import httpx
 import pytest
 from guarded import BODY, HASH, ORDERS, Guarded, bearer
 
-from ssgovern.api.http.auth import CSRF_HEADER
-from ssgovern.client.auditing import AuditPage
-from ssgovern.client.subscribers import Subscriber
+from ssgovern.api.http.port.auth import CSRF_HEADER
+from ssgovern.client.operating.audit import AuditPage
+from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.controller.access import AccessState, Grant, Role, Token
 from ssgovern.wire.pb import native_pb2
 

@@ -89,7 +89,7 @@ def test_one_item_is_waited_for() -> None:
             assert await ask(0, "10ms") is None
             assert port.status == 304
             waiting = asyncio.ensure_future(ask(0, "30s"))
-            await until(lambda: len(port.site.front.desk.watches) == 1)
+            await until(lambda: len(port.site.front.context.watches) == 1)
             site.publish("1", key=item("shop-a"))
             tell(site)
             assert (await waiting)["content"] == "1"

@@ -21,7 +21,7 @@ from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.console.live import difference
 from ssgovern.api.http.console.look import View, count, dom_id, size, span
 from ssgovern.api.http.console.words import LANGUAGES, WORDS, language_of
-from ssgovern.api.http.front import Front
+from ssgovern.api.http.port.app import Front
 from ssgovern.client.registry import Registry
 from ssgovern.errors import UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId

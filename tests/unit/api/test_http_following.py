@@ -15,10 +15,11 @@ from waiting import until
 from web import FarNodes, Site, in_loop
 
 from ssgovern import limits
-from ssgovern.api.http import bodies, following
+from ssgovern.api.http import bodies
 from ssgovern.api.http.answers import Stream
-from ssgovern.api.http.asked import EVENTS_MEDIA_TYPE, TIME_EXTENSION, Asked
-from ssgovern.api.http.asks import ChangesQuery
+from ssgovern.api.http.endpoints import following
+from ssgovern.api.http.parameters import ChangesQuery
+from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, TIME_EXTENSION, ApiRequest
 from ssgovern.client.values import Change
 from ssgovern.errors import DeadlineExceededError
 from ssgovern.model import SHARDS, NodeId, ServiceKey, ShardId, shard_of
@@ -156,7 +157,7 @@ def test_who_waits_is_answered_with_the_next_change() -> None:
 
         first = await wait("", "30s")
         waiting = asyncio.ensure_future(wait(first["position"], "30s"))
-        await until(lambda: len(port.site.front.desk.watches) == 1)
+        await until(lambda: len(port.site.front.context.watches) == 1)
         port.change("x", key=ORDERS)
         port.change("b", key=PAY[1])
         found = await waiting
@@ -207,7 +208,7 @@ def test_who_reads_slowly_is_given_time_for_each_event() -> None:
     for key in PAY:
         site.register("a", key=key)
     given: list[int] = []
-    asked = Asked(
+    asked = ApiRequest(
         path={"namespace": "prod"},
         query=ChangesQuery(),
         headers={"accept": EVENTS_MEDIA_TYPE},
@@ -215,7 +216,7 @@ def test_who_reads_slowly_is_given_time_for_each_event() -> None:
     )
 
     async def body() -> None:
-        stream = await following.services(site.front.desk, asked)
+        stream = await following.services(site.front.context, asked)
         assert isinstance(stream, Stream)
         async for event in stream.events:
             if event.startswith(b"event: current"):

@@ -13,9 +13,9 @@ from waiting import until
 from web import FarNodes, Site, in_loop
 
 from ssgovern import limits
-from ssgovern.api.http.outside import Outside
-from ssgovern.api.http.room import Room
-from ssgovern.api.http.server import Bounds, HttpServer
+from ssgovern.api.http.port.connection_limits import Room
+from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.errors import ClosedError
 from ssgovern.node.http import HttpPort
 from ssgovern.wire.frames import MessageType
@@ -132,10 +132,10 @@ def test_a_stream_ends_with_its_connection_also_if_more_was_asked_for() -> None:
         reader, writer = await port.connect()
         writer.write(STREAM + LIVE)
         await reader.readuntil(b"event: snapshot")
-        assert len(port.site.front.desk.watches) == 1
+        assert len(port.site.front.context.watches) == 1
         writer.close()
         async with asyncio.timeout(2.0):
-            await until(lambda: len(port.site.front.desk.watches) == 0)
+            await until(lambda: len(port.site.front.context.watches) == 0)
 
     on_port(body)
 

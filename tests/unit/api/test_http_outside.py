@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.api.http.outside import Outside
+from ssgovern.api.http.port.proxies import Outside
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.origins import origin_of
-from ssgovern.node.config_values import networks
+from ssgovern.node.config.values import networks
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from waiting import until
 from web import in_loop
 
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.front import Front
+from ssgovern.api.http.port.app import Front
 from ssgovern.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.errors import ErrorCode
 
@@ -98,7 +98,7 @@ def test_who_waits_for_one_answer_is_refused_when_the_right_is_gone() -> None:
         at = site.rig.registry.state_of(ORDERS).position
         target = f"{SERVICE}?after={at.epoch}.{at.revision}&wait=30s"
         waiting = asyncio.ensure_future(port.ask(target, shown("reader")))
-        await until(lambda: len(site.front.desk.watches) == 1)
+        await until(lambda: len(site.front.context.watches) == 1)
         change_rights(site, {})
         async with asyncio.timeout(AT_ONCE_S):
             said = json.loads(await (await waiting).read())
@@ -149,7 +149,7 @@ def test_who_waits_for_many_services_begins_again_with_other_rights() -> None:
         first = json.loads(await (await port.ask(CHANGES, shown("reader"))).read())
         again = f"{CHANGES}?wait=30s&after={first['position']}"
         waiting = asyncio.ensure_future(port.ask(again, shown("reader")))
-        await until(lambda: len(site.front.desk.watches) == 1)
+        await until(lambda: len(site.front.context.watches) == 1)
         port.change("a", key=BILLING)
         change_rights(site, {"reader": "some"}, Grant("prod", "default/*", ("read",)))
         async with asyncio.timeout(AT_ONCE_S):
@@ -168,9 +168,9 @@ def test_who_hangs_up_does_not_wait_on() -> None:
         target = f"{SERVICE}?after=1.0&wait=30s"
         waiting = asyncio.ensure_future(port.ask(target, shown("reader")))
         async with asyncio.timeout(AT_ONCE_S):
-            await until(lambda: len(site.front.desk.watches) == 1)
+            await until(lambda: len(site.front.context.watches) == 1)
             port.hang_up()
-            await until(lambda: len(site.front.desk.watches) == 0)
+            await until(lambda: len(site.front.context.watches) == 0)
         with pytest.raises(asyncio.IncompleteReadError):
             await waiting
 

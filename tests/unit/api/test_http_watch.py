@@ -76,7 +76,7 @@ def test_who_waits_is_answered_when_the_service_changes() -> None:
         now = port.site.rig.registry.state_of(ORDERS)
         after = f"{now.position.epoch}.{now.position.revision}"
         waiting = asyncio.ensure_future(port.ask(f"{SERVICE}?after={after}&wait=30s"))
-        await until(lambda: len(port.site.front.desk.watches) == 1)
+        await until(lambda: len(port.site.front.context.watches) == 1)
         port.change("b")
         told = json.loads(await (await waiting).read())
         assert ids(told) == ["a", "b"]
@@ -338,12 +338,12 @@ def test_there_are_only_so_many_streams() -> None:
     """One more is told why not, and when to come again; one that ends makes room."""
 
     async def body(port: Port) -> None:
-        port.site.front.desk.watches._shares.room = 2
+        port.site.front.context.watches._shares.room = 2
         for _ in range(2):
             await (await port.stream()).next()
         assert await why_not_now(port) == ErrorCode.OVERLOADED
         port.hang_up()
-        await until(lambda: len(port.site.front.desk.watches) == 0, 5)
+        await until(lambda: len(port.site.front.context.watches) == 0, 5)
         await (await port.stream()).next()
 
     on_port(body)

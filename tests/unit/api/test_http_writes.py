@@ -14,8 +14,9 @@ from rig import Answer, Wire
 from web import Site
 
 from ssgovern import limits
-from ssgovern.api.http import bodies, leases
-from ssgovern.client.subscribers import Subscriber
+from ssgovern.api.http import bodies
+from ssgovern.api.http.endpoints import leases
+from ssgovern.client.operating.subscribers import Subscriber
 from ssgovern.errors import ErrorCode, OutcomeUnknownError
 from ssgovern.model import LogPosition, session_id_of, shard_of
 from ssgovern.wire.codec import key_to_wire

@@ -12,7 +12,7 @@ from nodes import Raw, RefusedError, Stage, for_real, simulate
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.client.observed import Event, EventKind
+from ssgovern.client.operating.observed import Event, EventKind
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.wire.frames import MessageType

@@ -10,7 +10,7 @@ from guarded import Guarded, bearer
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.front import Front
+from ssgovern.api.http.port.app import Front
 from ssgovern.controller.access import AccessChange, User, decide_access
 from ssgovern.controller.access_codec import command_from_wire
 from ssgovern.errors import ErrorCode
@@ -54,22 +54,22 @@ class Desk(Guarded):
 
 
 @pytest.fixture
-def desk() -> Desk:
+def context() -> Desk:
     return Desk()
 
 
-def test_a_new_password_ends_every_log_in(desk: Desk) -> None:
+def test_a_new_password_ends_every_log_in(context: Desk) -> None:
     """Whoever has no right to anything may do it, too; the old password and what it opened are
     over, and the audit says who did it and no secret."""
-    desk.access.replace(desk.access.state.changed(AccessChange(users=(User("ann", OLD),))))
-    here, elsewhere = desk.logged_in(), desk.logged_in()
-    assert desk.ask("/me/password", headers=here).status_code == 200
-    assert desk.change(here).status_code == 204
+    context.access.replace(context.access.state.changed(AccessChange(users=(User("ann", OLD),))))
+    here, elsewhere = context.logged_in(), context.logged_in()
+    assert context.ask("/me/password", headers=here).status_code == 200
+    assert context.change(here).status_code == 204
     for headers in (here, elsewhere):
-        assert desk.ask("/me/password", headers=headers).status_code == 401
-    assert desk.log_in("ann", OLD).status_code == 401
-    assert desk.log_in("ann", NEW).status_code == 303
-    page = desk.audit.page(native_pb2.AuditRequest())
+        assert context.ask("/me/password", headers=headers).status_code == 401
+    assert context.log_in("ann", OLD).status_code == 401
+    assert context.log_in("ann", NEW).status_code == 303
+    page = context.audit.page(native_pb2.AuditRequest())
     entry = next(each for each in page.entries if each.target == PATH)
     assert (entry.who, entry.outcome) == ("ann", "ok")
     assert [(each.name, each.after) for each in entry.changes] == [("password", "a new one")]
@@ -87,28 +87,30 @@ def test_a_new_password_ends_every_log_in(desk: Desk) -> None:
     ],
     ids=["nobody", "a token", "a token of an admin", "a cookie alone", "another site"],
 )
-def test_only_who_logged_in_changes_it(shown: dict[str, str], status: int, desk: Desk) -> None:
+def test_only_who_logged_in_changes_it(shown: dict[str, str], status: int, context: Desk) -> None:
     """Programs have no password, and no other site's page changes anybody's."""
     is_user = shown.keys() & {"x-csrf-token", "origin"}
-    assert desk.change({**(desk.logged_in() if is_user else {}), **shown}).status_code == status
-    assert desk.access.password_hash("ann") == OLD
+    assert (
+        context.change({**(context.logged_in() if is_user else {}), **shown}).status_code == status
+    )
+    assert context.access.password_hash("ann") == OLD
 
 
-def test_the_current_password_has_to_be_right(desk: Desk) -> None:
+def test_the_current_password_has_to_be_right(context: Desk) -> None:
     """Whoever finds the page open guesses no better than at the log-in: it is the same count."""
-    headers = desk.logged_in()
+    headers = context.logged_in()
     for _ in range(limits.HTTP_LOGIN_FAILURES_MAX):
-        answer = desk.change(headers, current="a guess")
+        answer = context.change(headers, current="a guess")
         assert (answer.status_code, answer.json()["fields"]["field"]) == (400, "current")
-    assert desk.change(headers).json()["code"] == ErrorCode.TOO_MANY_ATTEMPTS
-    assert desk.log_in().status_code == 429
-    desk.now_ms += limits.HTTP_LOGIN_PAUSE_MS_MAX
-    assert desk.change(headers).status_code == 204
+    assert context.change(headers).json()["code"] == ErrorCode.TOO_MANY_ATTEMPTS
+    assert context.log_in().status_code == 429
+    context.now_ms += limits.HTTP_LOGIN_PAUSE_MS_MAX
+    assert context.change(headers).status_code == 204
 
 
 @pytest.mark.parametrize("new", ["", "short", "x" * 300])
-def test_the_new_one_obeys_the_rules(new: str, desk: Desk) -> None:
+def test_the_new_one_obeys_the_rules(new: str, context: Desk) -> None:
     """Those of every password; that is said before the current one is looked at."""
-    answer = desk.change(desk.logged_in(), new=new)
+    answer = context.change(context.logged_in(), new=new)
     assert (answer.status_code, answer.json()["fields"]["field"]) == (400, "password")
-    assert desk.passwords.asked == 1
+    assert context.passwords.asked == 1

@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from ssgovern import limits
-from ssgovern.api.native.places import Places
+from ssgovern.api.native.connection_limits import Places
 from ssgovern.errors import OverloadedError
 
 

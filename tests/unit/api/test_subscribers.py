@@ -10,7 +10,7 @@ from nodes import Stage, simulate
 import ssgovern
 from ssgovern.errors import ErrorCode
 from ssgovern.model import Status
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import applied_pb2

@@ -12,10 +12,10 @@ from ssgovern.cli.app import app
 from ssgovern.controller.access import AccessState
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.model import NodeId
-from ssgovern.node.access_passwords import Passwords
-from ssgovern.node.access_store import load
-from ssgovern.node.config_load import load_config
-from ssgovern.node.identity import Identity, create
+from ssgovern.node.access.passwords import Passwords
+from ssgovern.node.access.store import load
+from ssgovern.node.config.load import load_config
+from ssgovern.node.membership.identity import Identity, create
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service.access import Access
 

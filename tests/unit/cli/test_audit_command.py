@@ -14,11 +14,11 @@ from processes import free_port
 
 import ssgovern
 from ssgovern import limits
+from ssgovern.cli.admin.audit import line_of
 from ssgovern.cli.app import app
-from ssgovern.cli.audit import line_of
-from ssgovern.client.auditing import AuditNews
+from ssgovern.client.operating.audit import AuditNews
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.node.config import HttpConfig, config_keys
+from ssgovern.node.config.keys import HttpConfig, config_keys
 from ssgovern.service.access import Principal
 from ssgovern.wire.pb import native_pb2
 

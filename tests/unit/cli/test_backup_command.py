@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, cast
 import pytest
 from click.testing import CliRunner
 
-from ssgovern.cli.backup import access_text, back_up, backup, read_shard
-from ssgovern.cli.stopped import Stopped
+from ssgovern.cli.files.backup import access_text, back_up, backup, read_shard
+from ssgovern.cli.files.stopped import Stopped
 from ssgovern.client.values import ShardPiece
 from ssgovern.errors import (
     ConfigError,
@@ -24,7 +24,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import LogPosition
-from ssgovern.sim.disk import DiskImage, SimDisk
+from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.storage.backup import BackupWriter, Manifest
 from ssgovern.wire.pb import access_pb2, native_pb2
 

@@ -9,7 +9,7 @@ import pytest
 from processes import free_port
 from waiting import until
 
-from ssgovern.cli.checks import HttpCheck, Pace, Readiness, follow, parse_check
+from ssgovern.cli.run.checks import HttpCheck, Pace, Readiness, follow, parse_check
 
 
 @pytest.mark.parametrize(

@@ -13,10 +13,10 @@ from cluster_that_answers import FakeCluster
 from google.protobuf.message import Message
 
 from ssgovern.cli.app import app
-from ssgovern.cli.cluster_join import id_in, toml_of, write_new
+from ssgovern.cli.cluster.join import id_in, toml_of, write_new
 from ssgovern.errors import ConfigError, InvalidArgumentError, PermissionDeniedError
-from ssgovern.node.config import config_keys
-from ssgovern.node.config_load import load_config
+from ssgovern.node.config.keys import config_keys
+from ssgovern.node.config.load import load_config
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ssgovern.cli.cluster import unclean_warning
-from ssgovern.cli.cluster_view import (
+from ssgovern.cli.cluster.command import unclean_warning
+from ssgovern.cli.cluster.view import (
     candidate_rows,
     facts_of,
     health_of,

@@ -15,8 +15,8 @@ from ssgovern.capabilities.configuration.commands.transfer import copy, export_i
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target
 from ssgovern.errors import InvalidArgumentError, NotFoundError
-from ssgovern.node.config import ConfigurationConfig
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.node.config.keys import ConfigurationConfig
+from ssgovern.sim.world.runtime import SimRuntime
 
 COPY = {"every": False, "to_namespace": None, "to_group": None, "dry_run": False, "comment": ""}
 IMPORT = {

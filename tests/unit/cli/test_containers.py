@@ -20,8 +20,8 @@ from pods import manifests
 
 import ssgovern
 from ssgovern.cli.app import Program, app
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.config_load import load_config
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.load import load_config
 
 ROOT = Path(__file__).parents[3]
 DOCKERFILE = ROOT / "Dockerfile"

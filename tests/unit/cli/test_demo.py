@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from ssgovern.cli.demo_cluster import NODES_MAX, configurations
-from ssgovern.cli.demo_parts import HOST, free_ports
+from ssgovern.cli.demo.cluster import NODES_MAX, configurations
+from ssgovern.cli.demo.steps import HOST, free_ports
 from ssgovern.errors import ConfigError
-from ssgovern.node.config_load import load_config
+from ssgovern.node.config.load import load_config
 
 
 @pytest.mark.parametrize("count", range(2, NODES_MAX + 1))

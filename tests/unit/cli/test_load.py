@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.cli.load import LoadConnection, LoadSession, Run, reads, workload
+from ssgovern.cli.bench.load import LoadConnection, LoadSession, Run, reads, workload
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.wire.pb import model_pb2
 

@@ -13,11 +13,11 @@ from nodes import Stage, for_real
 import ssgovern
 import ssgovern.blocking
 from ssgovern import EventKind
+from ssgovern.cli.admin.activity import _line
 from ssgovern.cli.app import app
-from ssgovern.cli.observing import _line
-from ssgovern.client.observed import Event, FieldChange
+from ssgovern.client.operating.observed import Event, FieldChange
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.node.config import config_keys
+from ssgovern.node.config.keys import config_keys
 
 
 def call(address: str, *arguments: str) -> Result:

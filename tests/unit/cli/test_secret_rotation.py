@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.cli.cluster_secret import Asked, next_step
+from ssgovern.cli.cluster.secret import Asked, next_step
 
 FILE = "/etc/ss-govern/cluster.secret"
 

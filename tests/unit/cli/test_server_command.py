@@ -13,10 +13,16 @@ from ssgovern.cli.app import app
 from ssgovern.cli.banner import banner
 from ssgovern.cli.server import StartProgressLine
 from ssgovern.model import NodeId
-from ssgovern.node.config import ClusterConfig, ListenConfig, NodeConfig, ServerConfig, config_keys
-from ssgovern.node.identity import Identity
-from ssgovern.node.node import Ready
-from ssgovern.node.recovery import Progress
+from ssgovern.node.config.keys import (
+    ClusterConfig,
+    ListenConfig,
+    NodeConfig,
+    ServerConfig,
+    config_keys,
+)
+from ssgovern.node.membership.identity import Identity
+from ssgovern.node.node import NodeReady
+from ssgovern.node.shards.recovery import StartProgress
 
 
 def check(*arguments: str, **environ: str) -> Result:
@@ -26,10 +32,10 @@ def check(*arguments: str, **environ: str) -> Result:
     return CliRunner().invoke(app, ["server", "--check", *arguments], env={**cleared, **environ})
 
 
-def ready(**fields: int) -> Ready:
+def ready(**fields: int) -> NodeReady:
     state = {"services": 0, "instances": 0, "sessions": 0, "entries_replayed": 0, **fields}
     identity = Identity(b"c" * 16, NodeId(1), b"u" * 16)
-    return Ready("127.0.0.1", 7420, identity, **state, recovery_s=1.25)
+    return NodeReady("127.0.0.1", 7420, identity, **state, recovery_s=1.25)
 
 
 def test_flags_win_over_environment_over_file(tmp_path: Path) -> None:
@@ -128,10 +134,10 @@ def test_recovery_shows_progress_only_if_it_takes_longer_than_a_second(
     """A quick start says nothing, a slow one how far it is; on a terminal the line goes away."""
     times = iter([0.0, 0.9, 1.5, 1.55])
     line = StartProgressLine(out, lambda: next(times))
-    line.on_progress(Progress("snapshots", 1, 2))
+    line.on_progress(StartProgress("snapshots", 1, 2))
     assert out.getvalue() == ""
-    line.on_progress(Progress("log", 1, 2))
-    line.on_progress(Progress("log", 2, 2))
+    line.on_progress(StartProgress("log", 1, 2))
+    line.on_progress(StartProgress("log", 2, 2))
     assert out.getvalue().endswith(shown)
     line.end()
     assert out.getvalue().endswith("\r\x1b[K" if out.isatty() else shown)
@@ -143,7 +149,7 @@ def test_waiting_for_others_is_said_once_for_each_thing_missing() -> None:
     line = StartProgressLine(out, lambda: 0.0)
     missing = "waiting for candidates 2 (10.0.0.2:7420: refused\x1b)"
     for what in (missing, missing, "waiting for the controller"):
-        line.on_progress(Progress(what, 0, 0))
+        line.on_progress(StartProgress(what, 0, 0))
     assert out.getvalue() == (
         "waiting for candidates 2 (10.0.0.2:7420: refused\\x1b)\nwaiting for the controller\n"
     )

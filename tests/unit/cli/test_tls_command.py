@@ -9,7 +9,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from ssgovern.cli.app import app
-from ssgovern.transport.tls_context import Shown, dialling_context, listening_context
+from ssgovern.transport.tls_context import OwnCertificate, dialling_context, listening_context
 
 
 def run(*arguments: str) -> Result:
@@ -26,7 +26,7 @@ def test_init_makes_a_ca_nodes_and_a_client_that_fit_together(tmp_path: Path) ->
         f"{name}.{kind}" for name in names for kind in ("pem", "key")
     )
     for name in ("node-1", "node-2"):
-        shown = Shown(str(out / f"{name}.pem"), str(out / f"{name}.key"))
+        shown = OwnCertificate(str(out / f"{name}.pem"), str(out / f"{name}.key"))
         listening_context(shown, str(out / "ca.pem"))
         dialling_context(str(out / "ca.pem"), shown)
     assert {(out / f"{name}.key").stat().st_mode & 0o777 for name in names} == {0o600}

@@ -9,7 +9,7 @@ from pathlib import Path
 from click.testing import CliRunner
 
 from ssgovern.cli.app import app
-from ssgovern.sim.disk import DiskImage, SimDisk
+from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.storage import LogEntry, Wal, cut_record, epoch_promise
 
 

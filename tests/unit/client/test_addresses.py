@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.client.addresses import Address, parse_addresses
+from ssgovern.client.connecting.addresses import Address, parse_addresses
 from ssgovern.errors import InvalidArgumentError
 
 

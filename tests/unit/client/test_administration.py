@@ -14,7 +14,7 @@ from ssgovern.errors import (
     ShardUnavailableError,
     UnavailableError,
 )
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 

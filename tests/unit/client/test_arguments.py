@@ -10,10 +10,10 @@ import pytest
 from stage import Stage, connect
 
 import ssgovern
-from ssgovern.client.addresses import Address, parse_addresses
-from ssgovern.client.credentials import token_of
+from ssgovern.client.connecting.addresses import Address, parse_addresses
+from ssgovern.client.connecting.credentials import token_of
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 
 Call = Callable[[Any], Coroutine[Any, Any, object]]
 

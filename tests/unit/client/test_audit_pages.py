@@ -10,9 +10,9 @@ from fake_cluster import ClusterStage
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.client.auditing import AuditNews, _places, _text, merged
+from ssgovern.client.operating.audit import AuditNews, _places, _text, merged
 from ssgovern.errors import InvalidArgumentError, ShuttingDownError
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 

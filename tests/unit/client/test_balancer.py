@@ -8,8 +8,8 @@ from collections import Counter
 import pytest
 from stage import instance
 
-from ssgovern.client.backoff import Backoff
-from ssgovern.client.balancer import AVOID_FIRST_S, AVOID_MOST_S, Balancer, Strategy
+from ssgovern.client.connecting.backoff import Backoff
+from ssgovern.client.following.balancer import AVOID_FIRST_S, AVOID_MOST_S, Balancer, Strategy
 from ssgovern.model import Instance, Status
 
 

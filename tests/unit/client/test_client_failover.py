@@ -19,7 +19,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import shard_of
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Frame, MessageType
 from ssgovern.wire.pb import native_pb2

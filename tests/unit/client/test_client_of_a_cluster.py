@@ -21,7 +21,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 
 # --- routes ------------------------------------------------------------------------------------

@@ -9,7 +9,7 @@ import pytest
 from certificates import Papers, ca
 
 import ssgovern
-from ssgovern.client.tls import FileDialler, dialler_of
+from ssgovern.client.connecting.tls import FileDialler, dialler_of
 
 
 @pytest.fixture

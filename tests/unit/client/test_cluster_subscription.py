@@ -12,7 +12,7 @@ from waiting import now, until
 
 from ssgovern.errors import PermissionDeniedError, ShardMovedError
 from ssgovern.model import SHARDS, ServiceKey, shard_of
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 
 ORDERS = key("orders")

@@ -8,7 +8,7 @@ from typing import cast
 
 import pytest
 
-from ssgovern.client.credentials import Answering, Credential, read_token
+from ssgovern.client.connecting.credentials import Answering, Credential, read_token
 from ssgovern.errors import (
     HelloRequiredError,
     InvalidArgumentError,

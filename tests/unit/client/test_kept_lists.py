@@ -15,12 +15,12 @@ from stage import Stage, connect, ids, instance, key, shape
 from waiting import until
 
 from ssgovern import ServiceKey
-from ssgovern.client.cache import Cache, CachedList, encode_list, parse_list
-from ssgovern.client.view import ServiceView
+from ssgovern.client.following.cache import Cache, CachedList, encode_list, parse_list
+from ssgovern.client.following.view import ServiceView
 from ssgovern.errors import UnavailableError
 from ssgovern.model import LogPosition, Pattern
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import instance_to_wire
 
 ORDERS = key("orders")

@@ -12,7 +12,7 @@ from nodes import Stage, config_of, run_world, serving
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.client.leasing import Lease, Leasing
+from ssgovern.client.registering.registrar import Lease, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     NotOwnerError,
@@ -20,7 +20,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Instance, ServiceKey
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -28,7 +28,7 @@ from ssgovern.wire.pb import native_pb2
 LEASE = Lease(secret_of("lease"), 4000)
 OTHER = Lease(secret_of("other"), 4000)
 
-Body = Callable[[Stage, ssgovern.Registry, Leasing], Coroutine[Any, Any, None]]
+Body = Callable[[Stage, ssgovern.Registry, Registrar], Coroutine[Any, Any, None]]
 
 
 def instance(name: str, **fields: Any) -> Instance:
@@ -47,7 +47,7 @@ def play(*bodies: Body) -> None:
             async with serving(config_of("/data"), runtime) as stage:
                 address = f"127.0.0.1:{stage.ready.port}"
                 async with ssgovern.connect(address, namespace="prod", runtime=runtime) as registry:
-                    await body(stage, registry, Leasing(registry))
+                    await body(stage, registry, Registrar(registry))
 
         return run
 
@@ -62,7 +62,7 @@ async def ids(registry: ssgovern.Registry, key: ServiceKey = ORDERS) -> list[str
 def test_a_lease_lives_as_long_as_it_is_renewed() -> None:
     """What it keeps is there while it is renewed, and gone a time to live after that."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         kept = await leasing.register(ORDERS, instance("a"), LEASE, soon())
         assert kept.instance_id == "a"
         for _ in range(5):
@@ -82,11 +82,11 @@ def test_a_lease_lives_as_long_as_it_is_renewed() -> None:
 def test_it_is_not_this_clients() -> None:
     """What was registered for a lease stays when the client that asked for it closes."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         async with ssgovern.connect(
             f"127.0.0.1:{stage.ready.port}", runtime=registry._runtime
         ) as other:
-            await Leasing(other).register(ORDERS, instance("a"), LEASE, soon())
+            await Registrar(other).register(ORDERS, instance("a"), LEASE, soon())
         await asyncio.sleep(3.0)
         assert await ids(registry) == ["a"]
         assert await leasing.renew(ORDERS, LEASE, soon()) == 4000
@@ -97,7 +97,7 @@ def test_it_is_not_this_clients() -> None:
 def test_only_the_owner_may_change_it() -> None:
     """Who shows another lease is refused, an operator is not."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         await leasing.register(ORDERS, instance("a"), LEASE, soon())
         change = native_pb2.InstanceChange(weight=7.0)
         with pytest.raises(NotOwnerError):
@@ -120,10 +120,10 @@ def test_a_restart_gives_every_lease_its_own_time() -> None:
     """After a restart a lease has all of its time to live again, not that of a session."""
     lease = Lease(secret_of("long"), 20_000)
 
-    async def before(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def before(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         await leasing.register(ORDERS, instance("a"), lease, soon())
 
-    async def after(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def after(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         await asyncio.sleep(18.0)
         assert await ids(registry) == ["a"]
         await asyncio.sleep(3.0)
@@ -135,12 +135,12 @@ def test_a_restart_gives_every_lease_its_own_time() -> None:
 def test_nobody_keeps_what_is_persistent() -> None:
     """Registered without a lease an instance stays, healthy, when nobody is left."""
 
-    async def before(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def before(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         await leasing.register(ORDERS, instance("p", ephemeral=False), None, soon())
         with pytest.raises(InvalidArgumentError):
             await leasing.register(ORDERS, instance("e"), None, soon())
 
-    async def after(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def after(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         await asyncio.sleep(30.0)
         [found] = await registry.get(ORDERS.service, group=ORDERS.group)
         assert (found.id, found.healthy, found.lease_ms) == ("p", True, 0)
@@ -151,7 +151,7 @@ def test_nobody_keeps_what_is_persistent() -> None:
 def test_a_persistent_instance_of_a_lease_that_ended_is_unhealthy() -> None:
     """A lease that keeps a persistent instance measures its health, as a session does."""
 
-    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         await leasing.register(ORDERS, instance("p", ephemeral=False), LEASE, soon())
         await asyncio.sleep(5.0)
         [found] = await registry.get(ORDERS.service, group=ORDERS.group)
@@ -164,7 +164,7 @@ def test_many_are_renewed_at_once() -> None:
     """Each has its own outcome: renewed, unknown, or refused."""
     forged = native_pb2.Renewal(session_id=LEASE.id, session_secret=OTHER.secret)
 
-    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Leasing) -> None:
+    async def body(stage: Stage, registry: ssgovern.Registry, leasing: Registrar) -> None:
         await leasing.register(ORDERS, instance("a"), LEASE, soon())
         await leasing.register(BILLING, instance("b"), OTHER, soon())
         wanted = [(ORDERS, LEASE), (ORDERS, OTHER), (BILLING, OTHER)]
@@ -186,7 +186,7 @@ def test_without_a_node_each_renewal_fails_by_its_deadline() -> None:
     async def life(runtime: SimRuntime) -> None:
         async with ssgovern.connect("127.0.0.1:1", runtime=runtime) as registry:
             with pytest.raises(UnavailableError):
-                await Leasing(registry).renew(ORDERS, LEASE, soon(1.0))
+                await Registrar(registry).renew(ORDERS, LEASE, soon(1.0))
 
     run_world(1, life)
 

@@ -11,10 +11,10 @@ from stage import instance, key
 from waiting import until
 
 from ssgovern.api.gateway import Gateway
-from ssgovern.api.news import News
+from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.errors import ShuttingDownError
 from ssgovern.model import Instance, Pattern, Reach, ServiceKey, shard_of
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 
 PAY = [key("pay-1"), key("pay-2")]
 ALL = Pattern("test", "default", "")
@@ -33,7 +33,7 @@ def test_who_follows_all_hears_where_something_changes_and_keeps_no_lists() -> N
         for number in range(50):
             stage.cluster.nodes[1].put(service, instance(number, zone="told"))
 
-    async def hears(news: News, *services: ServiceKey) -> None:
+    async def hears(news: RemoteChanges, *services: ServiceKey) -> None:
         await until(lambda: news.has_any)
         await asyncio.sleep(0.1)
         assert sorted(news.take()) == sorted(shard_of(*each) for each in services)

@@ -10,10 +10,17 @@ import pytest
 from fake_cluster import ClusterStage
 from stage import Stage, connect
 
-from ssgovern.client.observed import Event, EventKind, Heard, event_of, merged, merged_sessions
+from ssgovern.client.operating.observed import (
+    Event,
+    EventKind,
+    Heard,
+    event_of,
+    merged,
+    merged_sessions,
+)
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import LogPosition, ServiceKey
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 

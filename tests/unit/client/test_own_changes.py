@@ -8,7 +8,7 @@ from stage import ids, key
 from waiting import now
 
 import ssgovern
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 
 ORDERS = key("orders")
 

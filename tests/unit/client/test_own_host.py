@@ -11,7 +11,7 @@ from waiting import until
 
 from ssgovern.errors import OverloadedError
 from ssgovern.model.hosts import is_loopback
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.channel import Channel
 from ssgovern.wire.frames import MessageType
 

@@ -9,10 +9,10 @@ import pytest
 from stage import Stage, connect, key
 from waiting import until
 
-from ssgovern.client.presence import Place, Presence
+from ssgovern.client.registering.presence import Place, Presence
 from ssgovern.client.registry import Registry
 from ssgovern.model import Status
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2
 

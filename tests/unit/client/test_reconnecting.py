@@ -20,7 +20,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2
 

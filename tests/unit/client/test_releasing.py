@@ -11,7 +11,7 @@ from stage import Stage, connect, instance, key
 
 from ssgovern import Status
 from ssgovern.errors import NotFoundError, NotOwnerError, UnavailableError, UnsupportedTypeError
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 
 

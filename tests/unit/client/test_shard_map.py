@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.client.addresses import Address
-from ssgovern.client.shard_map import MAP_GAP, ClientMap, mask_of
-from ssgovern.client.spread import Spread
+from ssgovern.client.connecting.addresses import Address
+from ssgovern.client.connecting.shard_map import MAP_GAP, ClientMap, mask_of
+from ssgovern.client.connecting.spread import Spread
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.wire.pb import native_pb2

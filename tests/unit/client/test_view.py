@@ -8,9 +8,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from stage import ids, instance, key
 
-from ssgovern.client.changes import ChangeQueue, MergedChange
+from ssgovern.client.following.changes import ChangeQueue, MergedChange
+from ssgovern.client.following.view import GAP, ServiceView
 from ssgovern.client.values import Change
-from ssgovern.client.view import GAP, ServiceView
 from ssgovern.model import ORIGIN, Instance, LogPosition
 
 ORDERS = key("orders")

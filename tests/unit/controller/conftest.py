@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import pytest
 from tame import MakeCluster
 
-from ssgovern.controller.state import Settings
-from ssgovern.sim.controller_scale import TameCluster
+from ssgovern.controller.state import ClusterSettings
+from ssgovern.sim.cores.controller_scale import TameCluster
 
 
 @pytest.fixture
@@ -17,9 +17,11 @@ def make_cluster() -> Iterator[MakeCluster]:
     made: list[TameCluster] = []
 
     def make(
-        nodes: int, *, shards: int = 6, zones: int = 1, settings: Settings | None = None
+        nodes: int, *, shards: int = 6, zones: int = 1, settings: ClusterSettings | None = None
     ) -> TameCluster:
-        wanted = settings or Settings(copies=3, nodes_initial=nodes, min_in_sync=min(2, nodes))
+        wanted = settings or ClusterSettings(
+            copies=3, nodes_initial=nodes, min_in_sync=min(2, nodes)
+        )
         cluster = TameCluster(wanted, shards)
         made.append(cluster)
         for number in range(1, nodes + 1):

@@ -21,22 +21,22 @@ from ssgovern.controller.codec import (
     resigned_from_wire,
     resigned_to_wire,
 )
-from ssgovern.controller.nodes import Registration
+from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.rows import ShardRow
 from ssgovern.controller.state import (
     AccessChanged,
     Change,
+    ClusterSettings,
     ClusterState,
     Founded,
-    Node,
     NodeMarked,
     NodeRegistered,
     NodeRemoved,
+    NodeRow,
     NodesFenced,
     Record,
     RowsChanged,
-    Settings,
     SettingsChanged,
 )
 from ssgovern.errors import InvalidArgumentError, UnsupportedVersionError
@@ -45,7 +45,7 @@ from ssgovern.wire.pb import metadata_pb2, peer_pb2
 
 GOLDEN = Path(__file__).parent / "golden"
 ID = bytes(range(16))
-NODE = Node(
+NODE = NodeRow(
     NodeId(300),
     "n300",
     "[::1]:7420",
@@ -69,7 +69,7 @@ ROW = ShardRow(
     NodeId(3),
     NodeId(2),
 )
-SETTINGS = Settings(1, 5, 2, 9, 3, 6_000, 70_000, 8_000)
+SETTINGS = ClusterSettings(1, 5, 2, 9, 3, 6_000, 70_000, 8_000)
 ACCESS = AccessChange(
     users=(User("ann", "$argon2id$", ("admin", "shop"), disabled=True),),
     tokens=(Token("t300", bytes(range(32)), "ann", ("shop",), "构建", 300, 301, revoked=True),),
@@ -172,7 +172,7 @@ def test_an_entry_holds_what_was_decided_together() -> None:
     assert decode_entry(b"") == []
 
 
-REGISTRATION = Registration(
+REGISTRATION = NodeRegistration(
     NodeId(300),
     "n300",
     "[::1]:7420",

@@ -18,10 +18,10 @@ from ssgovern.controller.controller import Controller
 from ssgovern.controller.placement import Share, shares
 from ssgovern.controller.replicas import Resigned
 from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import Settings
+from ssgovern.controller.state import ClusterSettings
 from ssgovern.errors import OverloadedError
 from ssgovern.model import SHARDS, NodeId, ShardId
-from ssgovern.sim.controller_scale import TameCluster
+from ssgovern.sim.cores.controller_scale import TameCluster
 
 
 def nodes_of(sizes: dict[str, int]) -> dict[str, list[NodeId]]:
@@ -137,7 +137,7 @@ def test_no_more_under_way_than_allowed_and_every_step_is_resumed(
     make_cluster: MakeCluster,
 ) -> None:
     """With a new controller at every pass, a join ends where it would have ended."""
-    settings = Settings(copies=3, nodes_initial=3, min_in_sync=2, moves_max=3)
+    settings = ClusterSettings(copies=3, nodes_initial=3, min_in_sync=2, moves_max=3)
     cluster = make_cluster(3, shards=24, settings=settings)
     cluster.join(4, "z0")
     busiest = 0
@@ -203,7 +203,7 @@ def test_a_pass_says_what_and_why(make_cluster: MakeCluster) -> None:
 
 def test_a_move_that_nobody_can_go_on_with_holds_up_no_other(make_cluster: MakeCluster) -> None:
     """A shard loses all its copies while it is moved: the others get theirs back all the same."""
-    settings = Settings(copies=2, nodes_initial=5, moves_max=1)
+    settings = ClusterSettings(copies=2, nodes_initial=5, moves_max=1)
     cluster = make_cluster(5, shards=30, settings=settings)
     cluster.stuck[NodeId(6)] = None
     cluster.join(6, "z0")

@@ -9,15 +9,15 @@ import pytest
 from tame import MakeCluster
 
 from ssgovern.controller.controller import Controller
-from ssgovern.controller.nodes import Registration
+from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.state import (
     FORMAT_VERSION,
     FORMAT_VERSION_MAX,
+    ClusterSettings,
     NodeMarked,
     NodeRegistered,
     NodeRemoved,
     NodesFenced,
-    Settings,
 )
 from ssgovern.errors import (
     FencedError,
@@ -28,16 +28,16 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.model import NodeId, ShardId
-from ssgovern.sim.controller_scale import CLUSTER, TameCluster
+from ssgovern.sim.cores.controller_scale import CLUSTER, TameCluster
 from ssgovern.wire.records import RULES
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
 
-def registration(cluster: TameCluster, node: NodeId) -> Registration:
+def registration(cluster: TameCluster, node: NodeId) -> NodeRegistration:
     """Return what a known node says when its process started anew."""
     known = cluster.state.nodes[node]
-    return Registration(
+    return NodeRegistration(
         node,
         known.name,
         known.address,
@@ -213,7 +213,7 @@ def test_too_few_would_remain(make_cluster: MakeCluster) -> None:
     cluster = make_cluster(2)
     with pytest.raises(InvalidArgumentError, match="min_in_sync is 2"):
         cluster.controller.decide_leave(ONE)
-    cluster.commit(cluster.controller.decide_settings(Settings(copies=3, min_in_sync=1)))
+    cluster.commit(cluster.controller.decide_settings(ClusterSettings(copies=3, min_in_sync=1)))
     cluster.commit(cluster.controller.decide_leave(ONE))
     cluster.settle()
     assert list(cluster.state.nodes) == [TWO]
@@ -223,7 +223,7 @@ def test_too_few_would_remain(make_cluster: MakeCluster) -> None:
 
 def test_a_damaged_log_is_not_eligible(make_cluster: MakeCluster) -> None:
     """Of the shards a node says are damaged, it is no last hope; of the others it is."""
-    cluster = make_cluster(1, shards=4, settings=Settings(copies=1))
+    cluster = make_cluster(1, shards=4, settings=ClusterSettings(copies=1))
     cluster.kill([1])
     assert "UNAVAILABLE, waiting for node 1" in cluster.look().sentence
     asked = replace(registration(cluster, ONE), damaged=(ShardId(2), ShardId(77)))

@@ -7,16 +7,16 @@ from tame import MakeCluster
 
 from ssgovern.controller.attempts import ALONE_MS
 from ssgovern.controller.controller import Controller, decide_founding
-from ssgovern.controller.nodes import Registration, Stopping
+from ssgovern.controller.nodes import NodeRegistration, NodeStopping
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.requests import decide_requests
 from ssgovern.controller.rows import NOBODY, ShardRow, placed, promoted, row_fault, with_in_sync
 from ssgovern.controller.rules import Decision, misses
 from ssgovern.controller.settings import check_settings
-from ssgovern.controller.state import ClusterState, Settings
+from ssgovern.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import FencedError, InvalidArgumentError
 from ssgovern.model import LogPosition, NodeId, ShardAssignment, ShardId, ShardMap
-from ssgovern.sim.controller_scale import TameCluster
+from ssgovern.sim.cores.controller_scale import TameCluster
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)
 S0 = ShardId(0)
@@ -34,7 +34,7 @@ def request(
 def sole_shard(make_cluster: MakeCluster, min_in_sync: int = 2) -> TameCluster:
     """A cluster of three with one shard, of which node 1 is primary."""
     cluster = make_cluster(
-        3, shards=1, settings=Settings(copies=3, nodes_initial=3, min_in_sync=min_in_sync)
+        3, shards=1, settings=ClusterSettings(copies=3, nodes_initial=3, min_in_sync=min_in_sync)
     )
     if cluster.state.rows[0].primary != A:
         cluster.commit(cluster.controller.decide_transfer(S0, A))
@@ -72,7 +72,7 @@ def test_who_seems_dead_as_well_does_not_follow(gone: bool, make_cluster: MakeCl
     for node in (A, B, C) if gone else (A, B):
         controller.hear(node, 1, later_ms)
     controller.note_gone(C, gone=gone)
-    stopping = [Stopping(A, 1)]
+    stopping = [NodeStopping(A, 1)]
     decided = decide_requests(cluster.state, controller.soft, controller.rules, stopping, later_ms)
     cluster.commit(Decision(decided.records))
     assert cluster.state.rows[0].primary == B
@@ -84,7 +84,7 @@ def test_a_slow_node_is_spared_only_if_others_can_do_its_work(make_cluster: Make
 
     def ask(node: NodeId) -> Decision:
         soft, rules = cluster.controller.soft, cluster.controller.rules
-        asked = [Stopping(node, 1, if_spared=True)]
+        asked = [NodeStopping(node, 1, if_spared=True)]
         return Decision(decide_requests(cluster.state, soft, rules, asked, cluster.now_ms).records)
 
     cluster.commit(ask(A))
@@ -170,7 +170,7 @@ def test_a_successor_that_is_gone_does_not_follow(make_cluster: MakeCluster) -> 
     row = cluster.state.rows[0]
     assert row.successor == C
     soft, rules = cluster.controller.soft, cluster.controller.rules
-    stopping = decide_requests(cluster.state, soft, rules, [Stopping(C, 1)], cluster.now_ms)
+    stopping = decide_requests(cluster.state, soft, rules, [NodeStopping(C, 1)], cluster.now_ms)
     cluster.commit(Decision(stopping.records))
     with pytest.raises(FencedError, match="gone"):
         cluster.controller.decide_resigned(Resigned(S0, A, 1, row.epoch, row.version))
@@ -253,12 +253,12 @@ def test_a_hand_over_that_nobody_answers_is_taken_back(make_cluster: MakeCluster
 def test_a_single_node_becomes_the_first_of_several() -> None:
     """It keeps its data and its epochs; others join and take their share."""
     alone = ShardMap(7, tuple(ShardAssignment(epoch, A, (), (A,)) for epoch in (7, 3, 5)))
-    cluster = TameCluster(Settings(), 3)
+    cluster = TameCluster(ClusterSettings(), 3)
     state = ClusterState(3)
-    first = Registration(
+    first = NodeRegistration(
         A, "node-1", "node-1.example.internal:7420", "", b"%016d" % 1, b"1".rjust(16, b"0")
     )
-    for record in decide_founding(state, b"id", Settings(), (first, alone)).records:
+    for record in decide_founding(state, b"id", ClusterSettings(), (first, alone)).records:
         state.replay(record)
     state.validate()
     cluster.controller = Controller(state, 0)
@@ -279,7 +279,9 @@ def test_lowering_the_minimum_takes_eligibility(make_cluster: MakeCluster) -> No
     cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1})))
     assert cluster.state.rows[0].eligible == (B, C)
     cluster.commit(
-        cluster.controller.decide_settings(Settings(copies=3, nodes_initial=3, min_in_sync=1))
+        cluster.controller.decide_settings(
+            ClusterSettings(copies=3, nodes_initial=3, min_in_sync=1)
+        )
     )
     assert cluster.state.rows[0].eligible == ()
 
@@ -287,15 +289,15 @@ def test_lowering_the_minimum_takes_eligibility(make_cluster: MakeCluster) -> No
 @pytest.mark.parametrize(
     "settings",
     [
-        Settings(copies=0),
-        Settings(copies=2, min_in_sync=3),
-        Settings(min_in_sync=0),
-        Settings(moves_max=0),
-        Settings(fence_after_ms=10),
-        Settings(format_version=3),
+        ClusterSettings(copies=0),
+        ClusterSettings(copies=2, min_in_sync=3),
+        ClusterSettings(min_in_sync=0),
+        ClusterSettings(moves_max=0),
+        ClusterSettings(fence_after_ms=10),
+        ClusterSettings(format_version=3),
     ],
 )
-def test_settings_that_cannot_work(settings: Settings) -> None:
+def test_settings_that_cannot_work(settings: ClusterSettings) -> None:
     """Refused with the name of the field."""
     with pytest.raises(InvalidArgumentError) as error:
         check_settings(settings)

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from tame import MakeCluster
 
-from ssgovern.controller.attempts import COPY_PAUSE_MS, COPY_PAUSE_MS_MAX, Attempts
+from ssgovern.controller.attempts import COPY_PAUSE_MS, COPY_PAUSE_MS_MAX, MoveAttempts
 from ssgovern.controller.replicas import InSyncRequest
 from ssgovern.controller.requests import (
     Candidates,
@@ -23,10 +23,10 @@ from ssgovern.controller.requests import (
 )
 from ssgovern.controller.rules import Decision, named
 from ssgovern.controller.settings import FENCE_AFTER_MS_MIN
-from ssgovern.controller.state import NodeRegistered, Settings
+from ssgovern.controller.state import ClusterSettings, NodeRegistered
 from ssgovern.errors import FencedError, InvalidArgumentError, NotFoundError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.sim.controller_scale import TameCluster
+from ssgovern.sim.cores.controller_scale import TameCluster
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
@@ -170,7 +170,9 @@ def test_leaving_says_if_an_even_number_votes_then(
     make_cluster: MakeCluster, voters: tuple[int, ...], nodes: int, advice: str
 ) -> None:
     """And which node could take its place; who does not vote is not missed."""
-    cluster = make_cluster(nodes, settings=Settings(copies=2, min_in_sync=1, nodes_initial=nodes))
+    cluster = make_cluster(
+        nodes, settings=ClusterSettings(copies=2, min_in_sync=1, nodes_initial=nodes)
+    )
     commit(cluster, decide(cluster, Candidates(tuple(map(NodeId, voters)))))
     (outcome,) = decide(cluster, Leave(ONE)).outcomes
     assert isinstance(outcome, Decision)
@@ -179,7 +181,7 @@ def test_leaving_says_if_an_even_number_votes_then(
 
 def test_leaving_says_if_fewer_nodes_than_copies_are_left(make_cluster: MakeCluster) -> None:
     """The operator learns at once that the next failure would cost more."""
-    cluster = make_cluster(3, settings=Settings(copies=3, min_in_sync=2, nodes_initial=3))
+    cluster = make_cluster(3, settings=ClusterSettings(copies=3, min_in_sync=2, nodes_initial=3))
     (outcome,) = decide(cluster, Leave(ONE)).outcomes
     assert isinstance(outcome, Decision)
     assert outcome.sentence.endswith("was asked to leave; 2 nodes left for 3 copies.")
@@ -187,7 +189,7 @@ def test_leaving_says_if_fewer_nodes_than_copies_are_left(make_cluster: MakeClus
 
 def test_shards_that_met_the_same_fate_are_one_sentence(make_cluster: MakeCluster) -> None:
     """What a node falls behind in is said at once; what was refused is not said here."""
-    cluster = make_cluster(3, settings=Settings(copies=3, min_in_sync=2, nodes_initial=3))
+    cluster = make_cluster(3, settings=ClusterSettings(copies=3, min_in_sync=2, nodes_initial=3))
     mine = [shard for shard, row in enumerate(cluster.state.rows) if row.primary == ONE]
     asked: list[Request] = [without(cluster, shard, TWO) for shard in mine]
     asked += [Leave(NodeId(99)), Leave(THREE)]
@@ -218,7 +220,9 @@ def test_the_only_candidate_may_not_leave(make_cluster: MakeCluster) -> None:
 
 def test_an_unclean_promotion_leaves_nobody_eligible(make_cluster: MakeCluster) -> None:
     """Who had more may not become primary again: its log is another branch now."""
-    cluster = make_cluster(3, shards=1, settings=Settings(copies=3, min_in_sync=2, nodes_initial=3))
+    cluster = make_cluster(
+        3, shards=1, settings=ClusterSettings(copies=3, min_in_sync=2, nodes_initial=3)
+    )
     primary = cluster.state.rows[0].primary
     behind, last = (node for node in cluster.state.rows[0].in_sync if node != primary)
     for node in (behind, last):
@@ -238,7 +242,7 @@ def test_an_unclean_promotion_leaves_nobody_eligible(make_cluster: MakeCluster) 
 @pytest.mark.parametrize("failures", [1, 2, 3, 10])
 def test_a_node_that_leaves_copies_unfinished_waits_longer_each_time(failures: int) -> None:
     """Twice as long, up to a limit; one that is finished ends that."""
-    attempts = Attempts()
+    attempts = MoveAttempts()
     now_ms = 0.0
     for _ in range(failures):
         now_ms += COPY_PAUSE_MS_MAX

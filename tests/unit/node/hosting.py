@@ -18,20 +18,20 @@ from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.rows import ShardRow
 from ssgovern.controller.state import (
     Change,
+    ClusterSettings,
     Founded,
-    Node,
     NodeRegistered,
+    NodeRow,
     Record,
     RowsChanged,
-    Settings,
 )
 from ssgovern.errors import DiskFullError, SsGovernError
 from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
-from ssgovern.node.hosted import HostedShard
-from ssgovern.node.metadata import Metadata, MetadataChange
-from ssgovern.node.replicated_log_driver import ReplicatedLogDriver
-from ssgovern.node.shard_host import ShardHost
-from ssgovern.node.shard_placement import ShardPlacement
+from ssgovern.node.membership.metadata import Metadata, MetadataChange
+from ssgovern.node.shards.host import ShardHost
+from ssgovern.node.shards.hosted import HostedShard
+from ssgovern.node.shards.placement import ShardPlacement
+from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver
 from ssgovern.registry.snapshot import capture, encode_chunks
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.codec import (
@@ -40,7 +40,13 @@ from ssgovern.replication.codec import (
     encode_batch,
     encode_snapshot_pieces,
 )
-from ssgovern.replication.messages import Appended, AppendEntries, Entry, InstallSnapshot, Message
+from ssgovern.replication.messages import (
+    Appended,
+    AppendEntries,
+    InstallSnapshot,
+    Message,
+    ShardEntry,
+)
 from ssgovern.replication.primary import Proposal
 from ssgovern.replication.replicated import ReplicationSettings
 from ssgovern.replication.shard_log import ShardLog
@@ -236,7 +242,7 @@ class Hosting:
 
     def found(self, nodes: int = 3, *, min_in_sync: int = 1) -> None:
         """Found a cluster of nodes with session 1 each, this one with a lease."""
-        self.agree(Founded(b"a cluster's id..", Settings(min_in_sync=min_in_sync)))
+        self.agree(Founded(b"a cluster's id..", ClusterSettings(min_in_sync=min_in_sync)))
         for number in range(1, nodes + 1):
             self.agree(NodeRegistered(member(number)))
         self.host.on_session(1)
@@ -258,7 +264,7 @@ class Hosting:
     ) -> None:
         """Let a primary append registrations behind `prev`; "" is the start of its epoch."""
         entries = [
-            Entry(epoch, prev.revision + number, body_of(name))
+            ShardEntry(epoch, prev.revision + number, body_of(name))
             for number, name in enumerate(names, 1)
         ]
         self.tell(AppendEntries(SHARD, source, epoch, prev, entries, committed))
@@ -304,8 +310,8 @@ class Hosting:
         return [found for piece in pieces if (found := self._assembler.add(piece)) is not None]
 
 
-def member(number: int, session: int = 1) -> Node:
-    return Node(
+def member(number: int, session: int = 1) -> NodeRow:
+    return NodeRow(
         NodeId(number),
         f"n{number}",
         f"10.0.0.{number}:7420",

@@ -10,12 +10,12 @@ from typing import Any, TypeVar
 from builders import epoch_started, registered
 
 from ssgovern.model import SHARDS, NodeId, ShardId
-from ssgovern.node import identity as identities
-from ssgovern.node.identity import Identity
-from ssgovern.node.recovery import Recovered, recover
+from ssgovern.node.membership import identity as identities
+from ssgovern.node.membership.identity import Identity
+from ssgovern.node.shards.recovery import Recovered, recover
 from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks
 from ssgovern.registry.state import ShardState
-from ssgovern.sim.disk import DiskImage, PowerCut, SimDisk
+from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
 from ssgovern.storage.format import LogEntry
 from ssgovern.storage.snapshot import write_snapshot
 from ssgovern.storage.wal import Wal

@@ -11,10 +11,10 @@ from waiting import until
 
 from ssgovern import limits
 from ssgovern.errors import NotFoundError
-from ssgovern.node.audit_log import AuditLog
+from ssgovern.node.access.audit_log import AuditLog
 from ssgovern.service.access import Principal
 from ssgovern.service.audit import Audit
-from ssgovern.sim.disk import DiskImage, SimDisk
+from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.wire.pb import native_pb2
 
 FILE = "audit.jsonl"

@@ -6,13 +6,13 @@ from collections.abc import Iterable
 
 import pytest
 
-from ssgovern.controller.state import ClusterState, Node
+from ssgovern.controller.state import ClusterState, NodeRow
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import NodeId
-from ssgovern.node.candidates import change_candidates
-from ssgovern.node.commands import AddCandidate, RemoveCandidate
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.node.candidate.commands import AddCandidate, RemoveCandidate
+from ssgovern.node.candidate.voters import change_candidates
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 ME, NEW = NodeId(1), NodeId(4)
 
@@ -41,7 +41,7 @@ class FakeLog:
 def change(log: FakeLog, wanted: AddCandidate | RemoveCandidate) -> tuple[str, list[list[int]]]:
     """Return the sentence, and what was told meanwhile. Raises what the change raised."""
     state = ClusterState(4)
-    state.nodes[NEW] = Node(NEW, "n4", "d:1", "", b"d", b"boot", 1)
+    state.nodes[NEW] = NodeRow(NEW, "n4", "d:1", "", b"d", b"boot", 1)
     told: list[list[int]] = []
     outcome: list[str | Exception] = []
 

@@ -7,11 +7,16 @@ from pathlib import Path
 
 import pytest
 
-from ssgovern.cli.cluster_secret import new_secret
+from ssgovern.cli.cluster.secret import new_secret
 from ssgovern.errors import ConfigError
-from ssgovern.node.cluster_secrets import ClusterSecrets, check_strength, is_weak, mark_of
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.config_load import load_config
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.load import load_config
+from ssgovern.node.membership.cluster_secrets import (
+    ClusterSecrets,
+    check_strength,
+    is_weak,
+    mark_of,
+)
 
 OLD, NEW, OTHER = (f"the-{word}-secret-of-a-cluster" for word in ("old", "new", "other"))
 

@@ -7,7 +7,7 @@ import pytest
 from ssgovern.controller.requests import ChangeSettings, Leave, Stay, Transfer, Unclean
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.node.commands import (
+from ssgovern.node.candidate.commands import (
     AddCandidate,
     Command,
     RemoveCandidate,

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from ssgovern.errors import ConfigError
-from ssgovern.node.config import ServerConfig, config_keys
-from ssgovern.node.config_load import ConfigFaultsError, load_config
-from ssgovern.node.topology import is_loopback
+from ssgovern.node.config.keys import ServerConfig, config_keys
+from ssgovern.node.config.load import ConfigFaultsError, load_config
+from ssgovern.node.config.topology import is_loopback
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "ss-govern.example.toml"
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.config_load import ConfigFaultsError, load_config
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.load import ConfigFaultsError, load_config
 
 SECRET = "a-secret-of-this-cluster"
 

@@ -14,7 +14,7 @@ from ssgovern import limits
 from ssgovern.capabilities.configuration.sdk.release import ReleasePublisher, ToRelease
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 NAMES = ("shop/a.json", "shop/b.json", "shop/c.json")

@@ -25,9 +25,9 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.node.config import ConfigurationConfig
+from ssgovern.node.config.keys import ConfigurationConfig
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 
 SETTINGS = {
     "type": "object",

@@ -9,7 +9,7 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.configuration.searching import Found, find
 from ssgovern.errors import LimitExceededError
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 
 
 @pytest.mark.parametrize(

@@ -21,8 +21,8 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import ServiceKey
-from ssgovern.sim import streams
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world import streams
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame

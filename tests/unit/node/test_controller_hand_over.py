@@ -14,12 +14,12 @@ from nodes import run_world
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.state import (
     Change,
+    ClusterSettings,
     Founded,
     NodeMarked,
     NodeRegistered,
     NodesFenced,
     Record,
-    Settings,
 )
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -28,9 +28,9 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import NodeId
-from ssgovern.node.controller_driver import ControllerDriver
-from ssgovern.node.metadata import Metadata
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.node.candidate.controller_driver import ControllerDriver
+from ssgovern.node.membership.metadata import Metadata
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import native_pb2
 
 ME = NodeId(1)
@@ -94,12 +94,12 @@ def play(
     async def main(runtime: SimRuntime) -> None:
         metadata = Metadata(4)
         # Shards wait for more nodes than there are: nothing else is to be decided.
-        founded = Founded(b"a cluster's id..", Settings(nodes_initial=4))
+        founded = Founded(b"a cluster's id..", ClusterSettings(nodes_initial=4))
         known = [NodeRegistered(replace(member(number), candidate=True)) for number in (1, 2, 3)]
         for index, change in enumerate([founded, *known, *changes], 1):
             metadata.apply(index, encode_entry([Record("why", change)]))
         driver = ControllerDriver(
-            ME, log, metadata, FakeLinks(*refused), runtime, settings=Settings(), claims=dict
+            ME, log, metadata, FakeLinks(*refused), runtime, settings=ClusterSettings(), claims=dict
         )
         await act(driver)
 

@@ -6,9 +6,9 @@ import pytest
 from stopped import DATA, OTHER, SHARD, StoppedMachine, run
 
 from ssgovern.errors import CorruptionError
-from ssgovern.node import marks
-from ssgovern.node.damages import Damages
-from ssgovern.node.marks import Damaged, read_damaged, write_damaged
+from ssgovern.node.membership.damages import Damages
+from ssgovern.node.offline import marks
+from ssgovern.node.offline.marks import Damaged, read_damaged, write_damaged
 
 
 def test_each_part_goes_when_it_is_settled() -> None:

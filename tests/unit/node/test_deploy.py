@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from ssgovern.cli.server import server
-from ssgovern.node.config import LimitsConfig
+from ssgovern.node.config.keys import LimitsConfig
 
 ROOT = Path(__file__).parents[3]
 RULES = ROOT / "deploy/prometheus/ss-govern.rules.yml"

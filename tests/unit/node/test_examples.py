@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.config_load import load_config
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.load import load_config
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 PACKAGE = "notes"

@@ -7,17 +7,17 @@ from nodes import run_world
 
 from ssgovern import limits
 from ssgovern.controller.access import TOKEN_HASH_BYTES, AccessState, Grant, Role, Token
-from ssgovern.controller.nodes import Registration
+from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.standalone import decide_shard_map
-from ssgovern.controller.state import Settings
+from ssgovern.controller.state import ClusterSettings
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import SHARDS, LogPosition, NodeId
-from ssgovern.node.candidate import settings_at_founding
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.founder import Founder
-from ssgovern.node.founding import Claim
-from ssgovern.node.metadata import Metadata
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.node.candidate.candidate import settings_at_founding
+from ssgovern.node.candidate.founder import Founder
+from ssgovern.node.candidate.founding import Claim
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.membership.metadata import Metadata
+from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.records import RULES
 
 ME = NodeId(1)
@@ -78,7 +78,7 @@ def test_all_access_comes_along_before_there_is_a_cluster(access: AccessState) -
             known_when_founded.append(len(metadata.state.access.tokens))
 
     metadata.listeners.append(look)
-    brings = Registration(ME, "n1", "n1:1", "", b"directory", b"boot", access=access)
+    brings = NodeRegistration(ME, "n1", "n1:1", "", b"directory", b"boot", access=access)
     shard_map = decide_shard_map(ME, [LogPosition(1, 1)] * SHARDS, {})
 
     async def main(runtime: SimRuntime) -> None:
@@ -87,7 +87,7 @@ def test_all_access_comes_along_before_there_is_a_cluster(access: AccessState) -
             FakeLog(metadata),  # type: ignore[arg-type]
             metadata,
             runtime,
-            settings=Settings(),
+            settings=ClusterSettings(),
             claims=lambda: {ME: Claim(single_node_cluster_id=b"a single node...")},
             inherited=lambda: (brings, shard_map),
         )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ssgovern.model import NodeId
-from ssgovern.node.founding import (
+from ssgovern.node.candidate.founding import (
     Claim,
     FoundAs,
     LetFound,

@@ -10,13 +10,19 @@ from collections.abc import Awaitable, Callable
 import pytest
 from nodes import run_world
 
-from ssgovern.controller.state import Node
+from ssgovern.controller.state import NodeRow
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import NodeId
-from ssgovern.node.identity import FILE, Identity, change, known_candidates, load_or_create
+from ssgovern.node.membership.identity import (
+    FILE,
+    Identity,
+    change,
+    known_candidates,
+    load_or_create,
+)
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sim.disk import DiskImage, PowerCut, SimDisk
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
+from ssgovern.sim.world.runtime import SimRuntime
 
 DATA = "/data"
 
@@ -101,7 +107,9 @@ def test_what_is_known_of_other_candidates_is_kept() -> None:
 def test_what_is_noted_of_other_candidates() -> None:
     """All of their directories; their addresses where the configuration says something else."""
     nodes = [
-        Node(NodeId(number), f"n{number}", f"{at}:1", "", at.encode(), b"", 1, candidate=number < 4)
+        NodeRow(
+            NodeId(number), f"n{number}", f"{at}:1", "", at.encode(), b"", 1, candidate=number < 4
+        )
         for number, at in enumerate("abcd", 1)
     ]
     named = {NodeId(1): "a:1", NodeId(2): "before:1"}

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ssgovern import limits
-from ssgovern.node.histogram import Histogram
-from ssgovern.node.lately import Lately
+from ssgovern.node.metrics.histogram import Histogram
+from ssgovern.node.metrics.recent import RecentMetrics
 
 PERIOD_S = limits.LATELY_PERIOD_MS / 1000.0
 
@@ -13,7 +13,7 @@ def test_a_node_remembers_what_happened_in_each_period_and_no_more_than_it_may()
     """Each period has its own changes and pushes; only those asked for are told; old ones go."""
     committed = 0
     delays = Histogram((0.001, 0.01))
-    lately = Lately(lambda: committed, delays)
+    lately = RecentMetrics(lambda: committed, delays)
     lately.tick(0.0, 900.0)
     for number in range(1, limits.LATELY_PERIODS_MAX + 10):
         committed += number
@@ -34,7 +34,7 @@ def test_a_node_remembers_what_happened_in_each_period_and_no_more_than_it_may()
 def test_ticks_that_come_late_make_longer_periods() -> None:
     """What happened while the loop stood still is not said to have happened in one period."""
     committed = 0
-    lately = Lately(lambda: committed, Histogram((0.001,)))
+    lately = RecentMetrics(lambda: committed, Histogram((0.001,)))
     lately.tick(10.0, 0.0)
     committed = 50
     lately.tick(20.0, 10_000.0)

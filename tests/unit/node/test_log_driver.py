@@ -19,10 +19,10 @@ from ssgovern.errors import (
     StorageFailedError,
 )
 from ssgovern.model import LogPosition, NodeId, Outcome, ShardId
-from ssgovern.node.log_driver import LogDriver
+from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.replication.primary import PrimaryLog, Proposal
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.storage.format import LogEntry
 from ssgovern.storage.wal import Wal
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from ssgovern.errors import ConfigError
-from ssgovern.node.config import LogConfig
+from ssgovern.node.config.keys import LogConfig
 from ssgovern.node.logs import set_up_logs
 
 log = logging.getLogger("ssgovern.node.test")

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 
 from ssgovern.client.registry import Registry, connect
-from ssgovern.node.config import ListenConfig, ServerConfig
+from ssgovern.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.node.node import Node
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import model_pb2
 
 CONFIG = ServerConfig(

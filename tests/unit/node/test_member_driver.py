@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from ssgovern import limits
-from ssgovern.controller.nodes import Registration
+from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.errors import (
     DeadlineExceededError,
     FencedError,
@@ -22,11 +22,11 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.node.member_driver import MemberDriver
-from ssgovern.node.metadata import Metadata
-from ssgovern.node.standing_back import StandingBack
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.node.membership.member_driver import MemberDriver
+from ssgovern.node.membership.metadata import Metadata
+from ssgovern.node.membership.standing_back import StandingBack
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.transport.handshake import PeerSaid
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import peer_pb2
@@ -67,7 +67,7 @@ class Stage:
         self.process.start()
 
     async def _main(self, runtime: SimRuntime) -> None:
-        asked = Registration(ME, "n9", "n9:1", "", b"directory", b"boot")
+        asked = NodeRegistration(ME, "n9", "n9:1", "", b"directory", b"boot")
         self.member = MemberDriver(
             ME,
             Metadata(4),

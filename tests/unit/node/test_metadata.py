@@ -12,24 +12,24 @@ import pytest
 from ssgovern import limits
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.controller import decide_founding
-from ssgovern.controller.log import Entry
+from ssgovern.controller.log import MetadataEntry
 from ssgovern.controller.rows import ShardRow
 from ssgovern.controller.state import (
     Change,
+    ClusterSettings,
     ClusterState,
-    Node,
     NodeRegistered,
+    NodeRow,
     NodesFenced,
     Record,
     RowsChanged,
-    Settings,
     SettingsChanged,
 )
 from ssgovern.errors import InvalidArgumentError, PeerRefusedError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.node.metadata import Metadata, MetadataChange
-from ssgovern.node.metadata_feed import MetadataFeed
-from ssgovern.node.metrics_cluster import ClusterMetrics
+from ssgovern.node.candidate.metadata_feed import MetadataFeed
+from ssgovern.node.membership.metadata import Metadata, MetadataChange
+from ssgovern.node.metrics.cluster import ClusterMetrics
 from ssgovern.transport.handshake import PeerSaid
 from ssgovern.wire.pb import native_pb2, peer_pb2
 
@@ -40,8 +40,8 @@ CLUSTER = b"a cluster's id.."
 SHARDS = 4
 
 
-def node(number: int, *, candidate: bool = False) -> Node:
-    return Node(
+def node(number: int, *, candidate: bool = False) -> NodeRow:
+    return NodeRow(
         NodeId(number),
         f"n{number}",
         f"10.0.0.{number}:7420",
@@ -64,7 +64,7 @@ def entry(change: Change, **rows: ShardRow) -> bytes:
     return encode_entry([Record("why", change, changed)])
 
 
-FOUNDED = encode_entry(decide_founding(ClusterState(SHARDS), CLUSTER, Settings()).records)
+FOUNDED = encode_entry(decide_founding(ClusterState(SHARDS), CLUSTER, ClusterSettings()).records)
 HISTORY = (
     FOUNDED,
     b"",
@@ -78,7 +78,7 @@ HISTORY = (
 
 def told(history: tuple[bytes, ...] = HISTORY) -> Metadata:
     metadata = Metadata(SHARDS)
-    metadata.on_applied([Entry(index, body) for index, body in enumerate(history, 1)])
+    metadata.on_applied([MetadataEntry(index, body) for index, body in enumerate(history, 1)])
     return metadata
 
 
@@ -116,7 +116,7 @@ def test_a_node_that_stops_is_told_who_took_over() -> None:
         feed = MetadataFeed(metadata, links, lambda: (NodeId(1),))
         feed.begin()
         links.sent.clear()
-        metadata.on_applied([Entry(6, HISTORY[5])])
+        metadata.on_applied([MetadataEntry(6, HISTORY[5])])
         await asyncio.sleep(0)
         there = told(HISTORY[:5])
         assert there.take(links.sent[2])
@@ -206,7 +206,7 @@ def test_a_snapshot_is_the_state_and_tells_what_differs() -> None:
 def test_a_snapshot_of_a_consensus_that_had_no_cluster_yet() -> None:
     """A log may be compacted, and a candidate join, before anything was founded."""
     metadata = Metadata(SHARDS)
-    metadata.on_restored(Entry(5, b""))
+    metadata.on_restored(MetadataEntry(5, b""))
     assert metadata.apply(6, FOUNDED)
     assert metadata.state.cluster_id == CLUSTER
 

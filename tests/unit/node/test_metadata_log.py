@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import pytest
 
 from ssgovern import limits
-from ssgovern.controller.log import Entry
+from ssgovern.controller.log import MetadataEntry
 from ssgovern.errors import (
     FencedError,
     InvalidArgumentError,
@@ -19,25 +19,24 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import NodeId
-from ssgovern.node.raft_codec import decode_messages, encode_messages
-from ssgovern.node.raft_driver import SETTINGS, RaftDriver
-from ssgovern.node.raft_storage import RaftStorage
-from ssgovern.raft import Config, Message, Raft, SafetyViolationError, Snapshot
-from ssgovern.raft import Entry as RaftEntry
+from ssgovern.node.candidate.raft_codec import decode_messages, encode_messages
+from ssgovern.node.candidate.raft_driver import SETTINGS, RaftDriver
+from ssgovern.node.candidate.raft_storage import RaftStorage
+from ssgovern.raft import Message, Raft, RaftConfig, RaftEntry, SafetyViolationError, Snapshot
 from ssgovern.raft.messages import (
     Append,
     AppendAnswer,
     Heartbeat,
     HeartbeatAnswer,
-    InstallSnapshot,
     PreVote,
     PreVoteAnswer,
+    SnapshotPiece,
     TimeoutNow,
     Vote,
     VoteAnswer,
 )
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 CLUSTER = b"test"
 ME = NodeId(1)
@@ -52,7 +51,7 @@ class Stage:
         self.runtime = runtime
         self.voters = voters
         self.said: list[Message] = []
-        self.told: list[Entry | tuple[int, bool]] = []
+        self.told: list[MetadataEntry | tuple[int, bool]] = []
         self.obedient = True
         """Whether the peers vote for it and take what it appends."""
         self.driver: RaftDriver
@@ -62,7 +61,7 @@ class Stage:
             self.runtime.open_disk("metadata"),
             self.runtime.open_disk("metadata-snapshots"),
             bytes(16),
-            first=Snapshot(config=Config(self.voters)),
+            first=Snapshot(config=RaftConfig(self.voters)),
         )
         core = Raft(
             CLUSTER, ME, self.runtime.rng.randrange, **recovered._asdict(), settings=SETTINGS
@@ -78,7 +77,7 @@ class Stage:
             snapshot=lambda: b"state at %d" % self.driver.applied_index,
         )
 
-    def _on_applied(self, entries: Sequence[Entry]) -> None:
+    def _on_applied(self, entries: Sequence[MetadataEntry]) -> None:
         self.told += entries
 
     def _send(self, node: NodeId, body: bytes) -> bool:
@@ -162,8 +161,8 @@ def test_alone_it_leads_and_appends() -> None:
         after = await stage.lead()
         assert stage.told[-1] == (stage.driver.term, True)
         index = await stage.driver.append(b"one", after=after)
-        assert stage.told[-1] == Entry(index, b"one")
-        assert stage.driver.read(0) == [Entry(1, b""), Entry(2, b"one")]
+        assert stage.told[-1] == MetadataEntry(index, b"one")
+        assert stage.driver.read(0) == [MetadataEntry(1, b""), MetadataEntry(2, b"one")]
 
     act(play)
 
@@ -180,7 +179,7 @@ def test_one_append_succeeds_behind_an_index() -> None:
                 await stage.driver.append(b"two", after=after)
         with pytest.raises(FencedError):
             await stage.driver.append(b"three", after=first.result() + 1)
-        assert stage.driver.read(after) == [Entry(first.result(), b"one")]
+        assert stage.driver.read(after) == [MetadataEntry(first.result(), b"one")]
 
     act(play)
 
@@ -233,7 +232,7 @@ def test_what_promises_nothing_leaves_during_a_sync() -> None:
         # Two of three hold it long before our own disk does; applied is what is on it.
         assert took_s >= 2.9
         assert len(beats) >= 2 * 25
-        assert stage.driver.read(after) == [Entry(index, b"one")]
+        assert stage.driver.read(after) == [MetadataEntry(index, b"one")]
 
     act(play, ME, PEER, THIRD)
 
@@ -301,7 +300,7 @@ def test_an_append_that_was_replaced_is_fenced() -> None:
                 Append(CLUSTER, PEER, ME, term + 1, after, term, (theirs,), commit=after + 1)
             )
         assert appending.result() is FencedError
-        assert stage.driver.read(after) == [Entry(after + 1, b"other")]
+        assert stage.driver.read(after) == [MetadataEntry(after + 1, b"other")]
 
     act(play, ME, PEER, THIRD)
 
@@ -328,7 +327,7 @@ def test_who_leads_again_appends_where_it_had_waited_before() -> None:
             assert again == after + 2
             assert await stage.driver.append(b"next", after=again) == after + 3
         assert [task.result() for task in lost] == [FencedError] * 3
-        assert stage.driver.read(again) == [Entry(after + 3, b"next")]
+        assert stage.driver.read(again) == [MetadataEntry(after + 3, b"next")]
 
     act(play, ME, PEER, THIRD)
 
@@ -350,13 +349,13 @@ def test_a_snapshot_takes_the_place_of_the_log_and_comes_back() -> None:
             after = await stage.driver.append(b"x", after=after)
         await asyncio.sleep(1.0)
         assert stage.driver.read(0) is None
-        assert stage.driver.read(after - 1) == [Entry(after, b"x")]
+        assert stage.driver.read(after - 1) == [MetadataEntry(after, b"x")]
         again = Stage(stage.runtime, (ME,))
         await again.open()
         serving = asyncio.get_running_loop().create_task(again.driver.run())
         await again.lead()
         serving.cancel()
-        snapshot, *entries = [each for each in again.told if isinstance(each, Entry)]
+        snapshot, *entries = [each for each in again.told if isinstance(each, MetadataEntry)]
         assert snapshot.body == b"state at %d" % snapshot.index
         assert [each.index for each in entries[:2]] == [snapshot.index + 1, snapshot.index + 2]
 
@@ -369,13 +368,13 @@ def test_an_installed_snapshot_is_handed_out() -> None:
     async def play(stage: Stage) -> None:
         stage.obedient = False
         ends = (CLUSTER, PEER, ME, 3)
-        config = Config((ME, PEER, THIRD))
-        stage.hear(InstallSnapshot(*ends, 50, 2, config, 0, b"their state", done=True))
+        config = RaftConfig((ME, PEER, THIRD))
+        stage.hear(SnapshotPiece(*ends, 50, 2, config, 0, b"their state", done=True))
         theirs = RaftEntry(51, 3, b"more")
         stage.hear(Append(*ends, 50, 2, (theirs,), commit=51))
         await asyncio.sleep(0.2)
-        told = [each for each in stage.told if isinstance(each, Entry)]
-        assert told == [Entry(50, b"their state"), Entry(51, b"more")]
+        told = [each for each in stage.told if isinstance(each, MetadataEntry)]
+        assert told == [MetadataEntry(50, b"their state"), MetadataEntry(51, b"more")]
         assert stage.driver.applied_index == 51
 
     act(play, ME, PEER, THIRD)

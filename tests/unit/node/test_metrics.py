@@ -20,11 +20,11 @@ from prometheus_client.samples import Sample
 from ssgovern.api.gateway import Gateway
 from ssgovern.client.registry import Registry
 from ssgovern.model import shard_of
-from ssgovern.node.config import HttpConfig
-from ssgovern.node.histogram import Histogram
+from ssgovern.node.config.keys import HttpConfig
 from ssgovern.node.http import NodeBackend
-from ssgovern.node.metrics import Metrics, NodeMetrics, ProcessMetrics
-from ssgovern.node.metrics_shards import ShardMetrics
+from ssgovern.node.metrics.histogram import Histogram
+from ssgovern.node.metrics.node import Metrics, NodeMetrics, ProcessMetrics
+from ssgovern.node.metrics.shards import ShardMetrics
 from ssgovern.runtime.real import RealRuntime
 
 OPENMETRICS = "application/openmetrics-text;version=1.0.0,text/plain;q=0.5"
@@ -161,7 +161,7 @@ def test_a_node_without_http_does_not_even_load_it() -> None:
     assert config_of().http == HttpConfig(host="127.0.0.1", port=0)
     libraries = ("starlette", "uvicorn", "httptools", "prometheus_client", "ssgovern.api.http")
     script = (
-        "import sys, ssgovern.node.server, ssgovern.sim.harness, ssgovern.sim.cluster_harness\n"
+        "import sys, ssgovern.node.server, ssgovern.sim.cluster.harness\n"
         f"print([name for name in {libraries!r} if name in sys.modules])"
     )
     done = subprocess.run(

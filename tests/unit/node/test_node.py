@@ -10,11 +10,11 @@ from nodes import RefusedError, config_of, run_world, serving
 
 from ssgovern.errors import ErrorCode
 from ssgovern.model import SHARDS
-from ssgovern.node.node import Node, Ready
-from ssgovern.node.recovery import Progress
-from ssgovern.sim.disk import UNLIMITED
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.node.node import Node, NodeReady
+from ssgovern.node.shards.recovery import StartProgress
+from ssgovern.sim.world.disk import UNLIMITED
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.wire.frames import MessageType
 
 DATA = "/data"
@@ -199,7 +199,7 @@ def test_a_fault_while_a_node_stops_is_not_written_into_snapshots() -> None:
 
     async def first(runtime: SimRuntime) -> None:
         loop = asyncio.get_running_loop()
-        ready: asyncio.Future[Ready] = loop.create_future()
+        ready: asyncio.Future[NodeReady] = loop.create_future()
         node = Node(config_of(DATA), runtime, on_ready=ready.set_result)
         task = loop.create_task(node.run())
         await ready
@@ -220,15 +220,15 @@ def test_a_fault_while_a_node_stops_is_not_written_into_snapshots() -> None:
 
 def test_a_node_that_is_told_to_stop_while_it_reads_its_log_stops() -> None:
     """With a large log it would take minutes, and be killed for that; nothing is lost by it."""
-    read: list[Progress] = []
-    ready: list[Ready] = []
+    read: list[StartProgress] = []
+    ready: list[NodeReady] = []
 
     async def first(runtime: SimRuntime) -> None:
         async with serving(config_of(DATA), runtime) as stage:
             await (await stage.client("a")).register("one")
 
     async def second(runtime: SimRuntime) -> None:
-        def on_progress(progress: Progress) -> None:
+        def on_progress(progress: StartProgress) -> None:
             read.append(progress)
             node.stop()
 

@@ -11,10 +11,10 @@ import pytest
 from certificates import HERE, Papers, ca, client_certificate, node_certificate, now
 
 from ssgovern.errors import ConfigError, InvalidArgumentError
-from ssgovern.node.certificates import issue, make_ca, parse_certificates, read_certificates
-from ssgovern.node.config import TlsConfig
-from ssgovern.node.metrics_tls import TlsMetrics
-from ssgovern.node.tls import NodeTls
+from ssgovern.node.config.keys import TlsConfig
+from ssgovern.node.metrics.tls import TlsMetrics
+from ssgovern.node.tls.certificates import issue, make_ca, parse_certificates, read_certificates
+from ssgovern.node.tls.ports import NodeTls
 
 DAY_MS = 86_400_000
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ssgovern.node.pace import LOOK_S, Pace
+from ssgovern.node.membership.pace import LOOK_S, Pace
 
 _TRUSTED_AFTER_S = 30.0
 

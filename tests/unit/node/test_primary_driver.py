@@ -24,9 +24,9 @@ from nodes import run_world
 from ssgovern import limits
 from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ServiceKey, ShardId
-from ssgovern.node.replication_sender import Asker, Outbox
+from ssgovern.node.shards.replication_sender import Asker, Outbox
 from ssgovern.replication.codec import SnapshotAssembler, decode_batch
-from ssgovern.replication.messages import Appended, AppendEntries, Entry, Message, Mismatch
+from ssgovern.replication.messages import Appended, AppendEntries, Message, Mismatch, ShardEntry
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import peer_pb2
 
@@ -227,7 +227,7 @@ def test_messages_leave_in_their_order_in_frames_that_fit() -> None:
     outbox = Outbox(links, lambda: 7)
     big = b"x" * (limits.REPLICATION_BATCH_BYTES // 3)
     for revision in range(1, 8):
-        entries = [Entry(1, revision, big)]
+        entries = [ShardEntry(1, revision, big)]
         before = LogPosition(1 if revision > 1 else 0, revision - 1)
         outbox.add(PEER, AppendEntries(SHARD, ME, 1, before, entries, 0))
     outbox.add(PEER, AppendEntries(OTHER, ME, 1, LogPosition(0, 0), [], 0))
@@ -259,7 +259,9 @@ def test_what_waits_for_a_role_is_bounded() -> None:
     async def body(node: Hosting) -> None:
         big = b"x" * (limits.REPLICATION_BACKLOG_BYTES_MAX // 3)
         messages: list[Message] = [
-            AppendEntries(SHARD, PEER, 1, LogPosition(1, number), [Entry(1, number + 1, big)], 0)
+            AppendEntries(
+                SHARD, PEER, 1, LogPosition(1, number), [ShardEntry(1, number + 1, big)], 0
+            )
             for number in range(1, 9)
         ]
         for message in messages:

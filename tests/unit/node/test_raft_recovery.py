@@ -9,32 +9,32 @@ from ssgovern import limits
 from ssgovern.controller.access import AccessChange, AccessState, User
 from ssgovern.controller.codec import decode_snapshot, encode_entry
 from ssgovern.controller.controller import Controller
-from ssgovern.controller.nodes import Registration
+from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.rows import NOBODY, ShardRow
 from ssgovern.controller.state import (
     AccessChanged,
+    ClusterSettings,
     Founded,
-    Node,
     NodeRegistered,
+    NodeRow,
     Record,
     RowsChanged,
-    Settings,
 )
 from ssgovern.errors import ConfigError
 from ssgovern.model import LogPosition, NodeId
-from ssgovern.node import identity as identities
-from ssgovern.node.backup_access import AccessFound, latest_of, read_access
-from ssgovern.node.metadata import Metadata
-from ssgovern.node.raft_recovery import look_at, recover_alone
-from ssgovern.node.raft_storage import RaftStorage, Recovered
-from ssgovern.raft import Config, Entry, HardState, Ready, Snapshot
+from ssgovern.node.candidate.raft_storage import RaftStorage, Recovered
+from ssgovern.node.membership import identity as identities
+from ssgovern.node.membership.metadata import Metadata
+from ssgovern.node.offline.backup_access import AccessFound, latest_of, read_access
+from ssgovern.node.offline.raft_recovery import look_at, recover_alone
+from ssgovern.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 JUMP = limits.EPOCHS_PER_LIFE
 
 
-def node(number: int) -> Node:
-    return Node(
+def node(number: int) -> NodeRow:
+    return NodeRow(
         NodeId(number),
         f"n{number}",
         f"10.0.0.{number}:7420",
@@ -47,7 +47,7 @@ def node(number: int) -> Node:
 
 
 RECORDS = [
-    Record("", Founded(b"c" * 16, Settings(copies=3, min_in_sync=2))),
+    Record("", Founded(b"c" * 16, ClusterSettings(copies=3, min_in_sync=2))),
     *(Record("", NodeRegistered(node(number))) for number in (1, 2, 3)),
     Record(
         "",
@@ -61,8 +61,8 @@ async def make_candidate(machine: StoppedMachine) -> None:
     identity = await make_node(machine, [start_of(SHARD)], clustered=True)
     root = machine.open_disk(DATA)
     await identities.change(root, identity, identity._replace(candidate=True))
-    storage, _ = await open_storage(machine, first=Snapshot(config=Config((ONE, TWO, THREE))))
-    written = (Entry(1, 4, None), Entry(2, 4, encode_entry(RECORDS)))
+    storage, _ = await open_storage(machine, first=Snapshot(config=RaftConfig((ONE, TWO, THREE))))
+    written = (RaftEntry(1, 4, None), RaftEntry(2, 4, encode_entry(RECORDS)))
     await storage.write(Ready(None, HardState(4, TWO), written, (), (0, 0), (), (), ()))
     await storage.mark()
 
@@ -91,7 +91,7 @@ def test_everything_that_rises_is_raised() -> None:
     run(recover(machine))
     _, found = run(open_storage(machine))
     assert found.hard_state == HardState(4 + JUMP)
-    assert found.snapshot.config == Config((ONE,))
+    assert found.snapshot.config == RaftConfig((ONE,))
     assert (found.snapshot.index, found.snapshot.term) == (2 + JUMP, 4 + JUMP)
     assert not found.entries
     state, index = decode_snapshot(found.snapshot.payload)
@@ -113,7 +113,7 @@ def test_the_cluster_goes_on_from_there() -> None:
     state, _ = decode_snapshot(found.snapshot.payload)
     controller = Controller(state, 0.0)
     two = node(2)
-    asked = Registration(TWO, two.name, two.address, "", two.directory_id, two.boot_id)
+    asked = NodeRegistration(TWO, two.name, two.address, "", two.directory_id, two.boot_id)
     for record in controller.decide_registration(asked, 0.0).records:
         controller.replay(record, 0.0)
     controller.hear(TWO, 6 + JUMP, 0.0, {SHARD: LogPosition(9, 100)})
@@ -128,7 +128,7 @@ def test_a_backup_has_who_may_do_what_as_the_furthest_candidate_knows_it() -> No
     machine = candidate()
     storage, _ = run(open_storage(machine))
     ann = AccessChange(users=(User("ann", "$argon2id$", ("admin",)),))
-    written = (Entry(3, 4, encode_entry([Record("", AccessChanged(ann))])),)
+    written = (RaftEntry(3, 4, encode_entry([Record("", AccessChanged(ann))])),)
     run(storage.write(Ready(None, None, written, (), (0, 0), (), (), ())))
     run(storage.mark())
     run(make_node(machine, [start_of(SHARD)], path="/other", clustered=True, node_id=2))
@@ -209,9 +209,9 @@ def test_a_snapshot_that_knows_more_than_its_place_in_the_log_is_not_taken_back(
 
     async def compact_and_recover() -> None:
         storage, _ = await open_storage(machine)
-        third = (Entry(3, 4, bodies[0]),)
+        third = (RaftEntry(3, 4, bodies[0]),)
         await storage.write(Ready(None, HardState(4, TWO), third, (), (0, 0), (), (), ()))
-        members = Config((ONE, TWO, THREE))
+        members = RaftConfig((ONE, TWO, THREE))
         await storage.compact(Snapshot(2, 4, members, metadata.snapshot()))
         await recover(machine)
 

@@ -11,13 +11,13 @@ from stopped import CrashError, run
 
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
 from ssgovern.model import NodeId
-from ssgovern.node.raft_storage import RaftStorage, Recovered
-from ssgovern.raft import Config, Entry, HardState, RaftLog, Ready, Snapshot
-from ssgovern.sim.candidates_mutants import MUTANTS
-from ssgovern.sim.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
+from ssgovern.node.candidate.raft_storage import RaftStorage, Recovered
+from ssgovern.raft import HardState, RaftConfig, RaftEntry, RaftLog, Ready, Snapshot
+from ssgovern.sim.control.candidates_mutants import MUTANTS
+from ssgovern.sim.world.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
 
 IDENTITY = b"0123456789abcdef"
-FIRST = Snapshot(config=Config((NodeId(1), NodeId(2), NodeId(3))))
+FIRST = Snapshot(config=RaftConfig((NodeId(1), NodeId(2), NodeId(3))))
 
 
 async def at_once(operation: str) -> None:
@@ -56,18 +56,18 @@ class Directories:
 
 
 def batch(
-    *entries: Entry, hard: HardState | None = None, snapshot: Snapshot | None = None
+    *entries: RaftEntry, hard: HardState | None = None, snapshot: Snapshot | None = None
 ) -> Ready:
     return Ready(snapshot, hard, entries, (), (0, 0), (), (), ())
 
 
-def entry(index: int, term: int, payload: bytes | Config | None = b"x") -> Entry:
-    return Entry(index, term, payload)
+def entry(index: int, term: int, payload: bytes | RaftConfig | None = b"x") -> RaftEntry:
+    return RaftEntry(index, term, payload)
 
 
 def test_all_kinds_of_entries_come_back() -> None:
     """Commands, members, and the nothing that a term begins with; also an empty-looking one."""
-    members = Config((NodeId(1), NodeId(2)), (NodeId(1),), (NodeId(9),))
+    members = RaftConfig((NodeId(1), NodeId(2)), (NodeId(1),), (NodeId(9),))
     entries = (entry(1, 1, None), entry(2, 1, b"\x00"), entry(3, 2, members), entry(4, 2))
     directories = Directories()
     storage, recovered = directories.open()
@@ -90,7 +90,7 @@ def test_an_entry_at_an_index_that_is_there_replaces_it_and_all_that_follows() -
 
 def test_an_installed_snapshot_takes_the_place_of_the_log() -> None:
     """Entries of before are gone, and the log goes on behind the snapshot."""
-    installed = Snapshot(50, 4, Config((NodeId(7),)), bytes(1000))
+    installed = Snapshot(50, 4, RaftConfig((NodeId(7),)), bytes(1000))
     directories = Directories()
     storage, _ = directories.open()
     run(storage.write(batch(entry(1, 1), entry(2, 1), hard=HardState(1))))
@@ -301,7 +301,7 @@ class Model:
     def __init__(self) -> None:
         self.hard = HardState()
         self.snapshot = FIRST
-        self.entries: list[Entry] = []
+        self.entries: list[RaftEntry] = []
         self.allowed: list[Recovered] = [self.state()]
 
     def state(self) -> Recovered:

@@ -11,10 +11,10 @@ from builders import registered
 
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
-from ssgovern.node.recovery import RecoveredShards, recover, recover_replicated
+from ssgovern.node.shards.recovery import RecoveredShards, recover, recover_replicated
 from ssgovern.registry.snapshot import capture, encode_chunks
 from ssgovern.registry.state import ShardState
-from ssgovern.sim.disk import DiskImage, SimDisk
+from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.storage.format import LogEntry, committed_record, cut_record, epoch_promise
 from ssgovern.storage.snapshot import write_snapshot
 from ssgovern.storage.wal import Wal

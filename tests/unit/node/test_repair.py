@@ -20,14 +20,15 @@ from stopped import (
 from ssgovern import limits
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
-from ssgovern.node import access_store, marks
-from ssgovern.node import identity as identities
-from ssgovern.node.fsck import Report, check
-from ssgovern.node.marks import Damaged, read_damaged
-from ssgovern.node.raft_storage import RaftStorage
-from ssgovern.node.recovery import RecoveredShards, recover_replicated
-from ssgovern.node.repair import Repaired, finish_repair, forget_votes, repair
-from ssgovern.raft import Config, Entry, HardState, Ready, Snapshot
+from ssgovern.node.access import store as access_store
+from ssgovern.node.candidate.raft_storage import RaftStorage
+from ssgovern.node.membership import identity as identities
+from ssgovern.node.offline import marks
+from ssgovern.node.offline.fsck import Report, check
+from ssgovern.node.offline.marks import Damaged, read_damaged
+from ssgovern.node.offline.repair import Repaired, finish_repair, forget_votes, repair
+from ssgovern.node.shards.recovery import RecoveredShards, recover_replicated
+from ssgovern.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.registry.state import ShardState
 from ssgovern.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, epoch_promise
 from ssgovern.storage.salvage import Salvage
@@ -253,9 +254,9 @@ async def make_candidate(machine: StoppedMachine) -> None:
         machine.open_disk(f"{DATA}/metadata"),
         machine.open_disk(f"{DATA}/metadata-snapshots"),
         identity.node_uuid,
-        first=Snapshot(config=Config((NodeId(1), NodeId(2), NodeId(3)))),
+        first=Snapshot(config=RaftConfig((NodeId(1), NodeId(2), NodeId(3)))),
     )
-    written = (Entry(1, 2, None), Entry(2, 2, b"what was agreed"))
+    written = (RaftEntry(1, 2, None), RaftEntry(2, 2, b"what was agreed"))
     await storage.write(Ready(None, HardState(2, NodeId(1)), written, (), (0, 0), (), (), ()))
     await storage.mark()
 

@@ -8,7 +8,7 @@ from hosting import OTHER, PEER, SHARD, Hosting, body_of, row, settle, simulate,
 
 from ssgovern import limits
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.replication.messages import Appended, AppendEntries, Entry
+from ssgovern.replication.messages import Appended, AppendEntries, ShardEntry
 from ssgovern.storage.format import CUT, ENTRY, EPOCH
 
 
@@ -68,7 +68,7 @@ def test_what_needs_no_disk_is_done_when_the_disk_refuses_others() -> None:
         await asyncio.sleep(0.0005)
         # The first entry is being written; that it is committed waits behind it.
         node.append(1, LogPosition(1, 1), committed=1)
-        node.tell(AppendEntries(OTHER, PEER, 1, ORIGIN, [Entry(1, 1, body_of(""))], 0))
+        node.tell(AppendEntries(OTHER, PEER, 1, ORIGIN, [ShardEntry(1, 1, body_of(""))], 0))
         await asyncio.sleep(0.001)
         node.wal.full = True
         await settle()

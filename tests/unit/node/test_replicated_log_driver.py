@@ -11,7 +11,7 @@ from nodes import run_world
 from ssgovern import limits
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, Outcome, ShardId
-from ssgovern.node.replicated_log_driver import ReplicatedLogDriver, Write
+from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver, Write
 from ssgovern.replication.messages import Assigned, Member
 from ssgovern.replication.primary import Proposal
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId
-from ssgovern.node import replication_receiver
 from ssgovern.node.cluster_node import ClusterNode
-from ssgovern.node.hosted import HostedShard
-from ssgovern.node.replication_receiver import ReplicationReceiver
+from ssgovern.node.shards import replication_receiver
+from ssgovern.node.shards.hosted import HostedShard
+from ssgovern.node.shards.replication_receiver import ReplicationReceiver
 from ssgovern.replication.codec import SnapshotAssembler, encode_snapshot_pieces
 from ssgovern.replication.shard_log import ShardLog
 

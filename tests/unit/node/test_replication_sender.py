@@ -9,9 +9,9 @@ from hosting import FakeLinks
 from ssgovern import limits
 from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.node.replication_sender import Asker, Outbox
+from ssgovern.node.shards.replication_sender import Asker, Outbox
 from ssgovern.replication.codec import decode_batch
-from ssgovern.replication.messages import Appended, AppendEntries, Entry, Message
+from ssgovern.replication.messages import Appended, AppendEntries, Message, ShardEntry
 
 ME, PEER, THIRD = NodeId(1), NodeId(2), NodeId(3)
 SHARD = ShardId(7)
@@ -39,10 +39,10 @@ def test_frames_end_at_their_size_and_keep_the_order() -> None:
     """Whatever is collected leaves, in its order, a single long message too."""
     long = b"x" * (limits.REPLICATION_BATCH_BYTES // 3)
     appends = [
-        AppendEntries(SHARD, ME, 1, LogPosition(1, n), [Entry(1, n + 1, long)], 0)
+        AppendEntries(SHARD, ME, 1, LogPosition(1, n), [ShardEntry(1, n + 1, long)], 0)
         for n in range(1, 6)
     ]
-    entries = [Entry(1, 7 + n, long) for n in range(4)]
+    entries = [ShardEntry(1, 7 + n, long) for n in range(4)]
     appends.append(AppendEntries(SHARD, ME, 1, LogPosition(1, 6), entries, 0))
     frames = sent(*appends)
     assert [len(frame) for frame in frames] == [2, 2, 1, 1]
@@ -54,7 +54,7 @@ def test_all_who_are_sent_one_append_get_its_bytes() -> None:
     """What is encoded once arrives everywhere as it was meant."""
     links = FakeLinks()
     outbox = Outbox(links, lambda: 9)
-    append = AppendEntries(SHARD, ME, 1, LogPosition(1, 1), [Entry(1, 2, b"body")], 1)
+    append = AppendEntries(SHARD, ME, 1, LogPosition(1, 1), [ShardEntry(1, 2, b"body")], 1)
     for node in (PEER, THIRD):
         outbox.add(node, append)
     outbox.flush()

@@ -26,12 +26,13 @@ from ssgovern.controller.access import AccessChange, AccessState, Grant, Role, T
 from ssgovern.controller.standalone import decide_shard_map
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition, NodeId
-from ssgovern.node import access_store, marks
-from ssgovern.node import identity as identities
-from ssgovern.node.backup import Longest, longest_of, read_directory, write_states
-from ssgovern.node.backup_access import latest_of, read_access
-from ssgovern.node.restore import restore_backup
-from ssgovern.sim.disk import PowerCut
+from ssgovern.node.access import store as access_store
+from ssgovern.node.membership import identity as identities
+from ssgovern.node.offline import marks
+from ssgovern.node.offline.backup import Longest, longest_of, read_directory, write_states
+from ssgovern.node.offline.backup_access import latest_of, read_access
+from ssgovern.node.offline.restore import restore_backup
+from ssgovern.sim.world.disk import PowerCut
 from ssgovern.storage.backup import Backup, BackupWriter, Manifest
 from ssgovern.storage.format import epoch_promise
 

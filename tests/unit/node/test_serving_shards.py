@@ -24,10 +24,10 @@ from hosting import (
 )
 
 from ssgovern import limits
-from ssgovern.controller.state import NodeRegistered, NodesFenced, Settings, SettingsChanged
+from ssgovern.controller.state import ClusterSettings, NodeRegistered, NodesFenced, SettingsChanged
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
-from ssgovern.replication.messages import Appended, Entry
+from ssgovern.replication.messages import Appended, ShardEntry
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.wire.frames import MessageType
 
@@ -186,7 +186,7 @@ def test_a_minimum_that_was_raised_holds_for_who_leads_already() -> None:
 
     async def body(node: Hosting) -> None:
         await lead(node)
-        node.agree(SettingsChanged(Settings(min_in_sync=2)))
+        node.agree(SettingsChanged(ClusterSettings(min_in_sync=2)))
         asked = node.propose("a")
         await settle()
         node.agree(s0=replace(row(1, 2, version=2, in_sync=(1,)), eligible=(PEER,)))
@@ -216,7 +216,7 @@ def test_a_minimum_that_was_lowered_lets_go_what_waits() -> None:
         node.agree(s0=row(1, 2, version=2, in_sync=(1,)))
         await settle()
         assert asked.outcome is None
-        node.agree(SettingsChanged(Settings(min_in_sync=1)))
+        node.agree(SettingsChanged(ClusterSettings(min_in_sync=1)))
         await settle()
         assert asked.error is None
 
@@ -229,7 +229,7 @@ def test_a_minimum_that_was_lowered_lets_go_what_waits() -> None:
 def recovered() -> list[ShardLog]:
     """The logs of a node that comes back without a snapshot: all is in them, nothing applied."""
     names = ("", "a", "b")
-    entries = [Entry(1, number, body_of(name)) for number, name in enumerate(names, 1)]
+    entries = [ShardEntry(1, number, body_of(name)) for number, name in enumerate(names, 1)]
     return [ShardLog(ShardId(n), ORIGIN, entries if n == SHARD else ()) for n in range(SHARDS)]
 
 

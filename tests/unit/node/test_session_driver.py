@@ -8,8 +8,8 @@ from ssgovern.model import SessionId
 from ssgovern.node.session_driver import SessionDriver
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 TICK_MS = 250.0
 TTL_MS = 2_000.0

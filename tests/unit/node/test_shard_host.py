@@ -23,7 +23,7 @@ from hosting import (
 from ssgovern.controller.state import NodeRegistered
 from ssgovern.errors import DiskFullError, OutcomeUnknownError, ShardUnavailableError
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.replication.messages import Appended, AppendEntries, Entry, Fenced
+from ssgovern.replication.messages import Appended, AppendEntries, Fenced, ShardEntry
 from ssgovern.storage.format import COMMITTED, CUT, ENTRY, EPOCH, committed_record
 from ssgovern.wire.frames import MessageType
 
@@ -142,7 +142,7 @@ def test_the_log_says_how_far_it_is_committed() -> None:
         await lead(node)
         node.agree(s1=row(1, 2, primary=2))
         await settle()
-        node.tell(AppendEntries(OTHER, PEER, 1, ORIGIN, [Entry(1, 1, body_of(""))], 1))
+        node.tell(AppendEntries(OTHER, PEER, 1, ORIGIN, [ShardEntry(1, 1, body_of(""))], 1))
         node.propose("a")
         node.propose("b")
         await settle()

@@ -8,9 +8,9 @@ import pytest
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
-from ssgovern.node.shedding import send_elsewhere
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.node.membership.shedding import send_elsewhere
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 CUT_OFF_S = limits.NODE_CUT_OFF_AFTER_MS / 1000.0
 

@@ -14,12 +14,12 @@ from stopped import DATA, OTHER, SHARD, StoppedMachine, entries, run, start_of
 
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
-from ssgovern.node.recovery import recover_replicated
-from ssgovern.node.snapshot_driver import SnapshotDriver
-from ssgovern.node.wal_driver import WalDriver
+from ssgovern.node.shards.recovery import recover_replicated
+from ssgovern.node.shards.snapshot_driver import SnapshotDriver
+from ssgovern.node.shards.wal_driver import WalDriver
 from ssgovern.registry.snapshot import capture, encode_chunks
 from ssgovern.registry.state import ShardState
-from ssgovern.sim.disk import UNLIMITED, DiskImage, SimDisk
+from ssgovern.sim.world.disk import UNLIMITED, DiskImage, SimDisk
 from ssgovern.storage.format import WalRecord
 from ssgovern.storage.replay import ShardReplay
 from ssgovern.storage.snapshot import LIST, listed_shards, load_snapshots

@@ -8,7 +8,7 @@ from nodes import run_world
 
 from ssgovern.errors import DiskFullError
 from ssgovern.node.space import when_it_fits
-from ssgovern.sim.runtime import SimRuntime
+from ssgovern.sim.world.runtime import SimRuntime
 
 
 class FullDisk:

@@ -14,10 +14,10 @@ import pytest
 
 from ssgovern.errors import ConfigError
 from ssgovern.model import NodeId
-from ssgovern.node import identity
-from ssgovern.node.config import ServerConfig
-from ssgovern.node.config_load import load_config
-from ssgovern.node.identity import Identity
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.load import load_config
+from ssgovern.node.membership import identity
+from ssgovern.node.membership.identity import Identity
 from ssgovern.node.start_check import RUNS, check_start
 from ssgovern.runtime.real import RealDisk
 
@@ -99,7 +99,7 @@ def test_a_directory_that_another_user_has_is_refused(mode: int) -> None:
     """What root left in it, too: the service could not write on. It may not even see it."""
     program = (
         "import os, sys\n"
-        "from ssgovern.node.config_load import load_config\n"
+        "from ssgovern.node.config.load import load_config\n"
         "from ssgovern.node.start_check import check_start\n"
         "os.setgid(65534); os.setuid(65534)\n"
         "check_start(load_config(None, {}, {'listen.port': '0', 'data_dir': sys.argv[1]}))\n"

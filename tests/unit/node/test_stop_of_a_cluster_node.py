@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from ssgovern.model import NodeId
-from ssgovern.node.handing_over import HandingOver
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.node.membership.hand_over import HandingOver
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 
 WAITS_S = 5.0
 

@@ -10,12 +10,12 @@ from raft_group import CLUSTER, Group
 from ssgovern.model import NodeId
 from ssgovern.raft import (
     Accepted,
-    Config,
-    Entry,
     HardState,
     Raft,
+    RaftConfig,
+    RaftEntry,
+    RaftRole,
     Refusal,
-    Role,
     SafetyViolationError,
     Snapshot,
 )
@@ -23,10 +23,10 @@ from ssgovern.raft.messages import (
     Append,
     AppendAnswer,
     Heartbeat,
-    InstallSnapshot,
     PreVote,
     PreVoteAnswer,
     SnapshotAnswer,
+    SnapshotPiece,
     TimeoutNow,
     Vote,
     VoteAnswer,
@@ -49,7 +49,7 @@ def vote(source: NodeId, target: NodeId, term: int, *, last: int = 0, last_term:
 
 
 def append(
-    term: int, prev: tuple[int, int], *entries: Entry, commit: int = 0, source: NodeId = THREE
+    term: int, prev: tuple[int, int], *entries: RaftEntry, commit: int = 0, source: NodeId = THREE
 ) -> Append:
     return Append(CLUSTER, source, ONE, term, *prev, entries, commit)
 
@@ -127,17 +127,17 @@ def test_who_is_no_voter_never_stands(group: Group) -> None:
         core.tick()
     core.campaign()
     core.step(TimeoutNow(CLUSTER, ONE, FOUR, 0))
-    assert (core.role, core.term, core.urgent()) == (Role.FOLLOWER, 0, [])
+    assert (core.role, core.term, core.urgent()) == (RaftRole.FOLLOWER, 0, [])
 
 
 def test_the_highest_id_wins_among_equals(group: Group) -> None:
     """Its time-out is the shortest."""
     group.tick(15)
-    assert group.cores[THREE].role is Role.LEADER
+    assert group.cores[THREE].role is RaftRole.LEADER
     group.isolate(THREE)
     group.tick(40)
-    assert group.cores[TWO].role is Role.LEADER
-    assert group.cores[THREE].role is not Role.LEADER
+    assert group.cores[TWO].role is RaftRole.LEADER
+    assert group.cores[THREE].role is not RaftRole.LEADER
 
 
 def test_a_lonely_node_keeps_its_term(group: Group) -> None:
@@ -148,7 +148,7 @@ def test_a_lonely_node_keeps_its_term(group: Group) -> None:
     assert group.cores[ONE].term == 1
     group.heal()
     group.tick(20)
-    assert group.cores[THREE].role is Role.LEADER
+    assert group.cores[THREE].role is RaftRole.LEADER
     assert group.cores[ONE].leader_id == THREE
 
 
@@ -162,7 +162,7 @@ def test_a_candidate_that_cannot_win_puts_nobody_off(group: Group) -> None:
     assert granted(group, ONE) == [False]
     for _ in range(4):
         core.tick()
-    assert core.role is Role.PRE_CANDIDATE
+    assert core.role is RaftRole.PRE_CANDIDATE
 
 
 def test_who_cannot_write_asks_for_no_term_after_term(group: Group) -> None:
@@ -173,7 +173,7 @@ def test_who_cannot_write_asks_for_no_term_after_term(group: Group) -> None:
         for asked in core.urgent():
             if isinstance(asked, PreVote):
                 core.step(PreVoteAnswer(CLUSTER, asked.target, ONE, asked.term, granted=True))
-    assert (core.role, core.term) == (Role.CANDIDATE, 1)
+    assert (core.role, core.term) == (RaftRole.CANDIDATE, 1)
     group.sync(ONE)
     assert [message.target for message in group.net if isinstance(message, Vote)] == [TWO, THREE]
 
@@ -210,11 +210,11 @@ def test_a_disk_that_forgot_is_noticed(group: Group) -> None:
 def test_an_acknowledgement_leaves_after_the_sync(group: Group) -> None:
     """What a follower says it holds is on its disk."""
     core = group.cores[ONE]
-    core.step(append(3, (0, 0), Entry(1, 3)))
+    core.step(append(3, (0, 0), RaftEntry(1, 3)))
     assert core.urgent() == []
     batch = core.ready()
     assert batch is not None
-    assert batch.entries == (Entry(1, 3),)
+    assert batch.entries == (RaftEntry(1, 3),)
     assert [m.index for m in batch.messages if isinstance(m, AppendAnswer)] == [1]
     core.persisted(batch)
 
@@ -238,7 +238,7 @@ def test_what_waits_for_a_full_disk_does_not_pile_up(group: Group) -> None:
 def test_commit_goes_no_further_than_what_the_leader_just_matched(group: Group) -> None:
     """What a follower holds beyond may be of another leader."""
     core = group.cores[ONE]
-    core.step(append(1, (0, 0), Entry(1, 1), Entry(2, 1), Entry(3, 1)))
+    core.step(append(1, (0, 0), RaftEntry(1, 1), RaftEntry(2, 1), RaftEntry(3, 1)))
     core.step(append(2, (1, 1), commit=3))
     assert (core.log.commit, core.log.last_index) == (1, 3)
 
@@ -246,10 +246,10 @@ def test_commit_goes_no_further_than_what_the_leader_just_matched(group: Group) 
 def test_a_late_append_cuts_nothing(group: Group) -> None:
     """Only a conflict does."""
     core = group.cores[ONE]
-    core.step(append(1, (0, 0), Entry(1, 1), Entry(2, 1), Entry(3, 1)))
-    core.step(append(1, (0, 0), Entry(1, 1)))
+    core.step(append(1, (0, 0), RaftEntry(1, 1), RaftEntry(2, 1), RaftEntry(3, 1)))
+    core.step(append(1, (0, 0), RaftEntry(1, 1)))
     assert core.log.last_index == 3
-    core.step(append(2, (1, 1), Entry(2, 2)))
+    core.step(append(2, (1, 1), RaftEntry(2, 2)))
     assert (core.log.last_index, core.log.last_term) == (2, 2)
 
 
@@ -261,8 +261,10 @@ def test_what_an_old_append_has_below_the_commit_index_is_skipped(group: Group) 
     group.tick(2)
     group.compact(ONE)
     core = group.cores[ONE]
-    core.step(append(1, (0, 0), Entry(1, 1), Entry(2, 1, b"a")))
-    core.step(append(1, (2, 1), Entry(3, 1, b"b"), Entry(4, 1, b"c"), Entry(5, 1, b"d")))
+    core.step(append(1, (0, 0), RaftEntry(1, 1), RaftEntry(2, 1, b"a")))
+    core.step(
+        append(1, (2, 1), RaftEntry(3, 1, b"b"), RaftEntry(4, 1, b"c"), RaftEntry(5, 1, b"d"))
+    )
     assert (core.log.commit, core.log.last_index) == (4, 5)
 
 
@@ -273,7 +275,7 @@ def test_a_stale_leader_is_told(group: Group) -> None:
     group.cores[ONE].step(vote(TWO, ONE, 7)._replace(transfer=True))
     group.heal()
     group.tick(1)
-    assert group.cores[THREE].role is not Role.LEADER
+    assert group.cores[THREE].role is not RaftRole.LEADER
     assert group.cores[THREE].term == 7
 
 
@@ -397,7 +399,7 @@ def test_new_voters_are_learners_that_caught_up(group: Group) -> None:
     group.tick(3)
     assert isinstance(leader.change_members(voters), Accepted)
     group.tick(3)
-    assert leader.log.config == Config((ONE, TWO, THREE, FOUR))
+    assert leader.log.config == RaftConfig((ONE, TWO, THREE, FOUR))
     assert group.cores[FOUR].log.config == leader.log.config
 
 
@@ -410,7 +412,7 @@ def test_a_node_is_replaced_in_one_change(group: Group) -> None:
     group.tick(60)
     assert leader.leader is not None
     assert leader.term == 1
-    assert leader.log.config == Config((TWO, THREE, FOUR))
+    assert leader.log.config == RaftConfig((TWO, THREE, FOUR))
 
 
 def test_nobody_is_dismissed_on_whom_the_majority_depends(group: Group) -> None:
@@ -425,7 +427,7 @@ def test_nobody_is_dismissed_on_whom_the_majority_depends(group: Group) -> None:
 
     assert isinstance(leader.change_members([TWO, THREE]), Accepted)
     group.tick(3)
-    assert leader.log.config == Config((TWO, THREE))
+    assert leader.log.config == RaftConfig((TWO, THREE))
 
 
 def test_a_new_leader_takes_nobody_for_alive_whom_it_has_not_heard(group: Group) -> None:
@@ -458,9 +460,9 @@ def test_nobody_is_dismissed_while_another_cannot_write(group: Group) -> None:
 # --- snapshots --------------------------------------------------------------------------------
 
 
-def piece(offset: int, chunk: bytes, *, done: bool, index: int = 9) -> InstallSnapshot:
-    return InstallSnapshot(
-        CLUSTER, THREE, ONE, 4, index, 3, Config((ONE, THREE)), offset, chunk, done
+def piece(offset: int, chunk: bytes, *, done: bool, index: int = 9) -> SnapshotPiece:
+    return SnapshotPiece(
+        CLUSTER, THREE, ONE, 4, index, 3, RaftConfig((ONE, THREE)), offset, chunk, done
     )
 
 
@@ -479,7 +481,7 @@ def test_pieces_of_a_snapshot_in_any_order(group: Group) -> None:
     core.step(piece(8, b"i", done=True))
     batch = core.ready()
     assert batch is not None
-    assert batch.snapshot == Snapshot(9, 3, Config((ONE, THREE)), b"abcdefghi")
+    assert batch.snapshot == Snapshot(9, 3, RaftConfig((ONE, THREE)), b"abcdefghi")
     assert [m.index for m in batch.messages if isinstance(m, AppendAnswer)] == [9]
     core.persisted(batch)
 
@@ -487,7 +489,7 @@ def test_pieces_of_a_snapshot_in_any_order(group: Group) -> None:
 def test_a_snapshot_that_the_log_contains_drops_nothing(group: Group) -> None:
     """Entries beyond it may have been acknowledged."""
     core = group.cores[ONE]
-    core.step(append(4, (0, 0), Entry(1, 3), Entry(2, 3), Entry(3, 4)))
+    core.step(append(4, (0, 0), RaftEntry(1, 3), RaftEntry(2, 3), RaftEntry(3, 4)))
     core.step(piece(0, b"", done=True, index=2))
     assert (core.log.commit, core.log.last_index) == (2, 3)
     core.step(piece(0, b"", done=True, index=1))
@@ -496,7 +498,7 @@ def test_a_snapshot_that_the_log_contains_drops_nothing(group: Group) -> None:
 
 def test_what_a_node_tells_of_itself_is_bounded() -> None:
     """A node that lives long does not grow by its story."""
-    core = Raft(CLUSTER, ONE, lambda stop: 0, snapshot=Snapshot(config=Config((ONE, TWO))))
+    core = Raft(CLUSTER, ONE, lambda stop: 0, snapshot=Snapshot(config=RaftConfig((ONE, TWO))))
     for term in range(2, 400):
         core.step(Vote(CLUSTER, TWO, ONE, term, 0, 0, transfer=True))
         core.step(TimeoutNow(CLUSTER, TWO, ONE, term))
@@ -508,7 +510,7 @@ def test_a_leader_known_to_be_dead_is_not_waited_for(group: Group) -> None:
     """The highest id that is left follows it long before an election time is over."""
     group.start([ONE, TWO, THREE])
     group.tick(12)
-    assert group.cores[THREE].role is Role.LEADER
+    assert group.cores[THREE].role is RaftRole.LEADER
     group.isolate(THREE)
     for survivor in (ONE, TWO):
         group.cores[survivor].leader_gone(THREE)
@@ -516,7 +518,7 @@ def test_a_leader_known_to_be_dead_is_not_waited_for(group: Group) -> None:
         for survivor in (ONE, TWO):
             group.cores[survivor].tick()
         group.settle()
-    assert group.cores[TWO].role is Role.LEADER
+    assert group.cores[TWO].role is RaftRole.LEADER
 
 
 def test_a_leader_wrongly_taken_for_dead_goes_on(group: Group) -> None:

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import pytest
 
 from ssgovern.model import NodeId
-from ssgovern.raft import Config, Entry, RaftLog, Snapshot
+from ssgovern.raft import RaftConfig, RaftEntry, RaftLog, Snapshot
 
-THREE = Config((NodeId(1), NodeId(2), NodeId(3)))
+THREE = RaftConfig((NodeId(1), NodeId(2), NodeId(3)))
 FOUR = THREE._replace(learners=(NodeId(4),))
 
 
-def entries(*terms: int, first: int = 1) -> list[Entry]:
-    return [Entry(first + at, term, b"%d" % (first + at)) for at, term in enumerate(terms)]
+def entries(*terms: int, first: int = 1) -> list[RaftEntry]:
+    return [RaftEntry(first + at, term, b"%d" % (first + at)) for at, term in enumerate(terms)]
 
 
 @pytest.fixture
@@ -59,11 +59,11 @@ def test_where_logs_may_meet(log: RaftLog, index: int, term: int, meeting: int) 
 
 def test_a_sync_of_replaced_entries_proves_nothing_of_the_new_ones(log: RaftLog) -> None:
     """An index is durable only with the term that was written (ABA)."""
-    log.append(Entry(6, 4))
+    log.append(RaftEntry(6, 4))
     log.handed = 6
     log.truncate(5)
-    log.append(Entry(5, 5))
-    log.append(Entry(6, 5))
+    log.append(RaftEntry(5, 5))
+    log.append(RaftEntry(6, 5))
     log.persisted(6, 4)
     assert log.durable == 4
     log.handed = 6
@@ -80,8 +80,8 @@ def test_committed_entries_are_never_cut(log: RaftLog) -> None:
 
 def test_cutting_takes_back_every_change_of_members_in_what_is_cut(log: RaftLog) -> None:
     """The members in force are those of the last change that is still in the log."""
-    log.append(Entry(6, 4, FOUR))
-    log.append(Entry(7, 4, THREE.settled()))
+    log.append(RaftEntry(6, 4, FOUR))
+    log.append(RaftEntry(7, 4, THREE.settled()))
     assert (log.config_index, log.config) == (7, THREE)
     log.truncate(7)
     assert (log.config_index, log.config) == (6, FOUR)
@@ -91,7 +91,7 @@ def test_cutting_takes_back_every_change_of_members_in_what_is_cut(log: RaftLog)
 
 def test_a_snapshot_holds_the_members_at_its_index(log: RaftLog) -> None:
     """Not those of changes after it."""
-    log.append(Entry(6, 4, FOUR))
+    log.append(RaftEntry(6, 4, FOUR))
     log.commit_to(5)
     log.take_committed()
     log.compact(5, b"state", keep=2)
@@ -133,7 +133,7 @@ def test_a_log_from_before_an_installed_snapshot_is_not_continued() -> None:
 
 def test_a_batch_is_bounded_but_never_empty(log: RaftLog) -> None:
     """An entry larger than the bound goes alone."""
-    log.append(Entry(6, 4, b"x" * 100))
+    log.append(RaftEntry(6, 4, b"x" * 100))
     assert [entry.index for entry in log.batch(1, 3, 64)] == [1, 2, 3]
     assert [entry.index for entry in log.batch(1, 1000, 2)] == [1, 2]
     assert [entry.index for entry in log.batch(6, 10, 64)] == [6]

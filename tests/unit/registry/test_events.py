@@ -6,16 +6,16 @@ import pytest
 from builders import deregistered, ended, registered, session_of, updated
 
 from ssgovern.model import LogPosition, ServiceKey, ShardId
-from ssgovern.registry.entries import Entry, Service
-from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, Event, RecentEvents
+from ssgovern.registry.entries import Service, StoredInstance
+from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, InstanceEvent, RecentEvents
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import log_pb2, native_pb2
 
 HERE = LogPosition(1, 1)
 
 
-def _entry(size_bytes: int = 10) -> Entry:
-    return Entry(
+def _entry(size_bytes: int = 10) -> StoredInstance:
+    return StoredInstance(
         Service(ServiceKey("d", "g", "s")),
         "a",
         b"x" * size_bytes,
@@ -48,7 +48,7 @@ def test_large_instances_push_out_more_events() -> None:
     assert events.first == events.last + 1
 
 
-def _applied(*records: log_pb2.Record) -> list[Event]:
+def _applied(*records: log_pb2.Record) -> list[InstanceEvent]:
     state = ShardState(ShardId(0))
     state.events = RecentEvents()
     for revision, record in enumerate(records, 1):

@@ -13,13 +13,13 @@ from ssgovern.replication.messages import (
     Apply,
     Assigned,
     Effect,
-    Entry,
     Fenced,
     Install,
     InstallSnapshot,
     Mismatch,
     Persist,
     Send,
+    ShardEntry,
 )
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.shard_log import ShardLog
@@ -28,12 +28,12 @@ ME, PRIMARY, OTHER = NodeId(2), NodeId(1), NodeId(3)
 SHARD = ShardId(7)
 
 
-def entries(epoch: int, first: int, last: int) -> list[Entry]:
-    return [Entry(epoch, revision, b"x") for revision in range(first, last + 1)]
+def entries(epoch: int, first: int, last: int) -> list[ShardEntry]:
+    return [ShardEntry(epoch, revision, b"x") for revision in range(first, last + 1)]
 
 
 def append(
-    epoch: int, prev: tuple[int, int], batch: list[Entry], committed: int = 0
+    epoch: int, prev: tuple[int, int], batch: list[ShardEntry], committed: int = 0
 ) -> AppendEntries:
     return AppendEntries(SHARD, PRIMARY, epoch, LogPosition(*prev), batch, committed)
 
@@ -51,7 +51,7 @@ def sent(effects: list[Effect]) -> object:
 def make() -> Iterator[Callable[..., ReplicaLog]]:
     made: list[ReplicaLog] = []
 
-    def build(base: tuple[int, int] = (0, 0), held: list[Entry] | None = None) -> ReplicaLog:
+    def build(base: tuple[int, int] = (0, 0), held: list[ShardEntry] | None = None) -> ReplicaLog:
         log = ShardLog(SHARD, LogPosition(*base), held or [])
         made.append(ReplicaLog(ME, 9, log.tail.epoch, log, base[1]))
         return made[-1]

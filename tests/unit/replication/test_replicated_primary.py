@@ -15,7 +15,6 @@ from ssgovern.replication.messages import (
     Assigned,
     Commit,
     Effect,
-    Entry,
     Fenced,
     InSyncRefused,
     Member,
@@ -23,6 +22,7 @@ from ssgovern.replication.messages import (
     ProposeInSync,
     Send,
     SendSnapshot,
+    ShardEntry,
     StepDown,
 )
 from ssgovern.replication.primary import Proposal
@@ -239,7 +239,7 @@ def test_what_waits_is_bounded(make: Make) -> None:
 def test_inherited_entries_commit_with_the_first_of_the_epoch() -> None:
     """What an earlier primary left without a known end is finished, in order."""
     inherited = [Proposal(SHARD, 3, 11, b"y", epoch_started(), Nobody())]
-    log = ShardLog(SHARD, LogPosition(3, 10), [Entry(3, 11, b"y")])
+    log = ShardLog(SHARD, LogPosition(3, 10), [ShardEntry(3, 11, b"y")])
     primary = ReplicatedPrimary(
         Member(ME, 1), row(ME, B), log, 10, inherited, ReplicationSettings(), 0
     )

@@ -18,7 +18,7 @@ from ssgovern.replication.codec import (
     encode_batch,
     encode_snapshot_pieces,
 )
-from ssgovern.replication.messages import AppendEntries, Entry
+from ssgovern.replication.messages import AppendEntries, ShardEntry
 from ssgovern.wire.pb import peer_pb2
 
 SENDER = NodeId(2)
@@ -95,7 +95,7 @@ def test_batches_without_end(batch: peer_pb2.ReplicationBatch) -> None:
 
 def test_the_usual_batch_says_no_epochs() -> None:
     """Entries of the epoch they are sent in cost their bodies and little more."""
-    entries = [Entry(9, 6 + at, bytes(100)) for at in range(10)]
+    entries = [ShardEntry(9, 6 + at, bytes(100)) for at in range(10)]
     message = AppendEntries(ShardId(1), SENDER, 9, LogPosition(9, 5), entries, 4)
     assert len(encode_batch(1, [message])) < 10 * 102 + 20
 
@@ -187,7 +187,7 @@ def test_pieces_that_say_what_cannot_be(piece: peer_pb2.ShardSnapshot) -> None:
 
 def test_what_several_nodes_are_sent_is_encoded_once() -> None:
     """Bytes made for one node serve for all, but not for another append of the same shard."""
-    entries = [Entry(5, 1, b"one")]
+    entries = [ShardEntry(5, 1, b"one")]
     older = AppendEntries(ShardId(7), NodeId(1), 5, LogPosition(0, 0), entries, 0)
     newer = AppendEntries(ShardId(7), NodeId(1), 5, LogPosition(5, 1), entries, 1)
     encoded: EncodedAppends = {}

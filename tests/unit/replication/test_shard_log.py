@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from ssgovern.model import LogPosition, ShardId
-from ssgovern.replication.messages import Entry
+from ssgovern.replication.messages import ShardEntry
 from ssgovern.replication.shard_log import ShardLog
 
 
@@ -15,7 +15,7 @@ from ssgovern.replication.shard_log import ShardLog
 def log() -> Iterator[ShardLog]:
     """Base 2/10; then 11 and 12 of epoch 2, 13 of epoch 3, 14 and 15 of epoch 5."""
     epochs = (2, 2, 3, 5, 5)
-    entries = [Entry(epoch, 11 + index, b"four") for index, epoch in enumerate(epochs)]
+    entries = [ShardEntry(epoch, 11 + index, b"four") for index, epoch in enumerate(epochs)]
     made = ShardLog(ShardId(7), LogPosition(2, 10), entries)
     yield made
     made.validate()

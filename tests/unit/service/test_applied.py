@@ -13,7 +13,7 @@ from ssgovern.errors import OverloadedError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, shard_of
 from ssgovern.registry.sessions import Session
 from ssgovern.service.applied import AppliedPositions, Wait
-from ssgovern.service.push import Subscriber, Who
+from ssgovern.service.push import PushReceiver, Who
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import applied_pb2, native_pb2
 
@@ -256,7 +256,7 @@ def test_who_looks_after_many_lost_connections_asks_once_who_is_back(
     subscriptions, asked = stage.rig.push.subscriptions, 0
     audience = subscriptions.audience
 
-    def counted(key: ServiceKey) -> list[Subscriber]:
+    def counted(key: ServiceKey) -> list[PushReceiver]:
         nonlocal asked
         asked += 1
         return audience(key)

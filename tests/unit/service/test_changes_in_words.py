@@ -5,7 +5,7 @@ from __future__ import annotations
 from builders import ORDERS
 
 from ssgovern.model import LogPosition, NodeId
-from ssgovern.registry.entries import NO_SESSION, Entry
+from ssgovern.registry.entries import NO_SESSION, StoredInstance
 from ssgovern.registry.events import DEREGISTERED, UPDATED, RecentEvents
 from ssgovern.service.events import EventReads, changes_between
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -33,8 +33,8 @@ def test_what_nodes_note_for_themselves_is_no_change() -> None:
 def test_a_question_for_rare_events_decodes_no_others() -> None:
     """There may be 10,000 of them, and the node does nothing else meanwhile."""
 
-    def entry(encoded: bytes) -> Entry:
-        return Entry(ORDERS, "a", encoded, NO_SESSION, persistent=False, available=True)
+    def entry(encoded: bytes) -> StoredInstance:
+        return StoredInstance(ORDERS, "a", encoded, NO_SESSION, persistent=False, available=True)
 
     recent = RecentEvents()
     unreadable = entry(b"not an instance")

@@ -7,7 +7,7 @@ from builders import BILLING, ORDERS, instance
 from rig import Answer, Rig, Wire
 
 from ssgovern.model import ServiceKey
-from ssgovern.node.config_values import parse_keeping
+from ssgovern.node.config.values import parse_keeping
 from ssgovern.service.lost import LostInstances
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2

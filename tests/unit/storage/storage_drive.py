@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
-from ssgovern.sim.disk import DiskImage, SimDisk
+from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.storage import LogEntry, Wal, WalRecord
 
 T = TypeVar("T")

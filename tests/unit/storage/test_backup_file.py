@@ -11,7 +11,7 @@ from storage_drive import disk_on, run
 from ssgovern import limits
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
 from ssgovern.model import LogPosition
-from ssgovern.sim.disk import DiskImage
+from ssgovern.sim.world.disk import DiskImage
 from ssgovern.storage.backup import AccessSaved, Backup, BackupWriter, Manifest
 from ssgovern.storage.overlay import OverlayDisk
 

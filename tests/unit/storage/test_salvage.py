@@ -8,7 +8,7 @@ import pytest
 from storage_drive import IDENTITY, disk_on, entry, recover, run
 
 from ssgovern.model import LogPosition
-from ssgovern.sim.disk import DiskImage
+from ssgovern.sim.world.disk import DiskImage
 from ssgovern.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, cut_record
 from ssgovern.storage.salvage import Salvage, salvage
 from ssgovern.storage.snapshot import write_snapshot

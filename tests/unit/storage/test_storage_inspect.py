@@ -6,7 +6,7 @@ import pytest
 from storage_drive import disk_on, entry, recover, run
 
 from ssgovern.errors import CorruptionError
-from ssgovern.sim.disk import DiskImage
+from ssgovern.sim.world.disk import DiskImage
 from ssgovern.storage import epoch_promise
 from ssgovern.storage.format import SEGMENT_HEADER_BYTES
 from ssgovern.storage.inspect import EndSeen, RecordSeen, SegmentSeen, Verdict, inspect_wal

@@ -11,7 +11,7 @@ from storage_drive import IDENTITY, disk_on, run
 
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
 from ssgovern.model import LogPosition
-from ssgovern.sim.disk import DiskImage, PowerCut
+from ssgovern.sim.world.disk import DiskImage, PowerCut
 from ssgovern.storage import SnapshotFile, load_snapshots, write_snapshot
 from ssgovern.storage.snapshot import (
     LIST,

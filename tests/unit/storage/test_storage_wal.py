@@ -17,7 +17,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition
 from ssgovern.runtime import SyncError
-from ssgovern.sim.disk import DiskImage, PowerCut, SimDisk
+from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
 from ssgovern.storage import (
     CUT,
     ENTRY,

@@ -18,8 +18,8 @@ from ssgovern.errors import (
     RemoteProtocolError,
     UnavailableError,
 )
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.transport.channel import Channel, ConnectionLostError, open_channel
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import encode, error_to_wire

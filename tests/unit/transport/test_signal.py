@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.world import World
+from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.world import World
 from ssgovern.transport.signal import Signal
 
 

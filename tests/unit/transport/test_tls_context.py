@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import serialization
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.transport.tls_context import (
-    Shown,
+    OwnCertificate,
     dialling_context,
     listening_context,
     marks_of,
@@ -24,7 +24,9 @@ def papers(tmp_path: Path) -> Papers:
     return Papers(tmp_path)
 
 
-def fault(shown: Shown | None = None, authority: str | None = None) -> InvalidArgumentError:
+def fault(
+    shown: OwnCertificate | None = None, authority: str | None = None
+) -> InvalidArgumentError:
     with pytest.raises(InvalidArgumentError) as caught:
         dialling_context(authority, shown)
     return caught.value
@@ -49,8 +51,8 @@ def test_a_file_that_is_not_there_is_named(papers: Papers) -> None:
     nowhere = str(papers.directory / "nowhere.pem")
     for field, error in {
         "ca": fault(authority=nowhere),
-        "cert": fault(Shown(nowhere, str(papers.key)), str(papers.ca)),
-        "key": fault(Shown(str(papers.cert), nowhere), str(papers.ca)),
+        "cert": fault(OwnCertificate(nowhere, str(papers.key)), str(papers.ca)),
+        "key": fault(OwnCertificate(str(papers.cert), nowhere), str(papers.ca)),
     }.items():
         assert error.message == f"{nowhere}: cannot be read: No such file or directory"
         assert error.fields["field"] == field
@@ -64,9 +66,9 @@ def test_a_file_that_powershell_wrote_is_called_that(papers: Papers) -> None:
 
 def test_files_of_another_kind_are_named(papers: Papers) -> None:
     """A key where a certificate should be, and the other way round."""
-    swapped = fault(Shown(str(papers.key), str(papers.cert)), str(papers.ca))
+    swapped = fault(OwnCertificate(str(papers.key), str(papers.cert)), str(papers.ca))
     assert swapped.message == f"{papers.key}: holds no certificate in PEM form (-----BEGIN …)"
-    certificate = fault(Shown(str(papers.cert), str(papers.cert)), str(papers.ca))
+    certificate = fault(OwnCertificate(str(papers.cert), str(papers.cert)), str(papers.ca))
     assert certificate.message == f"{papers.cert}: holds no key in PEM form (-----BEGIN …)"
     assert "holds no certificate" in fault(authority=str(papers.key)).message
 
@@ -82,7 +84,7 @@ def test_damaged_files_are_named(papers: Papers) -> None:
 
 def test_a_key_of_another_certificate_is_told(papers: Papers) -> None:
     """Both files are named."""
-    mixed = fault(Shown(str(papers.cert), str(papers.client_key)), str(papers.ca))
+    mixed = fault(OwnCertificate(str(papers.cert), str(papers.client_key)), str(papers.ca))
     assert "this is not the key of the certificate in" in mixed.message
     assert str(papers.cert) in mixed.message
     assert str(papers.client_key) in mixed.message

@@ -10,7 +10,7 @@ from ssgovern.model import ServiceKey, SessionId
 from ssgovern.wire import handmade
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, peer_pb2
-from ssgovern.wire.records import Registered, decode_record, encode_record, registered_of
+from ssgovern.wire.records import InstanceToRegister, decode_record, encode_record, registered_of
 
 NUMBERS = st.one_of(st.integers(0, 300), st.integers(0, 2**63 - 1))
 POSITIVE = st.one_of(st.integers(1, 300), st.integers(1, 2**63 - 1))
@@ -95,7 +95,7 @@ def test_a_registration_is_read_back_as_it_was(
     condition: native_pb2.Condition | None,
 ) -> None:
     """Who replays the log applies the very bytes that the primary applied."""
-    record = Registered(
+    record = InstanceToRegister(
         ServiceKey("n", "g", "s"),
         instance.id,
         encode(instance),
@@ -107,8 +107,8 @@ def test_a_registration_is_read_back_as_it_was(
     )
     body = encode_record(record)
     for read in (decode_record(body), registered_of(log_pb2.Record.FromString(body))):
-        assert isinstance(read, Registered)
-        for name in Registered.__slots__:
+        assert isinstance(read, InstanceToRegister)
+        for name in InstanceToRegister.__slots__:
             assert getattr(read, name) == getattr(record, name), name
 
 

@@ -13,11 +13,11 @@ from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
 
 from ssgovern import limits
-from ssgovern.api.http.asked import EVENTS_MEDIA_TYPE, JSON_MEDIA_TYPE, PATCH_MEDIA_TYPE
-from ssgovern.api.http.asks import Query
 from ssgovern.api.http.bodies import Problem
 from ssgovern.api.http.operation import HEADERS, Header, Operation
+from ssgovern.api.http.parameters import Query
 from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES
+from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, JSON_MEDIA_TYPE, PATCH_MEDIA_TYPE
 from ssgovern.version import __version__
 
 Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"

@@ -9,10 +9,10 @@ from typing import Literal, NamedTuple
 from pydantic import BaseModel
 
 from ssgovern import limits
-from ssgovern.api.http import asks
+from ssgovern.api.http import parameters
 from ssgovern.api.http.answers import Answer, Stream
-from ssgovern.api.http.asked import Asked
-from ssgovern.api.http.desk import Desk
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.request import ApiRequest
 from ssgovern.errors import ErrorCode
 
 PREFIX = "/api/v1"
@@ -68,7 +68,7 @@ HEADERS = {
 }
 """Headers of requests, by their names."""
 
-Handle = Callable[[Desk, Asked], Awaitable[Answer | Stream]]
+Handle = Callable[[ApiContext, ApiRequest], Awaitable[Answer | Stream]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,13 +80,13 @@ class Operation:
     summary: str
     answer: type[BaseModel]
     handle: Handle
-    query: type[asks.Query] = asks.Query
+    query: type[parameters.Query] = parameters.Query
     errors: tuple[ErrorCode, ...] = ()
     method: Literal["GET", "PUT", "POST", "PATCH", "DELETE"] = "GET"
     action: str = "read"
     action_as_owner: str | None = None
     """The right that a request with the lease of the instance needs instead."""
-    body: type[asks.Ask] | None = None
+    body: type[parameters.Ask] | None = None
     body_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     headers: tuple[str, ...] = ()
     """Names in HEADERS that it uses."""
@@ -95,18 +95,18 @@ class Operation:
     tagged: bool = False
     """Its answers have an ETag; of a GET, If-None-Match is honoured."""
     anywhere: bool = False
-    """The right to some services is enough. The answer then has only these (`Asked.reach`)."""
+    """The right to some services is enough. The answer then has only these (`ApiRequest.reach`)."""
     raw: bool = False
     """With the parameter `raw` it answers with a content, and no document."""
     streams: bool = False
     """It may also be had as server-sent events."""
 
-    def needs(self, asked: Asked) -> str:
+    def needs(self, request: ApiRequest) -> str:
         """Return the right that a request needs."""
-        if self.action_as_owner is None or "lease" not in asked.headers:
+        if self.action_as_owner is None or "lease" not in request.headers:
             return self.action
         # An owner may not set the operators' switch.
-        operators = asked.body is not None and "enabled" in asked.body.model_fields_set
+        operators = request.body is not None and "enabled" in request.body.model_fields_set
         return self.action if operators else self.action_as_owner
 
     @property

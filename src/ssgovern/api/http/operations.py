@@ -6,7 +6,9 @@ theirs.
 
 from __future__ import annotations
 
-from ssgovern.api.http import asks, bodies, cluster, observing
+from ssgovern.api.http import bodies, parameters
+from ssgovern.api.http.endpoints import activity as observing
+from ssgovern.api.http.endpoints import cluster
 from ssgovern.api.http.operation import COMMANDING, FORWARDED, PREFIX, Operation
 from ssgovern.capability import with_piece
 
@@ -19,7 +21,7 @@ _OF_NODES = (
         "Sessions and leases, as all nodes together know them, in pages",
         bodies.SessionPage,
         observing.sessions,
-        asks.SessionsQuery,
+        parameters.SessionsQuery,
         FORWARDED,
     ),
     Operation(
@@ -28,7 +30,7 @@ _OF_NODES = (
         "What happened lately to instances and the cluster; as text/event-stream, what happens",
         bodies.EventPage,
         observing.events,
-        asks.EventsQuery,
+        parameters.EventsQuery,
         FORWARDED,
         anywhere=True,
         streams=True,
@@ -39,7 +41,7 @@ _OF_NODES = (
         "Who changed what and who was refused, as all nodes together wrote it down, in pages",
         bodies.AuditPage,
         observing.audit,
-        asks.AuditQuery,
+        parameters.AuditQuery,
         FORWARDED,
         action="admin",
     ),
@@ -84,7 +86,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         action="admin",
-        body=asks.NodeAsk,
+        body=parameters.NodeAsk,
     ),
     Operation(
         "stayInCluster",
@@ -95,7 +97,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         action="admin",
-        body=asks.NodeAsk,
+        body=parameters.NodeAsk,
     ),
     Operation(
         "transferShard",
@@ -106,7 +108,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         action="admin",
-        body=asks.TransferAsk,
+        body=parameters.TransferAsk,
     ),
     Operation(
         "transferController",
@@ -117,7 +119,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         action="admin",
-        body=asks.NodeAsk,
+        body=parameters.NodeAsk,
     ),
     Operation(
         "changeSettings",
@@ -128,7 +130,7 @@ _OF_NODES = (
         errors=COMMANDING,
         method="POST",
         action="admin",
-        body=asks.SettingsAsk,
+        body=parameters.SettingsAsk,
     ),
 )
 

@@ -15,7 +15,7 @@ from ssgovern.errors import ShuttingDownError
 from ssgovern.transport.shares import Shares
 
 
-class Watches:
+class WaitingRequests:
     """All requests of a port that wait."""
 
     def __init__(self, watches_max: int = limits.HTTP_WATCHES_MAX) -> None:

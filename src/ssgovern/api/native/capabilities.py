@@ -1,7 +1,7 @@
 """What clients ask of capabilities: one type of request for all, so that no two can collide.
 
 Finds the operation, checks the right that it takes, and answers. Knows no capability by name: each
-brings a table of `Operation`s, and its use cases as an object made with this node's shards.
+brings a table of `NativeOperation`s, and its use cases as an object made with this node's shards.
 Invariant: an operation answers once, when it is decided or at once.
 """
 
@@ -43,19 +43,19 @@ _CAPABILITY = MessageType.CAPABILITY
 
 
 @dataclass(frozen=True, slots=True)
-class Operation(Generic[R]):
+class NativeOperation(Generic[R]):
     """Something that clients ask of a capability."""
 
     request: type[R]
-    answer: Callable[[Asked[R]], None]
+    answer: Callable[[NativeRequest[R]], None]
     """Calls `reply` or `propose` of what it gets, or raises why not."""
     action: str
     """The right that it takes."""
     about: Callable[[R], model_pb2.ServiceKey] | None = None
-    """For what; None: for anything at all, and `Asked.reach` says what may be told."""
+    """For what; None: for anything at all, and `NativeRequest.reach` says what may be told."""
 
 
-class Asked(Generic[R]):
+class NativeRequest(Generic[R]):
     """A request to a capability, until it is answered."""
 
     __slots__ = ("_body", "_connection", "_request_id", "capability", "operation", "request")
@@ -219,7 +219,7 @@ class _Reply:
 
     def __init__(
         self,
-        asked: Asked[Any],
+        asked: NativeRequest[Any],
         answer: Callable[[Proposal, Outcome], Message],
         target: str,
         action: str,
@@ -243,7 +243,7 @@ def services(registry: RegistryService) -> dict[str, Any]:
 
 
 @cache
-def _operations() -> Mapping[tuple[str, str], Operation[Any]]:
+def _operations() -> Mapping[tuple[str, str], NativeOperation[Any]]:
     return {
         (capability.name, name): operation
         for capability, table in with_piece("operations")
@@ -261,7 +261,9 @@ def answer(connection: NativeConnection, _session: Session, request_id: int, bod
             f"this node has no {names[1][:50]!r} of a capability {names[0][:50]!r}: is it installed"
             " there?"
         )
-    asked = Asked(connection, request_id, body, names, decode(operation.request, wanted.body))
+    asked = NativeRequest(
+        connection, request_id, body, names, decode(operation.request, wanted.body)
+    )
     try:
         _check(connection, operation, asked.request)
     except (PermissionDeniedError, UnauthenticatedError) as error:
@@ -270,7 +272,7 @@ def answer(connection: NativeConnection, _session: Session, request_id: int, bod
     operation.answer(asked)
 
 
-def _check(connection: NativeConnection, operation: Operation[Any], request: Message) -> None:
+def _check(connection: NativeConnection, operation: NativeOperation[Any], request: Message) -> None:
     access, principal = connection.host.access, connection.principal
     if operation.about is None:
         access.check_somewhere(principal, operation.action)

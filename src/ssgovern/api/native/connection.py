@@ -61,8 +61,8 @@ from ssgovern.wire.pb import applied_pb2, log_pb2, model_pb2, native_pb2
 
 if TYPE_CHECKING:
     from ssgovern.api.native.elsewhere import Elsewhere
-    from ssgovern.api.native.observing import Observing
-    from ssgovern.api.native.turns import Turns
+    from ssgovern.api.native.observing import ActivityRequests
+    from ssgovern.api.native.work_queue import WorkQueue
 
 # Plain numbers for what is looked at with every frame: an attribute of an enumeration costs more.
 _REQUEST = int(Kind.REQUEST)
@@ -85,9 +85,9 @@ class Host(Protocol):
     access: Access
     """Who may do what; told by `handlers` where it is controlled."""
     audit: Audit
-    observing: Observing
+    observing: ActivityRequests
     """Answers people who look on."""
-    turns: Turns
+    turns: WorkQueue
     """Whose turn it is to have a long question answered."""
     elsewhere: Elsewhere
     stopping: bool
@@ -345,7 +345,7 @@ class NativeConnection(FrameConnection):
         if self._write_paused and self.outbound_bytes > limits.OUTBOUND_HARD_BYTES:
             self.abort()
 
-    # --- service.push.Subscriber -----------------------------------------------------------
+    # --- service.push.PushReceiver -----------------------------------------------------------
 
     @property
     def can_take(self) -> bool:

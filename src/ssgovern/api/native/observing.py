@@ -43,7 +43,7 @@ class _Waiting:
         self.until_ms = until_ms
 
 
-class Observing:
+class ActivityRequests:
     """What one node tells of its sessions and its recent past. Owned by the native server."""
 
     def __init__(self, registry: RegistryService, life: bytes, node_id: NodeId) -> None:

@@ -14,7 +14,7 @@ from ssgovern.wire.codec import encode, error_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.handmade import register_response
 from ssgovern.wire.pb import model_pb2, native_pb2
-from ssgovern.wire.records import Registered
+from ssgovern.wire.records import InstanceToRegister
 
 _REGISTER = int(MessageType.REGISTER)
 
@@ -97,7 +97,7 @@ def encode_result(
     Joined, such responses are the response of a batch: protobuf merges what is concatenated.
     """
     record = proposal.record
-    assert isinstance(record, Registered), f"{proposal!r} answers a registration"
+    assert isinstance(record, InstanceToRegister), f"{proposal!r} answers a registration"
     if outcome.error is not None:
         result = native_pb2.RegisterResult(
             instance_id=record.instance_id, error=error_to_wire(outcome.error)

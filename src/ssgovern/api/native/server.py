@@ -24,12 +24,12 @@ from ssgovern.api.native import (
 )
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import HANDLERS, Handler, NativeConnection
+from ssgovern.api.native.connection_limits import Places
 from ssgovern.api.native.elsewhere import Elsewhere
 from ssgovern.api.native.map_followers import MapFollowers
 from ssgovern.api.native.peer import PeerAcceptor
-from ssgovern.api.native.places import Places
 from ssgovern.api.native.replies import RetryEnd
-from ssgovern.api.native.turns import Turns
+from ssgovern.api.native.work_queue import WorkQueue
 from ssgovern.capability import with_piece
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -108,7 +108,7 @@ class NativeServer:
         self.services = capabilities.services(registry)
         self.stopping = False
         self._hello = hello
-        self.observing = observing.Observing(registry, life, NodeId(hello.node_id))
+        self.observing = observing.ActivityRequests(registry, life, NodeId(hello.node_id))
         self.set_map_version(hello.map_version)
         self._cluster_status = cluster_status
         self._cluster_command = cluster_command
@@ -129,7 +129,7 @@ class NativeServer:
         self.access.listeners.append(self._on_access)
         self._guard()
         self._loop = asyncio.get_running_loop()
-        self.turns = Turns()
+        self.turns = WorkQueue()
         self.elsewhere = elsewhere
         self._server: Listening | None = None
         self._tls: TlsListener | None = None

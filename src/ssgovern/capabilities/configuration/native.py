@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.api.native.capabilities import Asked, Operation
+from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, NotKnownError
 from ssgovern.capabilities.configuration.log import CONFIG, without_content
 from ssgovern.capabilities.configuration.looks import look_at
@@ -45,7 +45,7 @@ def add_changes(response: pb.PublishConfigResponse, changes: Iterable[Changed]) 
         response.changes.add(name=name, before=before[:most], after=after[:most])
 
 
-def _publish(asked: Asked[pb.PublishConfigRequest]) -> None:
+def _publish(asked: NativeRequest[pb.PublishConfigRequest]) -> None:
     request = asked.request
     item = request.item
     target = f"{item.namespace}/{item.group}/{item.service}"
@@ -72,7 +72,7 @@ def _publish(asked: Asked[pb.PublishConfigRequest]) -> None:
     _look(asked, request, propose)
 
 
-def _check(asked: Asked[pb.PublishConfigRequest]) -> None:
+def _check(asked: NativeRequest[pb.PublishConfigRequest]) -> None:
     """Say whether something could be published."""
 
     def answer(_wanted: Wanted) -> None:
@@ -82,7 +82,7 @@ def _check(asked: Asked[pb.PublishConfigRequest]) -> None:
 
 
 def _look(
-    asked: Asked[Any],
+    asked: NativeRequest[Any],
     request: pb.PublishConfigRequest,
     then: Callable[[Wanted], None],
     *,
@@ -113,7 +113,7 @@ def _look(
         asked.look(look_at, look, then=lambda _looked: then(wanted), long=look.is_long)
 
 
-async def _learn(asked: Asked[Any], topic: ServiceKey) -> None:
+async def _learn(asked: NativeRequest[Any], topic: ServiceKey) -> None:
     """Ask for the schema of a group, which another node holds."""
     schemas: GroupSchemas = asked.service.group_schemas
     plain = topic._replace(group=split_group(topic.group)[1])
@@ -138,7 +138,7 @@ async def _learn(asked: Asked[Any], topic: ServiceKey) -> None:
         schemas.learn(topic, response.versions[0], asked.now_ms)
 
 
-def _decide(asked: Asked[pb.DecideConfigRequest]) -> None:
+def _decide(asked: NativeRequest[pb.DecideConfigRequest]) -> None:
     """Let somebody publish or refuse what another one proposed, or take back their own."""
     request = asked.request
     item = request.item
@@ -168,14 +168,14 @@ def _decide(asked: Asked[pb.DecideConfigRequest]) -> None:
     )
 
 
-def _proposals(asked: Asked[pb.ConfigProposalsRequest]) -> None:
+def _proposals(asked: NativeRequest[pb.ConfigProposalsRequest]) -> None:
     if asked.has_turn():
         request = asked.request
         reach = asked.reach(list(request.reach), request.group)
         asked.reply(asked.service.proposals(request, reach))
 
 
-def _proposal(asked: Asked[pb.ReadConfigProposalRequest]) -> None:
+def _proposal(asked: NativeRequest[pb.ReadConfigProposalRequest]) -> None:
     request = asked.request
     found = asked.service.proposal(request)
     if not asked.is_node:
@@ -183,7 +183,7 @@ def _proposal(asked: Asked[pb.ReadConfigProposalRequest]) -> None:
     asked.reply(found, long=len(found.version.content) > limits.CONFIG_TOLD_BYTES_MAX)
 
 
-def _read(asked: Asked[pb.ReadConfigRequest]) -> None:
+def _read(asked: NativeRequest[pb.ReadConfigRequest]) -> None:
     request = asked.request
     response = asked.service.read(request)
     if not asked.is_node:
@@ -194,7 +194,11 @@ def _read(asked: Asked[pb.ReadConfigRequest]) -> None:
 
 
 def _show_secret(
-    asked: Asked[Any], item: model_pb2.ServiceKey, version: pb.ConfigVersion, *, wanted: bool
+    asked: NativeRequest[Any],
+    item: model_pb2.ServiceKey,
+    version: pb.ConfigVersion,
+    *,
+    wanted: bool,
 ) -> None:
     """Put the content of a secret into an answer, or take it out if it was not asked for."""
     if not version.secret:
@@ -207,7 +211,7 @@ def _show_secret(
         version.CopyFrom(without_content(version))
 
 
-def _rotate(asked: Asked[pb.RotateConfigKeyRequest]) -> None:
+def _rotate(asked: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
     """Encrypt some versions anew, and answer when that is in the log."""
     if not asked.has_turn():
         return
@@ -226,14 +230,14 @@ def _rotate(asked: Asked[pb.RotateConfigKeyRequest]) -> None:
     )
 
 
-def _list(asked: Asked[pb.ListConfigRequest]) -> None:
+def _list(asked: NativeRequest[pb.ListConfigRequest]) -> None:
     if asked.has_turn():
         request = asked.request
         reach = asked.reach(list(request.reach), request.group)
         asked.reply(asked.service.list_items(request, reach))
 
 
-def _groups(asked: Asked[pb.ListConfigGroupsRequest]) -> None:
+def _groups(asked: NativeRequest[pb.ListConfigGroupsRequest]) -> None:
     reach = asked.reach(list(asked.request.reach), "")
     found = asked.service.groups(asked.request.namespace, reach)
     asked.reply(pb.ListConfigGroupsResponse(groups=found))
@@ -261,7 +265,7 @@ def step_taken(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse
     )
 
 
-def _begin(asked: Asked[pb.ConfigBegun]) -> None:
+def _begin(asked: NativeRequest[pb.ConfigBegun]) -> None:
     request = asked.request
     asked.propose(
         lambda waiter: asked.service.releases.begin(request, waiter),
@@ -270,7 +274,7 @@ def _begin(asked: Asked[pb.ConfigBegun]) -> None:
     )
 
 
-def _prepare(asked: Asked[pb.PrepareConfigRequest]) -> None:
+def _prepare(asked: NativeRequest[pb.PrepareConfigRequest]) -> None:
     request = asked.request
 
     def propose(wanted: Wanted) -> None:
@@ -283,7 +287,7 @@ def _prepare(asked: Asked[pb.PrepareConfigRequest]) -> None:
     _look(asked, request.publish, propose)
 
 
-def _decide_release(asked: Asked[pb.ConfigReleaseDecided]) -> None:
+def _decide_release(asked: NativeRequest[pb.ConfigReleaseDecided]) -> None:
     request = asked.request
     target = _named(request.release)
     author = request.author if asked.is_node else asked.name
@@ -302,7 +306,7 @@ def _decide_release(asked: Asked[pb.ConfigReleaseDecided]) -> None:
     )
 
 
-def _settle(asked: Asked[pb.ConfigSettled]) -> None:
+def _settle(asked: NativeRequest[pb.ConfigSettled]) -> None:
     request = asked.request
     asked.propose(
         lambda waiter: asked.service.releases.settle(request, waiter),
@@ -311,7 +315,7 @@ def _settle(asked: Asked[pb.ConfigSettled]) -> None:
     )
 
 
-def _read_release(asked: Asked[pb.ReadConfigReleaseRequest]) -> None:
+def _read_release(asked: NativeRequest[pb.ReadConfigReleaseRequest]) -> None:
     asked.reply(asked.service.releases.read(asked.request))
 
 
@@ -325,24 +329,26 @@ def _named(key: model_pb2.ServiceKey) -> str:
     return f"{key.namespace}/{key.group}/{key.service}"
 
 
-OPERATIONS: dict[str, Operation[Any]] = {
-    "publish": Operation(pb.PublishConfigRequest, _publish, "config-publish", _item),
+OPERATIONS: dict[str, NativeOperation[Any]] = {
+    "publish": NativeOperation(pb.PublishConfigRequest, _publish, "config-publish", _item),
     # Refused are the same things; nothing is changed, and nothing told but that.
-    "check": Operation(pb.PublishConfigRequest, _check, "config-publish", _item),
-    "read": Operation(pb.ReadConfigRequest, _read, "config-read", _item),
-    "proposals": Operation(pb.ConfigProposalsRequest, _proposals, "config-read"),
-    "proposal": Operation(pb.ReadConfigProposalRequest, _proposal, "config-read", _item),
-    "decide": Operation(pb.DecideConfigRequest, _decide, "config-read", _item),
-    "rotate_key": Operation(pb.RotateConfigKeyRequest, _rotate, "admin"),
-    "list": Operation(pb.ListConfigRequest, _list, "config-read"),
-    "groups": Operation(pb.ListConfigGroupsRequest, _groups, "config-read"),
-    "begin_release": Operation(pb.ConfigBegun, _begin, "config-publish", _release),
-    "prepare_release": Operation(
+    "check": NativeOperation(pb.PublishConfigRequest, _check, "config-publish", _item),
+    "read": NativeOperation(pb.ReadConfigRequest, _read, "config-read", _item),
+    "proposals": NativeOperation(pb.ConfigProposalsRequest, _proposals, "config-read"),
+    "proposal": NativeOperation(pb.ReadConfigProposalRequest, _proposal, "config-read", _item),
+    "decide": NativeOperation(pb.DecideConfigRequest, _decide, "config-read", _item),
+    "rotate_key": NativeOperation(pb.RotateConfigKeyRequest, _rotate, "admin"),
+    "list": NativeOperation(pb.ListConfigRequest, _list, "config-read"),
+    "groups": NativeOperation(pb.ListConfigGroupsRequest, _groups, "config-read"),
+    "begin_release": NativeOperation(pb.ConfigBegun, _begin, "config-publish", _release),
+    "prepare_release": NativeOperation(
         pb.PrepareConfigRequest, _prepare, "config-publish", lambda request: request.publish.item
     ),
-    "decide_release": Operation(
+    "decide_release": NativeOperation(
         pb.ConfigReleaseDecided, _decide_release, "config-publish", _release
     ),
-    "settle_release": Operation(pb.ConfigSettled, _settle, "config-publish", _item),
-    "read_release": Operation(pb.ReadConfigReleaseRequest, _read_release, "config-read", _release),
+    "settle_release": NativeOperation(pb.ConfigSettled, _settle, "config-publish", _item),
+    "read_release": NativeOperation(
+        pb.ReadConfigReleaseRequest, _read_release, "config-read", _release
+    ),
 }

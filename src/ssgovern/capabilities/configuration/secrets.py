@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model import ServiceKey
-from ssgovern.node.config_values import secret_keys
+from ssgovern.node.config.values import secret_keys
 from ssgovern.text import decode_text
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
     from ssgovern.capabilities.configuration.service import Configuration
-    from ssgovern.node.config import ServerConfig
+    from ssgovern.node.config.keys import ServerConfig
     from ssgovern.runtime import Runtime
     from ssgovern.service.access import Access
 

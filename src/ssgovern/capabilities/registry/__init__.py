@@ -17,27 +17,30 @@ CAPABILITY = Capability(
     http="ssgovern.capabilities.registry.http:OPERATIONS",
     commands={
         "register": (
-            "ssgovern.cli.instances:register",
+            "ssgovern.cli.services.instances:register",
             "Register an instance and keep it alive until Ctrl-C.",
         ),
-        "run": ("ssgovern.cli.run:run", "Run a program, registered while it can take calls."),
-        "deregister": ("ssgovern.cli.instances:deregister", "Remove an instance."),
+        "run": (
+            "ssgovern.cli.run.command:run",
+            "Run a program, registered while it can take calls.",
+        ),
+        "deregister": ("ssgovern.cli.services.instances:deregister", "Remove an instance."),
         "update": (
-            "ssgovern.cli.instances:update",
+            "ssgovern.cli.services.instances:update",
             "Change weight, metadata or state of an instance.",
         ),
         "drain": (
-            "ssgovern.cli.release:drain",
+            "ssgovern.cli.services.drain:drain",
             "Take an instance out of traffic; return when everybody knows.",
         ),
-        "services": ("ssgovern.cli.services:services", "List services."),
-        "get": ("ssgovern.cli.services:get", "Show the instances of a service."),
+        "services": ("ssgovern.cli.services.listing:services", "List services."),
+        "get": ("ssgovern.cli.services.listing:get", "Show the instances of a service."),
         "subscribers": (
-            "ssgovern.cli.release:subscribers",
+            "ssgovern.cli.services.drain:subscribers",
             "Show who follows a service, and what each has.",
         ),
         "watch": (
-            "ssgovern.cli.watch:watch",
+            "ssgovern.cli.services.watch:watch",
             "Show changes of a service, or of many, as they happen.",
         ),
     },

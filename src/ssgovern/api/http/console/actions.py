@@ -13,11 +13,11 @@ from starlette.types import Scope
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
-from ssgovern.api.http.asked import CHANGED, WANTED, noted
 from ssgovern.api.http.console.words import Language, say
-from ssgovern.api.http.draining import take_out
+from ssgovern.api.http.endpoints.draining import take_out
+from ssgovern.api.http.endpoints.writes import Target, change
 from ssgovern.api.http.problems import RefusedError
-from ssgovern.api.http.writes import Target, change
+from ssgovern.api.http.request import CHANGED, WANTED, noted
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup

@@ -14,7 +14,7 @@ from urllib.parse import parse_qs, parse_qsl
 from starlette.types import Receive, Scope
 
 from ssgovern import limits
-from ssgovern.api.http import asked as reading
+from ssgovern.api.http import request as reading
 from ssgovern.api.http.console.look import Look
 from ssgovern.api.http.console.recalled import Recalled
 from ssgovern.api.http.console.views import Asked

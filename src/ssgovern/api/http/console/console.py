@@ -18,7 +18,7 @@ from starlette.responses import Response
 from starlette.types import Receive, Scope, Send
 
 from ssgovern import limits
-from ssgovern.api.http import asked as reading
+from ssgovern.api.http import request as reading
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.console import actions, assets, past, people, rights, views
 from ssgovern.api.http.console.brought import brought
@@ -41,10 +41,10 @@ from ssgovern.api.http.console.picture import Picture
 from ssgovern.api.http.console.recalled import Recalled
 from ssgovern.api.http.console.site import Page, Site, html, told
 from ssgovern.api.http.console.words import LANGUAGES
-from ssgovern.api.http.outside import Outside
+from ssgovern.api.http.endpoints.writes import Target
+from ssgovern.api.http.port.proxies import Outside
 from ssgovern.api.http.problems import RefusedError, refusal
-from ssgovern.api.http.writes import Target
-from ssgovern.client.access import AccessAdministration
+from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.controller.access import ACTIONS, BUILT_IN, NOBODY_YET, AccessState
 from ssgovern.errors import (
     NotFoundError,

@@ -10,7 +10,7 @@ from urllib.parse import unquote
 
 from ssgovern.api.http.console.look import Look
 from ssgovern.api.http.console.words import WORDS
-from ssgovern.api.http.routing import Routes
+from ssgovern.api.http.port.routing import Routes
 from ssgovern.wire.pb import native_pb2
 
 _SERVICE = "/{namespace}/{group}/{service}"

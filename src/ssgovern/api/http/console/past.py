@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 
 from ssgovern import limits
 from ssgovern.api.http.console.look import Look, View, add_list, dom_id, service_url
-from ssgovern.client.observed import ClusterFact, Event, EventFilter, EventKind, EventPage
+from ssgovern.client.operating.observed import ClusterFact, Event, EventFilter, EventKind, EventPage
 from ssgovern.errors import SsGovernError
 
 SHOWN, SHOWN_MAX = 100, 500

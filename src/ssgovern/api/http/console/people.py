@@ -12,10 +12,10 @@ from ssgovern.api.http.console.done import done
 from ssgovern.api.http.console.look import Look, View, add_list, dom_id, span
 from ssgovern.api.http.console.past import changes_of
 from ssgovern.api.http.console.words import WORDS
-from ssgovern.client.access import TokenUses
-from ssgovern.client.auditing import AuditPage
-from ssgovern.client.observed import SessionPage
-from ssgovern.client.subscribers import ServiceSubscribers, Subscriber
+from ssgovern.client.operating.access import TokenUses
+from ssgovern.client.operating.audit import AuditPage
+from ssgovern.client.operating.observed import SessionPage
+from ssgovern.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.controller.access import BUILT_IN
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition

@@ -16,10 +16,10 @@ from typing import NamedTuple, TypeVar, cast
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
-from ssgovern.client.access import TokenUses, merged_uses
-from ssgovern.client.auditing import AuditPage
-from ssgovern.client.observed import EventFilter, EventPage, SessionPage
-from ssgovern.client.subscribers import ServiceSubscribers
+from ssgovern.client.operating.access import TokenUses, merged_uses
+from ssgovern.client.operating.audit import AuditPage
+from ssgovern.client.operating.observed import EventFilter, EventPage, SessionPage
+from ssgovern.client.operating.subscribers import ServiceSubscribers
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.runtime.tasks import TaskGroup

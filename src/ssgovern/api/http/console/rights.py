@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.api.http.console.look import Look, clock
-from ssgovern.client.access import AccessAdministration
+from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.controller.access import ADMIN, AccessState, Grant
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.service.access import check_password, role_names

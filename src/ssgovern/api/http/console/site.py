@@ -11,7 +11,7 @@ from starlette.responses import Response
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.console.calls import Call
 from ssgovern.api.http.console.look import View
-from ssgovern.api.http.routing import Routes
+from ssgovern.api.http.port.routing import Routes
 from ssgovern.service.access import Access
 
 Handler = Callable[[Call], Awaitable[Response]]

@@ -17,7 +17,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import visible
-from ssgovern.cli.release import missing
+from ssgovern.cli.services.drain import missing
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import check_name
 from ssgovern.model.topics import SCHEMA

@@ -42,7 +42,7 @@ from ssgovern.cli.output import (
     toned,
     visible,
 )
-from ssgovern.cli.release import missing, show_subscribers, tell_missing
+from ssgovern.cli.services.drain import missing, show_subscribers, tell_missing
 from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 

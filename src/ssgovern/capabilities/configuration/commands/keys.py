@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from ssgovern.cli.cluster_join import write_new
+from ssgovern.cli.cluster.join import write_new
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command

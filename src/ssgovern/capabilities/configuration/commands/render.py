@@ -21,8 +21,8 @@ from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
+from ssgovern.client.following.subscription import Subscription
 from ssgovern.client.registry import Registry
-from ssgovern.client.subscription import Subscription
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance
 

@@ -11,9 +11,9 @@ from starlette.types import Scope
 
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.asked import WHO, Asked, note_changed
-from ssgovern.api.http.desk import Desk
-from ssgovern.api.http.listing import Primaries
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.endpoints.listing import Primaries
+from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.http import asks, bodies
 from ssgovern.capabilities.configuration.http.items import item_of, text_of, version_body
 from ssgovern.capabilities.configuration.log import CONFIG, without_content
@@ -26,10 +26,10 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
-async def proposals(desk: Desk, asked: Asked) -> Answer:
+async def proposals(context: ApiContext, request: ApiRequest) -> Answer:
     """Return what waits to be approved in a group."""
     found = await proposals_of(
-        desk.backend.gateway, asked.path["namespace"], asked.path["group"], asked.reach
+        context.backend.gateway, request.path["namespace"], request.path["group"], request.reach
     )
     return Answer(bodies.ConfigProposals(proposals=list(map(_body, found))))
 
@@ -53,11 +53,11 @@ async def proposals_of(
     return sorted(found, key=lambda each: (each.item.service, each.version.proposal))
 
 
-async def proposal(desk: Desk, asked: Asked) -> Answer:
+async def proposal(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a proposal with its content, if that is not secret."""
-    query = asked.query
+    query = request.query
     assert isinstance(query, asks.ConfigProposalQuery), "the operation says what is asked"
-    found = await proposal_of(desk.backend.gateway, item_of(asked), query.number)
+    found = await proposal_of(context.backend.gateway, item_of(request), query.number)
     content = None if found.version.secret else text_of(found.version)
     said = _body(found).model_dump()
     return Answer(bodies.ConfigProposalContent(**said, content=content))
@@ -78,14 +78,14 @@ async def proposal_of(gateway: Gateway, key: ServiceKey, number: int) -> pb.Conf
     return found
 
 
-async def decision(desk: Desk, asked: Asked) -> Answer:
+async def decision(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish a proposal, or refuse it."""
-    body = asked.body
+    body = request.body
     assert isinstance(body, asks.ConfigDecisionAsk), "the operation says what is asked"
     found = await decide(
-        desk.backend.gateway,
-        asked.scope,
-        item_of(asked),
+        context.backend.gateway,
+        request.scope,
+        item_of(request),
         body.proposal,
         approve=body.approve,
         comment=body.comment,

@@ -1,4 +1,4 @@
-"""Parameters and bodies of requests about items, see `api.http.asks`."""
+"""Parameters and bodies of requests about items, see `api.http.parameters`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Annotated
 from pydantic import Field
 
 from ssgovern import limits
-from ssgovern.api.http.asks import Ask, Name, PageQuery, Query
+from ssgovern.api.http.parameters import Ask, Name, PageQuery, Query
 from ssgovern.capabilities.configuration.http.bodies import ConfigAudience, ConfigType
 
 

@@ -14,12 +14,12 @@ from contextlib import asynccontextmanager
 
 from ssgovern import limits
 from ssgovern.api.http.answers import Answer, Stream
-from ssgovern.api.http.asked import EVENTS_MEDIA_TYPE, Asked
-from ssgovern.api.http.desk import Desk
-from ssgovern.api.http.following import follow
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.endpoints.following import follow
+from ssgovern.api.http.endpoints.watching import BEAT, BEAT_S, LOOK_S, seconds_of
+from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.api.http.sse import event_bytes, failure
-from ssgovern.api.http.watching import BEAT, BEAT_S, LOOK_S, seconds_of
-from ssgovern.api.news import News
+from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.configuration.http import asks, bodies, items
 from ssgovern.capabilities.configuration.log import CONFIG, PRESENT
 from ssgovern.errors import (
@@ -34,9 +34,9 @@ from ssgovern.service.changes import Changes, ServiceChange
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
-async def changes(desk: Desk, asked: Asked) -> Answer | Stream:
+async def changes(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     """Return what changed in the items of a prefix: since a position, or as a stream."""
-    return await follow(desk, asked, CONFIG, _Items())
+    return await follow(context, request, CONFIG, _Items())
 
 
 class _Items:
@@ -77,46 +77,48 @@ def _told(topic: ServiceKey, present: pb.ConfigVersion | None) -> bodies.ConfigC
 # --- one item -----------------------------------------------------------------------------
 
 
-async def item(desk: Desk, asked: Asked) -> Answer | Stream:
+async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     """Return an item: now, when it changes, or as a stream, as it is asked for."""
-    query = asked.query
+    query = request.query
     assert isinstance(query, asks.ConfigQuery), "the operation says what is asked"
-    if EVENTS_MEDIA_TYPE in asked.headers.get("accept", ""):
+    if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         if query.model_fields_set:
             raise InvalidArgumentError("a stream has no parameters", field="query")
-        desk.watches.check_room(asked.asker)
-        return Stream(_events(desk, asked, items.item_of(asked)))
+        context.watches.check_room(request.asker)
+        return Stream(_events(context, request, items.item_of(request)))
     if not query.wait:
-        return await items.item(desk, asked)
+        return await items.item(context, request)
     if query.after is None or query.version:
         raise InvalidArgumentError(
             "wait until it is newer than what? Say after=, the version that you have, and no other",
             field="after",
         )
     wait_s = seconds_of(query.wait)
-    asked.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
+    request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
     until_s = asyncio.get_running_loop().time() + wait_s
-    key = items.item_of(asked)
-    async with _hearing(desk, asked, key) as news:
-        if await _other_than(desk, key, query.after, news, until_s) is None:
+    key = items.item_of(request)
+    async with _hearing(context, request, key) as news:
+        if await _other_than(context, key, query.after, news, until_s) is None:
             return Answer(b"", str(query.after), status=304)
-    return await items.item(desk, asked)
+    return await items.item(context, request)
 
 
 @asynccontextmanager
-async def _hearing(desk: Desk, asked: Asked, key: ServiceKey) -> AsyncIterator[News]:
+async def _hearing(
+    context: ApiContext, request: ApiRequest, key: ServiceKey
+) -> AsyncIterator[RemoteChanges]:
     topic = topic_of(CONFIG, key)
-    with desk.watches.one_more(asyncio.Event(), asked.asker):
-        news = await desk.backend.gateway.news(topic)
+    with context.watches.one_more(asyncio.Event(), request.asker):
+        news = await context.backend.gateway.news(topic)
         try:
             yield news
         finally:
             # A client that waits again soon does not make the nodes send the item again.
-            desk.lingering.keep(topic, news)
+            context.lingering.keep(topic, news)
 
 
 async def _other_than(
-    desk: Desk, key: ServiceKey, known: int, news: News, until_s: float
+    context: ApiContext, key: ServiceKey, known: int, news: RemoteChanges, until_s: float
 ) -> int | None:
     """Wait until an item has another present version and return its number, 0: it has none.
 
@@ -126,32 +128,34 @@ async def _other_than(
         # The number shows earlier changes; `news` notices all later ones.
         news.take()
         try:
-            number = (await items.versions_of(desk.backend.gateway, key, before=1)).present
+            number = (await items.versions_of(context.backend.gateway, key, before=1)).present
         except NotFoundError:
             number = 0
         if number != known:
             return number
         while not news.has_any:
             left_s = until_s - asyncio.get_running_loop().time()
-            if desk.watches.stopping or left_s <= 0:
+            if context.watches.stopping or left_s <= 0:
                 return None
             await news.woken(min(left_s, LOOK_S))
 
 
-async def _events(desk: Desk, asked: Asked, key: ServiceKey) -> AsyncGenerator[bytes]:
-    last = asked.headers.get("last-event-id", "")
+async def _events(
+    context: ApiContext, request: ApiRequest, key: ServiceKey
+) -> AsyncGenerator[bytes]:
+    last = request.headers.get("last-event-id", "")
     known = int(last) if last.isascii() and last.isdigit() and len(last) < 20 else -1
     loop = asyncio.get_running_loop()
     try:
-        async with _hearing(desk, asked, key) as news:
-            while not desk.watches.stopping:
-                asked.give_time(limits.HTTP_REQUEST_MS)
-                number = await _other_than(desk, key, known, news, loop.time() + BEAT_S)
+        async with _hearing(context, request, key) as news:
+            while not context.watches.stopping:
+                request.give_time(limits.HTTP_REQUEST_MS)
+                number = await _other_than(context, key, known, news, loop.time() + BEAT_S)
                 if number is None:
                     yield BEAT
                     continue
                 present = (
-                    await items.version_of(desk.backend.gateway, key, number) if number else None
+                    await items.version_of(context.backend.gateway, key, number) if number else None
                 )
                 known = number
                 told = _told(topic_of(CONFIG, key), present)
@@ -159,5 +163,5 @@ async def _events(desk: Desk, asked: Asked, key: ServiceKey) -> AsyncGenerator[b
     except SsGovernError as error:
         # The status is sent already, so the error is an event; the reader then connects again.
         yield failure(error)
-    if desk.watches.stopping:
+    if context.watches.stopping:
         yield failure(ShuttingDownError("this node is stopping: ask another"))

@@ -15,11 +15,11 @@ from starlette.types import Scope
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.asked import WHO, Asked, note_changed, wanted_revision, wants_absent
 from ssgovern.api.http.backend import Backend
-from ssgovern.api.http.desk import Desk
-from ssgovern.api.http.listing import Primaries
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.problems import RefusedError
+from ssgovern.api.http.request import WHO, ApiRequest, note_changed, wanted_revision, wants_absent
 from ssgovern.capabilities.configuration.http import asks, bodies
 from ssgovern.capabilities.configuration.log import CONFIG, without_content
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
@@ -37,16 +37,16 @@ _ANY = (1 << 64) - 1
 """No item ever has so many versions: as a condition it is refused, with the version there is."""
 
 
-def item_of(asked: Asked) -> ServiceKey:
+def item_of(request: ApiRequest) -> ServiceKey:
     """Return the item that a path names. Raises InvalidArgumentError."""
-    path = asked.path
+    path = request.path
     return valid_key(path["namespace"], path["group"], path["item"])
 
 
 # --- reading ------------------------------------------------------------------------------
 
 
-async def items(desk: Desk, asked: Asked) -> Answer:
+async def items(context: ApiContext, asked: ApiRequest) -> Answer:
     """Return a page of the items of a group."""
     query = asked.query
     assert isinstance(query, asks.ConfigItemsQuery), "the operation says what is asked"
@@ -58,7 +58,7 @@ async def items(desk: Desk, asked: Asked) -> Answer:
         page_size=query.page_size,
         page_token=query.page_token,
     )
-    return Answer(await page_of_items(desk.backend.gateway, request, asked.reach))
+    return Answer(await page_of_items(context.backend.gateway, request, asked.reach))
 
 
 async def page_of_items(
@@ -115,16 +115,16 @@ def _item_body(item: pb.ConfigItem) -> bodies.ConfigItem:
     )
 
 
-async def item(desk: Desk, asked: Asked) -> Answer:
+async def item(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a version of an item with its content.
 
     The tag is the number that a change has to name: of the version itself, or of one that is on
     trial beside the present one.
     """
-    query = asked.query
+    query = request.query
     assert isinstance(query, asks.ConfigQuery), "the operation says what is asked"
-    key = item_of(asked)
-    response = await read_version(desk.backend.gateway, key, query.version)
+    key = item_of(request)
+    response = await read_version(context.backend.gateway, key, query.version)
     [found] = response.versions
     trial = 0 if query.version else response.trial
     tag = str(trial or found.version)
@@ -145,12 +145,12 @@ async def item(desk: Desk, asked: Asked) -> Answer:
     return Answer(bodies.ConfigContent(**said, content=text, trial=trial or None), tag)
 
 
-async def secret(desk: Desk, asked: Asked) -> Answer:
+async def secret(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a version of a secret item with its content."""
-    body = asked.body
+    body = request.body
     assert isinstance(body, asks.ConfigSecretAsk), "the operation says what is asked"
-    key = item_of(asked)
-    found = await secret_of(desk.backend, key, body.version)
+    key = item_of(request)
+    found = await secret_of(context.backend, key, body.version)
     said = version_body(key.service, found).model_dump()
     return Answer(bodies.ConfigContent(**said, content=text_of(found), trial=None))
 
@@ -191,13 +191,13 @@ def text_of(version: pb.ConfigVersion) -> str | None:
         return None
 
 
-async def versions(desk: Desk, asked: Asked) -> Answer:
+async def versions(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the versions of an item, without their contents."""
-    query = asked.query
+    query = request.query
     assert isinstance(query, asks.ConfigVersionsQuery), "the operation says what is asked"
-    key = item_of(asked)
+    key = item_of(request)
     before = int(query.page_token or _ANY)
-    found = await versions_of(desk.backend.gateway, key, before, query.page_size)
+    found = await versions_of(context.backend.gateway, key, before, query.page_size)
     page = bodies.ConfigVersions(
         versions=[version_body(key.service, each) for each in found.versions],
         next_page_token=str(found.versions[-1].version) if found.more else None,
@@ -291,11 +291,11 @@ class Condition(NamedTuple):
     """There has to be one."""
 
 
-async def publish(desk: Desk, asked: Asked) -> Answer:
+async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish a version of an item."""
-    body = asked.body
+    body = request.body
     assert isinstance(body, asks.ConfigAsk), "the operation says what is asked"
-    key = item_of(asked)
+    key = item_of(request)
     version = pb.ConfigVersion(
         type=body.type or type_of(key.service),
         content=body.content.encode(),
@@ -304,39 +304,39 @@ async def publish(desk: Desk, asked: Asked) -> Answer:
         labels=body.labels,
         audience=_audience_of(body.audience),
     )
-    return await _changed(desk, asked, key, version, secret=body.secret, force=body.force)
+    return await _changed(context, request, key, version, secret=body.secret, force=body.force)
 
 
-async def restore(desk: Desk, asked: Asked) -> Answer:
+async def restore(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish an earlier version of an item again."""
-    body = asked.body
+    body = request.body
     assert isinstance(body, asks.ConfigRestoreAsk), "the operation says what is asked"
     version = pb.ConfigVersion(
         restores=body.version, comment=body.comment, audience=_audience_of(body.audience)
     )
-    return await _changed(desk, asked, item_of(asked), version)
+    return await _changed(context, request, item_of(request), version)
 
 
-async def delete(desk: Desk, asked: Asked) -> Answer:
+async def delete(context: ApiContext, request: ApiRequest) -> Answer:
     """Delete an item, which is a version, too."""
-    query = asked.query
+    query = request.query
     assert isinstance(query, asks.ConfigDeletionQuery), "the operation says what is asked"
     version = pb.ConfigVersion(deleted=True, comment=query.comment)
-    return await _changed(desk, asked, item_of(asked), version)
+    return await _changed(context, request, item_of(request), version)
 
 
 async def _changed(
-    desk: Desk,
-    asked: Asked,
+    context: ApiContext,
+    request: ApiRequest,
     key: ServiceKey,
     version: pb.ConfigVersion,
     *,
     secret: bool | None = None,
     force: bool = False,
 ) -> Answer:
-    condition = _condition(asked)
+    condition = _condition(request)
     found = await change(
-        desk.backend, asked.scope, key, version, condition, secret=secret, force=force
+        context.backend, request.scope, key, version, condition, secret=secret, force=force
     )
     body = bodies.ConfigPublished(
         version=found.version.version,
@@ -351,16 +351,16 @@ async def _changed(
     return Answer(body, str(body.version), status=201 if made else 200)
 
 
-def _condition(asked: Asked) -> Condition:
-    absent = wants_absent(asked.headers)
-    if "if-match" not in asked.headers:
+def _condition(request: ApiRequest) -> Condition:
+    absent = wants_absent(request.headers)
+    if "if-match" not in request.headers:
         return Condition(0 if absent else None)
     if absent:
         raise InvalidArgumentError(
             "If-Match says that there is one, If-None-Match that there is none: say one",
             field="if-none-match",
         )
-    number = wanted_revision(asked.headers)
+    number = wanted_revision(request.headers)
     return Condition(number) if number else Condition(any=True)
 
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ssgovern import limits
-from ssgovern.api.http.asks import ChangesQuery
 from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
+from ssgovern.api.http.parameters import ChangesQuery
 from ssgovern.capabilities.configuration.http import (
     approving,
     asks,

@@ -9,8 +9,8 @@ from __future__ import annotations
 from starlette.types import Scope
 
 from ssgovern.api.http.answers import Answer
-from ssgovern.api.http.asked import WHO, Asked, note_changed
-from ssgovern.api.http.desk import Desk
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.http import asks, bodies
 from ssgovern.capabilities.configuration.http.items import item_of, seal_if_secret
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
@@ -22,21 +22,21 @@ from ssgovern.service.access import Principal
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
-async def release(desk: Desk, asked: Asked) -> Answer:
+async def release(context: ApiContext, request: ApiRequest) -> Answer:
     """Return what was published as a release."""
-    key = item_of(asked)
-    registry = await desk.backend.gateway.registry(key.namespace)
+    key = item_of(request)
+    registry = await context.backend.gateway.registry(key.namespace)
     return Answer(_body(await registry.configuration.released(key.service, group=key.group)))
 
 
-async def publish(desk: Desk, asked: Asked) -> Answer:
+async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish items as one, or what the items of another release were before that."""
-    body = asked.body
+    body = request.body
     assert isinstance(body, asks.ConfigReleaseAsk), "the operation says what is asked"
     if bool(body.items) == bool(body.roll_back):
         raise InvalidArgumentError("say items, or the release to roll back", field="items")
-    key = item_of(asked)
-    configuration = (await desk.backend.gateway.registry(key.namespace)).configuration
+    key = item_of(request)
+    configuration = (await context.backend.gateway.registry(key.namespace)).configuration
     if body.roll_back:
         before = await configuration.released(body.roll_back, group=key.group)
         wanted = rolled_back(before, body.comment)
@@ -45,15 +45,16 @@ async def publish(desk: Desk, asked: Asked) -> Answer:
         if len(wanted) != len(body.items):
             raise InvalidArgumentError("an item is named twice", field="items")
     for name in wanted:
-        if asked.reach is not None and not asked.reach.matches(key._replace(service=name)):
+        if request.reach is not None and not request.reach.matches(key._replace(service=name)):
             raise PermissionDeniedError(f"the right to publish {name} is missing", service=name)
     for name, each in wanted.items():
-        await seal_if_secret(desk.backend, key._replace(service=name), each.version)
+        await seal_if_secret(context.backend, key._replace(service=name), each.version)
     released = await configuration.release_versions(
-        key.service, wanted, group=key.group, author=_author(asked.scope)
+        key.service, wanted, group=key.group, author=_author(request.scope)
     )
     note_changed(
-        asked.scope, [(each.item, str(each.before), str(each.version)) for each in released.members]
+        request.scope,
+        [(each.item, str(each.before), str(each.version)) for each in released.members],
     )
     return Answer(_body(released), status=201)
 

@@ -29,8 +29,8 @@ from ssgovern.capabilities.configuration.sdk.values import (
 from ssgovern.capabilities.configuration.sdk.whole import State
 from ssgovern.client import arguments
 from ssgovern.client.capability import CapabilityClient, Client
-from ssgovern.client.releasing import OnDelivery
-from ssgovern.client.subscribers import Delivery, ServiceSubscribers
+from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
+from ssgovern.client.registering.draining import OnDelivery
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from ssgovern.model import DEFAULT_GROUP, LogPosition, Pattern, ServiceKey, check_name, check_prefix
 from ssgovern.wire.codec import key_from_wire, key_to_wire

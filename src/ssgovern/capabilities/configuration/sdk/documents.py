@@ -12,7 +12,7 @@ from ssgovern.capabilities.configuration.sdk.values import (
     ConfigRelease,
     ConfigVersion,
 )
-from ssgovern.client.documents import Document
+from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.model import LogPosition
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -20,7 +20,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 _PREPARED = "prepared"
 
 
-def prepared_in(documents: Iterable[Document]) -> str:
+def prepared_in(documents: Iterable[ReceivedDocument]) -> str:
     """Return the name of the release that an item waits for; empty: for none."""
     for document in documents:
         if document.id == _PREPARED:
@@ -28,21 +28,23 @@ def prepared_in(documents: Iterable[Document]) -> str:
     return ""
 
 
-def versions_in(documents: Iterable[Document]) -> Iterator[tuple[Document, ConfigVersion]]:
+def versions_in(
+    documents: Iterable[ReceivedDocument],
+) -> Iterator[tuple[ReceivedDocument, ConfigVersion]]:
     """Yield the versions that followers of an item are told, and as what they are."""
     for document in documents:
         if document.id != _PREPARED:
             yield document, read_version(document)
 
 
-def read_version(document: Document) -> ConfigVersion:
+def read_version(document: ReceivedDocument) -> ConfigVersion:
     """Return the version that followers of an item are told. Raises InvalidArgumentError."""
     return version_from_wire(decode(pb.ConfigVersion, document.encoded))
 
 
-def write_version(version: ConfigVersion) -> Document:
+def write_version(version: ConfigVersion) -> ReceivedDocument:
     """Return the document that a version is read from."""
-    return Document(version.id, encode(version_to_wire(version)))
+    return ReceivedDocument(version.id, encode(version_to_wire(version)))
 
 
 def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:

@@ -20,11 +20,11 @@ from ssgovern.capabilities.configuration.sdk.documents import (
 )
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.capabilities.configuration.sdk.whole import State, lacking, usable
-from ssgovern.client.documents import Document
+from ssgovern.client.following.documents import ReceivedDocument
+from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.watch import Target, Watch
+from ssgovern.client.following.watches import Watches
 from ssgovern.client.values import Change
-from ssgovern.client.view import ServiceView
-from ssgovern.client.watch import Target, Watch
-from ssgovern.client.watches import Watches
 from ssgovern.errors import ClosedError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Pattern, ServiceKey
 
@@ -155,7 +155,7 @@ class Following:
     def _look(self, view: ServiceView, read: ConfigVersion | None = None) -> None:
         """Take what nodes tell of an item now. `read`: a version of it that has its content."""
         name = view.key.service
-        documents = cast("tuple[Document, ...]", view.instances)
+        documents = cast("tuple[ReceivedDocument, ...]", view.instances)
         told = self._meant(name, documents)
         self._lacking.pop(name, None)
         version = None if told is None else told.version
@@ -177,7 +177,7 @@ class Following:
         state = self._told.get(name) or self._used.get(name)
         return None if state is None else state.version
 
-    def _meant(self, name: str, documents: Iterable[Document]) -> _Told | None:
+    def _meant(self, name: str, documents: Iterable[ReceivedDocument]) -> _Told | None:
         """Return the version that is told to this program."""
         present: _Told | None = None
         for each in map(_Told._make, versions_in(documents)):
@@ -291,7 +291,7 @@ class Following:
     async def _fetch_one(self, name: str) -> None:
         """Read the newest version of an item."""
         view = self._lacking[name]
-        told = self._meant(name, cast("tuple[Document, ...]", view.instances))
+        told = self._meant(name, cast("tuple[ReceivedDocument, ...]", view.instances))
         assert told is not None, "what is gone is not lacking"
         try:
             version = await self._fetch(name, told.version.version)
@@ -310,7 +310,7 @@ class Following:
 class _Told(NamedTuple):
     """A version that nodes tell, and as what they do."""
 
-    document: Document
+    document: ReceivedDocument
     version: ConfigVersion
 
 

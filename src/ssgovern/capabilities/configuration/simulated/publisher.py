@@ -17,10 +17,10 @@ from ssgovern.client.registry import connect
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.sim.raw_clients import RawClient
-from ssgovern.sim.runtime import SimRuntime
-from ssgovern.sim.scenario import ClientPlan
-from ssgovern.sim.workload import EXCUSES, Stage
+from ssgovern.sim.clients.raw import RawClient
+from ssgovern.sim.clients.workload import EXCUSES, Stage
+from ssgovern.sim.single.scenario import ClientPlan
+from ssgovern.sim.world.runtime import SimRuntime
 
 SOME = Audience(percent=50)
 """With whom versions are on trial."""

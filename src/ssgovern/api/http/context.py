@@ -1,0 +1,87 @@
+"""What the operations of the open API share: the node, and what is kept between requests.
+
+One per HTTP port. Knows no request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+
+from ssgovern import limits
+from ssgovern.api.http.backend import Backend
+from ssgovern.api.http.watches import WaitingRequests
+from ssgovern.api.remote_changes import RemoteChanges
+from ssgovern.client.following.watch import Target
+from ssgovern.model import ServiceKey
+
+
+class ApiContext:
+    """Where the operations find everything they need."""
+
+    def __init__(self, backend: Backend) -> None:
+        self.backend = backend
+        self.pages = PageCache()
+        self.watches = WaitingRequests()
+        self.event_streams = WaitingRequests(limits.HTTP_EVENT_STREAMS_MAX)
+        self.lingering = Lingering()
+
+    def stop(self) -> None:
+        """End what would else go on for ever: streams of changes."""
+        self.watches.stop()
+        self.event_streams.stop()
+
+
+class Lingering:
+    """What was followed by the node's own client a moment ago, each once.
+
+    The client shares what it is told between all that follow the same, as long as there is one.
+    """
+
+    def __init__(self) -> None:
+        self._kept: dict[Target, tuple[RemoteChanges, asyncio.TimerHandle]] = {}
+
+    def keep(self, target: Target, following: RemoteChanges) -> None:
+        """Close what is followed a while later, and the one that was kept before it now."""
+        self._drop(target)
+        loop = asyncio.get_running_loop()
+        timer = loop.call_later(limits.HTTP_FOLLOWED_MS / 1000.0, self._drop, target)
+        self._kept[target] = following, timer
+
+    def _drop(self, target: Target) -> None:
+        kept = self._kept.pop(target, None)
+        if kept is not None:
+            following, timer = kept
+            timer.cancel()
+            following.close()
+
+
+class PageCache:
+    """First pages of services as they were sent, by the tag that says what state they show.
+
+    Bounded by bytes; what was not asked for longest goes first.
+    """
+
+    def __init__(self, bytes_max: int = limits.HTTP_PAGE_CACHE_BYTES) -> None:
+        self._bytes_max = bytes_max
+        self._kept: OrderedDict[ServiceKey, tuple[str, bytes]] = OrderedDict()
+        self.bytes = 0
+
+    def get(self, key: ServiceKey, tag: str) -> bytes | None:
+        """Return the page of a service if it is still that of `tag`."""
+        kept = self._kept.get(key)
+        if kept is None or kept[0] != tag:
+            return None
+        self._kept.move_to_end(key)
+        return kept[1]
+
+    def put(self, key: ServiceKey, tag: str, page: bytes) -> None:
+        """Keep a page instead of the one before it."""
+        before = self._kept.pop(key, None)
+        if before is not None:
+            self.bytes -= len(before[1])
+        self._kept[key] = (tag, page)
+        self.bytes += len(page)
+        while self.bytes > self._bytes_max:
+            _, (_, oldest) = self._kept.popitem(last=False)
+            self.bytes -= len(oldest)

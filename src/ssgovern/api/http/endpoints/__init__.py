@@ -1,0 +1,1 @@
+"""The handlers of the open API's operations."""

@@ -1,0 +1,457 @@
+"""Follows all topics of a pattern: one answer when something changes, or a stream of events.
+
+Nothing is kept for a reader between two answers but where it is (`positions`): it is told what
+changed since, from the history of each shard, or that a shard is told anew. A node that holds all
+shards tells from its own; else the primaries are asked, and the node's own client says when. Knows
+no sockets. Invariants: who takes all events up to an id and goes on from there has what is there
+and may be read by it; changes that come close together are told together.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from typing import Protocol
+
+from pydantic import BaseModel
+
+from ssgovern import limits
+from ssgovern.api.http import bodies, parameters
+from ssgovern.api.http.answers import Answer, Stream
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.endpoints.listing import held_shards
+from ssgovern.api.http.endpoints.positions import Known, known_at, position_of
+from ssgovern.api.http.endpoints.reads import instance_body
+from ssgovern.api.http.endpoints.watching import (
+    BEAT_S,
+    LOOK_S,
+    Waker,
+    check_reach,
+    seconds_of,
+    told,
+)
+from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
+from ssgovern.api.http.sse import event_bytes, failure
+from ssgovern.api.remote_changes import RemoteChanges
+from ssgovern.errors import Retry, ShardUnavailableError, ShuttingDownError, SsGovernError
+from ssgovern.model import (
+    LogPosition,
+    NodeId,
+    Pattern,
+    Reach,
+    ServiceKey,
+    ShardId,
+    check_name,
+    check_prefix,
+    shard_of,
+)
+from ssgovern.model.topics import topic_of
+from ssgovern.registry.subscriptions import within
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.changes import Changes, ServiceChange, read_changes
+from ssgovern.service.placement import ALL_SHARDS
+from ssgovern.wire.codec import key_from_wire, pattern_to_wire, reach_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
+
+_PAUSE_S = limits.HTTP_CHANGES_PAUSE_MS / 1000.0
+_REFRESH_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
+_NODES_AT_ONCE = 4
+"""Each node may send as much as one answer holds, so not all of them are asked at once."""
+
+
+class _Source(Protocol):
+    """Where changes are read."""
+
+    @property
+    def is_good(self) -> bool:
+        """Whether changes can still be read here."""
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether some shards could not be read, and will be read again."""
+
+    @property
+    def has_more(self) -> bool:
+        """Whether the last answer left changes out."""
+
+    async def read(self, known: Known) -> Changes:
+        """Return what changed. Raises what keeps all shards from being read for long."""
+
+    def following(self) -> AbstractAsyncContextManager[None]:
+        """Notice changes from now on. Read earlier ones after entering this."""
+
+    async def woken(self, seconds: float) -> None:
+        """Wait until there may be something, for a time at most. While it is followed."""
+
+
+class _Here:
+    """A node that holds all shards."""
+
+    is_behind = False
+    has_more = False
+
+    def __init__(
+        self, context: ApiContext, pattern: Pattern, reach: Reach | None, waker: Waker
+    ) -> None:
+        self._backend = context.backend
+        self._pattern = pattern
+        self._reach = reach
+        self._waker = waker
+
+    @property
+    def is_good(self) -> bool:
+        return held_shards(self._backend.registry.placement) == ALL_SHARDS
+
+    async def read(self, known: Known) -> Changes:
+        found = read_changes(self._backend.registry, self._pattern, known, self._reach)
+        self.has_more = len(found.told) < len(known)
+        return found
+
+    @asynccontextmanager
+    async def following(self) -> AsyncIterator[None]:
+        push = self._backend.push
+        target = within(self._pattern, self._reach)
+        push.subscribe(self._waker, target, {})
+        self._waker.behind.clear()
+        try:
+            yield
+        finally:
+            push.forget(self._waker, [target])
+
+    async def woken(self, seconds: float) -> None:
+        await self._waker.woken(seconds)
+
+
+class _Primaries:
+    """The primaries of all shards; the node's own client says which of them have something new.
+
+    A shard that cannot be had, for however long, keeps nothing of the others from being told.
+    """
+
+    is_good = True
+
+    def __init__(self, context: ApiContext, pattern: Pattern, reach: Reach | None) -> None:
+        self._context = context
+        self._gateway = context.backend.gateway
+        self._pattern = pattern
+        self._reach = reach
+        self._news: RemoteChanges | None = None
+        self._loop = asyncio.get_running_loop()
+        self._unread: dict[ShardId, None] = {}
+        self._failing: dict[ShardId, None] = {}
+        """Shards that could not be read the last time."""
+        self._all_read_s = -_REFRESH_S
+        self._behind_since_s: float | None = None
+        self._was_told = False
+        """The client was told of all shards when it was last looked at."""
+
+    @property
+    def is_behind(self) -> bool:
+        return bool(self._failing)
+
+    @property
+    def has_more(self) -> bool:
+        return not self._unread.keys() <= self._failing.keys()
+
+    async def read(self, known: Known) -> Changes:
+        now_s = self._loop.time()
+        is_told = self._news is not None and self._news.is_current
+        if now_s - self._all_read_s >= _REFRESH_S or (is_told and not self._was_told):
+            # Also those without news: who resumes from an old position is told too much, and
+            # what changed before the client was told of a shard is no news to it.
+            self._unread = dict.fromkeys(known)
+            self._all_read_s = now_s
+        self._was_told = is_told
+        found = Changes({}, [], [])
+        failed = await self._ask_nodes(known, found)
+        self._unread = {shard: None for shard in self._unread if shard not in found.told}
+        if not self._failing:
+            self._behind_since_s = None
+        elif self._behind_since_s is None:
+            self._behind_since_s = now_s
+        elif now_s - self._behind_since_s >= limits.HTTP_FORWARD_MS / 1000.0:
+            if failed is not None and len(self._failing) == len(known):
+                raise failed
+            # From now on they are asked for with all others.
+            self._unread = {each: None for each in self._unread if each not in self._failing}
+        return found
+
+    async def _ask_nodes(self, known: Known, found: Changes) -> SsGovernError | None:
+        """Read unread shards until an answer is full; return the error of a node that failed."""
+        failed: SsGovernError | None = None
+        by_node = await self._gateway.primaries_of(self._unread)
+        # Nodes that did not answer the last time come last, so that others need not wait.
+        left = sorted(
+            by_node.items(), key=lambda each: not self._failing.keys().isdisjoint(each[1])
+        )
+        while left and _size_of(found) < limits.CHANGES_INSTANCES_MAX:
+            some, left = left[:_NODES_AT_ONCE], left[_NODES_AT_ONCE:]
+            async with TaskGroup() as tasks:
+                asked = [
+                    tasks.create_task(self._ask(node, {shard: known[shard] for shard in shards}))
+                    for node, shards in some
+                ]
+            for (_, shards), task in zip(some, asked, strict=True):
+                answer = task.result()
+                if not isinstance(answer, SsGovernError):
+                    _add(found, answer)
+                    self._failing = {each: None for each in self._failing if each not in shards}
+                elif answer.retry is Retry.NEVER:
+                    raise answer
+                else:
+                    failed = answer
+                    self._failing.update(dict.fromkeys(shards))
+        return failed
+
+    async def _ask(self, node: NodeId, known: Known) -> raw_pb2.RawChangesResponse | SsGovernError:
+        """Return what a node says, or why it says nothing."""
+        if not node:
+            return ShardUnavailableError(f"nobody serves shard {next(iter(known))} at present")
+        request = native_pb2.ChangesRequest(
+            pattern=pattern_to_wire(self._pattern),
+            known=[
+                native_pb2.KnownShard(shard=shard, epoch=at.epoch, revision=at.revision)
+                for shard, at in known.items()
+            ],
+            reach=reach_to_wire(self._reach),
+        )
+        try:
+            return await self._gateway.ask(
+                node,
+                MessageType.CHANGES,
+                request,
+                raw_pb2.RawChangesResponse,
+                timeout_ms=limits.HTTP_CHANGES_ASK_MS,
+            )
+        except SsGovernError as error:
+            return error
+
+    @asynccontextmanager
+    async def following(self) -> AsyncIterator[None]:
+        # Not waited for: there may be a shard that nobody has, and so tells of.
+        self._news = await self._gateway.news(self._pattern, self._reach)
+        self._all_read_s = -_REFRESH_S
+        try:
+            yield
+        finally:
+            # A client that waits again soon does not make the nodes send everything again.
+            self._context.lingering.keep(self._pattern, self._news)
+
+    async def woken(self, seconds: float) -> None:
+        assert self._news is not None, "only what is followed wakes"
+        if not self._unread:
+            await self._news.woken(seconds)
+            self._unread |= self._news.take()
+        if self._unread:
+            # Changes that follow closely are read together.
+            await asyncio.sleep(_PAUSE_S)
+            self._unread |= self._news.take()
+
+
+def _size_of(found: Changes) -> int:
+    return sum(len(each.upserted) for each in found.services)
+
+
+def _add(found: Changes, answer: raw_pb2.RawChangesResponse) -> None:
+    found.told.update((ShardId(at.shard), LogPosition(at.epoch, at.revision)) for at in answer.told)
+    found.whole.extend(ShardId(shard) for shard in answer.whole)
+    for encoded in answer.services:
+        each = raw_pb2.RawDelta.FromString(encoded)
+        found.services.append(
+            ServiceChange(
+                key_from_wire(each.service),
+                LogPosition(each.epoch, each.revision),
+                each.since,
+                list(each.upserted),
+                list(each.removed),
+            )
+        )
+
+
+class Teller(Protocol):
+    """What a capability says of its topics."""
+
+    def answer(self, found: Changes, position: str, *, more: bool) -> BaseModel:
+        """Return the document that tells of changes."""
+
+    def events(self, change: ServiceChange, id_: str) -> Iterable[bytes]:
+        """Yield the events that tell of one; of several the last alone has the id."""
+
+
+class _Reader:
+    """A client that follows a pattern, and the position it has reached."""
+
+    def __init__(
+        self,
+        context: ApiContext,
+        request: ApiRequest,
+        pattern: Pattern,
+        reach: Reach | None,
+        position: str,
+    ) -> None:
+        self._asked = request
+        self._reach_then = request.reach
+        self._reach = reach
+        self._pattern = pattern
+        self._cluster_id = context.backend.status().cluster_id
+        self._known = known_at(self._cluster_id, reach, pattern, position)
+        self.waker = Waker(context, request)
+        here = held_shards(context.backend.registry.placement) == ALL_SHARDS
+        self.source: _Source = (
+            _Here(context, pattern, reach, self.waker)
+            if here
+            else _Primaries(context, pattern, reach)
+        )
+
+    @property
+    def position(self) -> str:
+        """Its position, which it may name in a later request."""
+        return position_of(self._cluster_id, self._reach, self._pattern, self._known)
+
+    async def read(self) -> Changes:
+        """Return what changed, and take it as told. Raises if its rights changed meanwhile."""
+        found = await self.source.read(self._known)
+        check_reach(self._asked, self._reach_then)
+        self._known |= found.told
+        return found
+
+
+async def services(context: ApiContext, request: ApiRequest) -> Answer | Stream:
+    """Return what changed in services: since a position, when something does, or as a stream."""
+    return await follow(context, request, "", _Services())
+
+
+async def follow(
+    context: ApiContext, request: ApiRequest, capability: str, teller: Teller
+) -> Answer | Stream:
+    """Return what changed in topics of a capability, as the query wants it."""
+    query = request.query
+    assert isinstance(query, parameters.ChangesQuery), "the operation says what is asked"
+    plain = ServiceKey(request.path["namespace"], query.group, query.prefix)
+    check_name("namespace", plain.namespace)
+    check_name("group", plain.group)
+    check_prefix("prefix", plain.service)
+    reach = request.reach
+    if capability:
+        plain = topic_of(capability, plain)
+        if reach is not None:
+            reach = Reach(topic_of(capability, each) for each in reach.patterns)
+    pattern = Pattern(*plain)
+    if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
+        context.watches.check_room(request.asker)
+        last = request.headers.get("last-event-id", "") or query.after
+        return Stream(
+            _events(context, request, _Reader(context, request, pattern, reach, last), teller)
+        )
+    reader = _Reader(context, request, pattern, reach, query.after)
+    wait_s = seconds_of(query.wait or "0")
+    request.give_time(int(wait_s * 1000) + 2 * limits.HTTP_REQUEST_MS)
+    source = reader.source
+    found = await reader.read()
+    while source.is_behind and not found.told:
+        await asyncio.sleep(_PAUSE_S)
+        found = await reader.read()
+    if wait_s and not (found.services or found.whole):
+        found = await _next(context, reader, wait_s, request.asker)
+    more = source.has_more or source.is_behind
+    return Answer(teller.answer(found, reader.position, more=more))
+
+
+async def _next(context: ApiContext, reader: _Reader, wait_s: float, asker: str) -> Changes:
+    """Return what changes next, or nothing when the time is over."""
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + wait_s
+    source = reader.source
+    with context.watches.one_more(reader.waker.wakeup, asker):
+        async with source.following():
+            while True:
+                found = await reader.read()
+                left_s = until_s - loop.time()
+                is_over = left_s <= 0 or context.watches.stopping or not source.is_good
+                if found.services or found.whole or is_over:
+                    return found
+                await source.woken(min(left_s, LOOK_S))
+
+
+class _Services:
+    """Tells of services."""
+
+    def answer(self, found: Changes, position: str, *, more: bool) -> bodies.Changes:
+        return bodies.Changes(
+            reset=[int(shard) for shard in found.whole],
+            services=[_change(each) for each in found.services],
+            position=position,
+            more=more,
+        )
+
+    def events(self, change: ServiceChange, id_: str) -> Iterable[bytes]:
+        kind = "delta" if change.since else "snapshot"
+        now = change.position
+        since = LogPosition(now.epoch, change.since)
+        return told(kind, change.key, since, now, change.upserted, change.removed, id_)
+
+
+def _change(each: ServiceChange) -> bodies.ServiceChange:
+    return bodies.ServiceChange(
+        namespace=each.key.namespace,
+        group=each.key.group,
+        service=each.key.service,
+        shard=shard_of(*each.key),
+        epoch=each.position.epoch,
+        revision=each.position.revision,
+        since=each.since,
+        upserted=[instance_body(model_pb2.Instance.FromString(one)) for one in each.upserted],
+        removed=each.removed,
+    )
+
+
+# --- a stream -----------------------------------------------------------------------------
+
+
+async def _events(
+    context: ApiContext, request: ApiRequest, reader: _Reader, teller: Teller
+) -> AsyncGenerator[bytes]:
+    source = reader.source
+    is_complete = False
+    quiet_s = 0.0
+    try:
+        with context.watches.one_more(reader.waker.wakeup, request.asker):
+            async with source.following():
+                while source.is_good and not context.watches.stopping:
+                    request.give_time(limits.HTTP_REQUEST_MS)
+                    found = await reader.read()
+                    for event in _batch(found, reader, teller):
+                        quiet_s = 0.0
+                        # Only the last has an id: a reader that is cut off before it starts over.
+                        request.give_time(limits.HTTP_REQUEST_MS)
+                        yield event
+                    if source.has_more:
+                        await asyncio.sleep(0)
+                        continue
+                    if not (is_complete or source.is_behind):
+                        is_complete = True
+                        yield event_bytes("current", {}, reader.position)
+                    elif quiet_s >= BEAT_S:
+                        # An id without data is no event; it only moves the point to resume from.
+                        quiet_s = 0.0
+                        yield f"id: {reader.position}\n\n".encode()
+                    await source.woken(LOOK_S)
+                    await asyncio.sleep(_PAUSE_S)
+                    quiet_s += LOOK_S
+    except SsGovernError as error:
+        # The status is sent already, so the error is an event; the reader then connects again.
+        yield failure(error)
+    if context.watches.stopping:
+        yield failure(ShuttingDownError("this node is stopping: ask another"))
+
+
+def _batch(found: Changes, reader: _Reader, teller: Teller) -> Iterator[bytes]:
+    """Yield the events for what was found; the last has the position after all of them."""
+    if found.whole:
+        id_ = "" if found.services else reader.position
+        yield event_bytes("reset", {"shards": found.whole}, id_)
+    for number, each in enumerate(found.services, start=1):
+        id_ = reader.position if number == len(found.services) else ""
+        yield from teller.events(each, id_)

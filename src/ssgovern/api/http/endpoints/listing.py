@@ -1,0 +1,364 @@
+"""Lists over the whole cluster, page by page: services, namespaces.
+
+A page of all shards is put together from a page of each primary; a node that holds everything
+answers by itself. Knows no paths and no headers. Invariants: every shard is listed by a node
+that was its primary, or the page fails; what a page costs is bounded by its size and the number
+of nodes, however much there is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Generic, Protocol, TypeVar
+
+from google.protobuf.message import Message
+
+from ssgovern import limits
+from ssgovern.api.gateway import Gateway
+from ssgovern.api.http import bodies, parameters
+from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.request import ApiRequest
+from ssgovern.api.native.namespaces import page_of_namespaces
+from ssgovern.errors import (
+    DeadlineExceededError,
+    InvalidArgumentError,
+    Retry,
+    ShardUnavailableError,
+    SsGovernError,
+)
+from ssgovern.model import SHARDS, NodeId, ShardId, check_prefix
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.placement import ALL_SHARDS, Placement, mask_of, mask_to_wire
+from ssgovern.wire.codec import reach_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+P = TypeVar("P", bound=Message)
+
+_PAUSE_S = 0.2
+_ALL_JOINT = " "
+"""As in the nodes' own page tokens: no name has a space in it."""
+
+
+class Source(Protocol):
+    """Where pages of services come from."""
+
+    async def page(
+        self, request: native_pb2.ListServicesRequest
+    ) -> native_pb2.ListServicesResponse: ...
+
+
+def held_shards(placement: Placement) -> int:
+    """Return the mask of the shards that a node may tell of."""
+    return mask_of(ShardId(shard) for shard in range(SHARDS) if placement.holds(ShardId(shard)))
+
+
+# --- services -----------------------------------------------------------------------------
+
+
+async def services(context: ApiContext, asked: ApiRequest) -> Answer:
+    """Return a page of the services of a namespace. With a filter it may be short."""
+    query = asked.query
+    assert isinstance(query, parameters.ServicesQuery), "the operation says what is asked"
+    prefix = query.prefix or _head_of(query.name)
+    # A pattern says more than the prefix it begins with: names that it cannot match are many.
+    if query.prefix and _head_of(query.name).startswith(query.prefix):
+        prefix = _head_of(query.name)
+    held = held_shards(context.backend.registry.placement)
+    request = native_pb2.ListServicesRequest(
+        namespace=asked.path["namespace"],
+        group=query.group,
+        prefix=prefix,
+        page_size=query.page_size,
+        page_token=query.page_token,
+        reach=reach_to_wire(asked.reach),
+    )
+    complete = held == ALL_SHARDS
+    if complete or query.scope == "node":
+        if not held:
+            return Answer(_services_page(request, [], "", complete=False))
+        request.shards = b"" if complete else mask_to_wire(held)
+
+        found, token = await _filtered(_Here(context, asked), request, query)
+    else:
+        complete = True
+        found, token = await _filtered(_Primaries(context), request, query)
+    return Answer(_services_page(request, found, token, complete=complete))
+
+
+async def _filtered(
+    source: Source, request: native_pb2.ListServicesRequest, query: parameters.ServicesQuery
+) -> tuple[list[native_pb2.ServiceSummary], str]:
+    """Return up to a page of what is wanted, and where the next begins."""
+    found: list[native_pb2.ServiceSummary] = []
+    for _ in range(limits.HTTP_SCAN_PAGES_MAX):
+        page = await source.page(request)
+        for number, each in enumerate(page.services, start=1):
+            if not _is_wanted(each, query):
+                continue
+            found.append(each)
+            if len(found) == query.page_size:
+                is_last = number == len(page.services)
+                return found, page.next_page_token if is_last else _token_after(each)
+        if not page.next_page_token:
+            return found, ""
+        request.page_token = page.next_page_token
+    return found, request.page_token
+
+
+def _is_wanted(each: native_pb2.ServiceSummary, query: parameters.ServicesQuery) -> bool:
+    name = each.service.service
+    if not name.startswith(query.prefix) or (query.name and not glob_matches(query.name, name)):
+        return False
+    match query.health:
+        case "all":
+            return each.available == each.instances
+        case "some":
+            return 0 < each.available < each.instances
+        case "none":
+            return each.available == 0
+        case _:
+            return True
+
+
+def _services_page(
+    request: native_pb2.ListServicesRequest,
+    found: list[native_pb2.ServiceSummary],
+    token: str,
+    *,
+    complete: bool,
+) -> bodies.ServicePage:
+    return bodies.ServicePage(
+        namespace=request.namespace,
+        services=[
+            bodies.ServiceSummary(
+                group=each.service.group,
+                service=each.service.service,
+                instances=each.instances,
+                available=each.available,
+                revision=each.revision,
+            )
+            for each in found
+        ],
+        next_page_token=token or None,
+        complete=complete,
+    )
+
+
+def _token_after(each: native_pb2.ServiceSummary) -> str:
+    return f"{each.service.group}{_ALL_JOINT}{each.service.service}"
+
+
+def _place_of(token: str) -> tuple[str, str]:
+    group, _, service = token.partition(_ALL_JOINT)
+    return group, service
+
+
+class _Here:
+    """Pages of what this node holds."""
+
+    def __init__(self, context: ApiContext, request: ApiRequest) -> None:
+        self._registry = context.backend.registry
+        self._asked = request
+
+    async def page(
+        self, request: native_pb2.ListServicesRequest
+    ) -> native_pb2.ListServicesResponse:
+        return self._registry.list_services(request, self._asked.reach)
+
+
+class _Primaries:
+    """A page of all shards, from the pages of those who are primary of them."""
+
+    def __init__(self, context: ApiContext) -> None:
+        self._asking = Primaries(
+            context.backend.gateway, MessageType.LIST_SERVICES, native_pb2.ListServicesResponse
+        )
+
+    async def page(
+        self, request: native_pb2.ListServicesRequest
+    ) -> native_pb2.ListServicesResponse:
+        def of_shards(shards: bytes) -> native_pb2.ListServicesRequest:
+            wanted = native_pb2.ListServicesRequest()
+            wanted.CopyFrom(request)
+            wanted.shards = shards
+            return wanted
+
+        return _merged(await self._asking.pages(of_shards), request.page_size)
+
+
+class Primaries(Generic[P]):
+    """Asks the primaries of all shards for their pages, within the time of one request."""
+
+    def __init__(self, gateway: Gateway, type_: MessageType, answer: type[P]) -> None:
+        self._gateway = gateway
+        self._type = type_
+        self._answer = answer
+        self._deadline_s = asyncio.get_running_loop().time() + limits.HTTP_FORWARD_MS / 1000.0
+
+    async def pages(self, of_shards: Callable[[bytes], Message]) -> list[P]:
+        """Return pages that together tell of each shard. Raises what the last try failed with.
+
+        `of_shards` words the request for a mask of shards.
+        """
+        left = [ShardId(shard) for shard in range(SHARDS)]
+        pages: list[P] = []
+        while left:
+            by_node = await self._gateway.primaries_of(left)
+            outcomes = await self._ask(by_node, of_shards)
+            left = []
+            last: SsGovernError | None = None
+            for node, outcome in outcomes.items():
+                if not isinstance(outcome, SsGovernError):
+                    pages.append(outcome)
+                elif outcome.retry is Retry.NEVER or isinstance(outcome, DeadlineExceededError):
+                    raise outcome
+                else:
+                    last = outcome
+                    left += by_node[node]
+            if last is not None:
+                if asyncio.get_running_loop().time() + _PAUSE_S >= self._deadline_s:
+                    raise last
+                await asyncio.sleep(_PAUSE_S)
+        return pages
+
+    async def _ask(
+        self, by_node: dict[NodeId, list[ShardId]], of_shards: Callable[[bytes], Message]
+    ) -> dict[NodeId, P | SsGovernError]:
+        async def ask_one(node: NodeId, shards: list[ShardId]) -> P | SsGovernError:
+            if not node:
+                return ShardUnavailableError(f"nobody serves shard {shards[0]} at present")
+            wanted = of_shards(mask_to_wire(mask_of(shards)))
+            left_ms = (self._deadline_s - asyncio.get_running_loop().time()) * 1000.0
+            try:
+                return await self._gateway.ask(
+                    node, self._type, wanted, self._answer, timeout_ms=max(1, int(left_ms))
+                )
+            except SsGovernError as error:
+                return error
+
+        async with TaskGroup() as tasks:
+            asked = {
+                node: tasks.create_task(ask_one(node, shards)) for node, shards in by_node.items()
+            }
+        return {node: task.result() for node, task in asked.items()}
+
+
+def _merged(
+    pages: list[native_pb2.ListServicesResponse], size: int
+) -> native_pb2.ListServicesResponse:
+    """Return the first so many of all pages, no further than the shortest of them was looked."""
+    ends = [_place_of(page.next_page_token) for page in pages if page.next_page_token]
+    end = min(ends) if ends else None
+    found = [
+        each
+        for page in pages
+        for each in page.services
+        if end is None or (each.service.group, each.service.service) <= end
+    ]
+    found.sort(key=lambda each: (each.service.group, each.service.service))
+    merged = native_pb2.ListServicesResponse(services=found[:size])
+    if len(found) > size:
+        merged.next_page_token = _token_after(found[size - 1])
+    elif end is not None:
+        merged.next_page_token = _ALL_JOINT.join(end)
+    return merged
+
+
+# --- patterns -----------------------------------------------------------------------------
+
+
+def glob_matches(pattern: str, name: str) -> bool:
+    """Tell whether `*` (any signs) and `?` (any one) make a pattern a name.
+
+    Goes back to the last star only, so that no pattern costs more than its length times the
+    name's.
+    """
+    at = of = 0
+    star = back = -1
+    while at < len(name):
+        if of < len(pattern) and pattern[of] == "*":
+            star, back = of, at
+            of += 1
+        elif of < len(pattern) and pattern[of] in ("?", name[at]):
+            of += 1
+            at += 1
+        elif star >= 0:
+            back += 1
+            of, at = star + 1, back
+        else:
+            return False
+    return not pattern[of:].strip("*")
+
+
+def _head_of(pattern: str) -> str:
+    """Return what every name that matches begins with."""
+    ends = [index for index in (pattern.find("*"), pattern.find("?")) if index >= 0]
+    return pattern[: min(ends)] if ends else pattern
+
+
+# --- namespaces ---------------------------------------------------------------------------
+
+
+async def namespaces(context: ApiContext, asked: ApiRequest) -> Answer:
+    """Return a page of the namespaces that have services anywhere in the cluster."""
+    query = asked.query
+    assert isinstance(query, parameters.NamespacesQuery), "the operation says what is asked"
+    check_prefix("prefix", query.prefix)
+    if query.page_token:
+        try:
+            check_prefix("page_token", query.page_token)
+        except InvalidArgumentError:
+            raise InvalidArgumentError(
+                "page_token is none that was given out", field="page_token"
+            ) from None
+    request = native_pb2.NamespacesRequest(
+        prefix=query.prefix,
+        after=query.page_token,
+        page_size=query.page_size,
+        reach=reach_to_wire(asked.reach),
+    )
+    registry = context.backend.registry
+    if held_shards(registry.placement) == ALL_SHARDS:
+        found = page_of_namespaces(registry.directory, request, asked.reach)
+        names, more = list(found.namespaces), found.more
+    else:
+        names, more = await _of_all_nodes(context, request)
+    page = bodies.NamespacePage(
+        namespaces=[bodies.Namespace(namespace=name) for name in names],
+        next_page_token=names[-1] if more else None,
+    )
+    return Answer(page)
+
+
+async def _of_all_nodes(
+    context: ApiContext, request: native_pb2.NamespacesRequest
+) -> tuple[list[str], bool]:
+    """Return the namespaces of all nodes that answer: what one holds others hold, too.
+
+    Raises why a node did not answer if nobody else has told of a shard that it holds.
+    """
+    outcomes = await context.backend.gateway.ask_all(
+        MessageType.NAMESPACES, request, native_pb2.NamespacesResponse
+    )
+    names: dict[str, None] = {}
+    more = False
+    failed: dict[int, SsGovernError] = {}
+    for node, outcome in outcomes.items():
+        if isinstance(outcome, SsGovernError):
+            failed[node] = outcome
+        else:
+            more = more or outcome.more
+            names.update(dict.fromkeys(outcome.namespaces))
+    if len(failed) == len(outcomes):
+        raise next(iter(failed.values()), ShardUnavailableError("no node is known to live"))
+    if failed:
+        for row in context.backend.cluster_status(shards=True).shards:
+            asked = [node for node in row.in_sync if node in outcomes]
+            if asked and all(node in failed for node in asked):
+                raise failed[asked[0]]
+    found = sorted(names)
+    size = request.page_size
+    return found[:size], more or len(found) > size

@@ -1,0 +1,376 @@
+"""Waits for changes of a service: for one answer, or as a stream of events.
+
+What this node holds is followed here: who waits is woken by a change and takes what it lacks
+from the state itself, so that nothing is kept for a reader that is slow, and many changes become
+one for it. What other nodes hold is followed through the node's own client. Knows no sockets.
+
+Invariants: a stream begins with the list, or with word that what the reader has is still it,
+and each delta leads on from what came before; an event's id is the position to resume from, and
+is there only when all before it was sent; a stream of a shard that left this node ends, and who
+resumes it elsewhere misses nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Iterable
+from contextlib import suppress
+
+from ssgovern import limits
+from ssgovern.api.http import bodies, parameters
+from ssgovern.api.http.answers import Answer, Stream
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.endpoints import reads
+from ssgovern.api.http.endpoints.reads import instance_body, is_here, key_of, position_here
+from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
+from ssgovern.api.http.sse import event_bytes, failure
+from ssgovern.errors import (
+    InvalidArgumentError,
+    ShuttingDownError,
+    SsGovernError,
+    UnavailableError,
+)
+from ssgovern.model import ORIGIN, Instance, LogPosition, Reach, ServiceKey, SessionId, shard_of
+from ssgovern.service.push import Who
+from ssgovern.wire.codec import instance_to_wire
+from ssgovern.wire.pb import model_pb2
+
+LOOK_S = limits.HTTP_WATCH_LOOK_MS / 1000.0
+BEAT_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
+_PAUSE_S = 0.02
+BEAT = b": still here\n\n"
+
+
+async def service(context: ApiContext, request: ApiRequest) -> Answer | Stream:
+    """Return a page of a service: now, when it changes, or as a stream, as it is asked for."""
+    query = request.query
+    assert isinstance(query, parameters.InstancesQuery), "the operation says what is asked"
+    if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
+        return _stream(context, request, query)
+    if not query.wait:
+        return await reads.instances(context, request)
+    if not query.after:
+        raise InvalidArgumentError(
+            "wait until it is newer than what? Say after=, the epoch.revision of what you have",
+            field="after",
+        )
+    wait_s = seconds_of(query.wait)
+    request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
+    return await _wait(context, request, query, wait_s)
+
+
+def seconds_of(wait: str) -> float:
+    """Return how long a request is to wait. Raises InvalidArgumentError if that is too long."""
+    digits = wait.removesuffix("ms").removesuffix("s")
+    ms = int(digits) * (1 if wait.endswith("ms") else 1000)
+    if ms > limits.HTTP_WAIT_MS:
+        raise InvalidArgumentError(
+            f"wait {wait}: at most {limits.HTTP_WAIT_MS // 1000}s", field="wait"
+        )
+    return ms / 1000.0
+
+
+def position_in(text: str) -> LogPosition:
+    """Return the position that a parameter names, which has the form of one."""
+    epoch, _, revision = text.partition(".")
+    return LogPosition(int(epoch), int(revision))
+
+
+class Waker:
+    """A waiting request in the role of a subscriber (`service.push.PushReceiver`).
+
+    It takes no list: it hears that there is something, and looks.
+    """
+
+    def __init__(self, context: ApiContext, request: ApiRequest) -> None:
+        client = request.scope.get("client") or ("?", 0)
+        # It has no session; the random id tells it apart from others in lists.
+        name = SessionId(context.backend.runtime.random_bytes(16))
+        self.who = Who(name, "http", f"{client[0]}:{client[1]}")
+        self.wakeup = asyncio.Event()
+        self.behind: dict[ServiceKey, LogPosition] = {}
+        self.applied: dict[ServiceKey, LogPosition] | None = None
+
+    @property
+    def can_take(self) -> bool:
+        return True
+
+    def take(self, frame: bytes) -> None:
+        self.wakeup.set()
+
+    def lacks(self) -> None:
+        self.behind.clear()
+        self.wakeup.set()
+
+    async def woken(self, seconds: float) -> None:
+        """Wait to be woken, for a time at most."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self.wakeup.wait()
+                self.wakeup.clear()
+
+
+# --- one answer ---------------------------------------------------------------------------
+
+
+async def _wait(
+    context: ApiContext, request: ApiRequest, query: parameters.InstancesQuery, wait_s: float
+) -> Answer:
+    """Return the page when it is newer than what the query names; 304 if it stays."""
+    key = key_of(request)
+    known = position_in(query.after)
+    until_s = asyncio.get_running_loop().time() + wait_s
+    waker = Waker(context, request)
+    with context.watches.one_more(waker.wakeup, request.asker):
+        if is_here(context, key, fresh=query.fresh) and _may_judge(context, key, known):
+            is_news = await _changed_here(context, key, known, waker, until_s)
+        else:
+            is_news = await _changed_there(context, key, known, until_s)
+    answer = await reads.instances(context, request)
+    if is_news or _position_of(answer) > known:
+        return answer
+    return Answer(b"", answer.tag, status=304)
+
+
+def _position_of(answer: Answer) -> LogPosition:
+    return position_in(".".join(answer.tag.split(".")[:2]))
+
+
+def _may_judge(context: ApiContext, key: ServiceKey, known: LogPosition) -> bool:
+    """Tell whether this node can say what changed since a position: a replica may not be so far."""
+    reached = context.backend.registry.state_of(key).position
+    return known <= reached or is_here(context, key, fresh=True)
+
+
+def _is_newer(position: LogPosition, known: LogPosition, reached: LogPosition) -> bool:
+    """Tell whether a service changed since a position, by a node that has all there is.
+
+    `position` is that of the service's last change, `reached` that of its log. A position beyond
+    the log is another log's: of a registry that was here before this one. A service that is
+    empty for long has no revision any more, which is news to a reader that knows it by one.
+    """
+    if known > reached:
+        return True
+    return position > known or (not position.revision and known.revision > 0)
+
+
+async def _changed_here(
+    context: ApiContext, key: ServiceKey, known: LogPosition, waker: Waker, until_s: float
+) -> bool:
+    """Wait until a service is newer than a position, its shard left, or the time ran out; return
+    whether it is newer."""
+    loop = asyncio.get_running_loop()
+    push = context.backend.push
+    push.subscribe(waker, key, {key: known})
+    waker.behind.clear()
+    try:
+        while (
+            not context.watches.stopping
+            and is_here(context, key)
+            and _may_judge(context, key, known)
+        ):
+            reached = context.backend.registry.state_of(key).position
+            if _is_newer(position_here(context, key), known, reached):
+                return True
+            left_s = until_s - loop.time()
+            if left_s <= 0:
+                break
+            await waker.woken(min(left_s, LOOK_S))
+        return False
+    finally:
+        push.forget(waker, [key])
+
+
+async def _changed_there(
+    context: ApiContext, key: ServiceKey, known: LogPosition, until_s: float
+) -> bool:
+    """Do the same for a service that other nodes hold."""
+    loop = asyncio.get_running_loop()
+    news = await context.backend.gateway.news(key)
+    try:
+        while True:
+            # The position shows earlier changes; `news` notices all later ones.
+            news.take()
+            position, reached = await reads.positions_there(context, key)
+            if _is_newer(position, known, reached):
+                return True
+            while not news.has_any:
+                left_s = until_s - loop.time()
+                if context.watches.stopping or left_s <= 0:
+                    return False
+                await news.woken(min(left_s, LOOK_S))
+    finally:
+        # A client that waits again soon does not make the nodes send the list again.
+        context.lingering.keep(key, news)
+
+
+# --- a stream -----------------------------------------------------------------------------
+
+
+def _stream(context: ApiContext, request: ApiRequest, query: parameters.InstancesQuery) -> Stream:
+    if query.model_fields_set - {"after"}:
+        raise InvalidArgumentError("a stream has no filters and no pages", field="query")
+    key = key_of(request)
+    known = _resume_from(request, query)
+    waker = Waker(context, request)
+    # A refusal needs a status, so it has to come before the stream begins.
+    context.watches.check_room(request.asker)
+    return Stream(_events(context, request, key, known, waker))
+
+
+def _resume_from(request: ApiRequest, query: parameters.InstancesQuery) -> LogPosition:
+    last = request.headers.get("last-event-id", "") or query.after
+    parts = last.split(".")
+    if len(parts) == 2 and all(p.isascii() and p.isdigit() and len(p) <= 19 for p in parts):
+        return LogPosition(int(parts[0]), int(parts[1]))
+    return ORIGIN
+
+
+async def _events(
+    context: ApiContext, request: ApiRequest, key: ServiceKey, known: LogPosition, waker: Waker
+) -> AsyncGenerator[bytes]:
+    with context.watches.one_more(waker.wakeup, request.asker):
+        here = is_here(context, key)
+        source = _here(context, key, known, waker) if here else _there(context, key, known)
+        try:
+            async for event in source:
+                request.give_time(limits.HTTP_REQUEST_MS)
+                yield event
+        except SsGovernError as error:
+            # The status is sent already, so the error is an event; the reader then connects again.
+            yield failure(error)
+    if context.watches.stopping:
+        yield failure(ShuttingDownError("this node is stopping: ask another"))
+
+
+async def _here(
+    context: ApiContext, key: ServiceKey, known: LogPosition, waker: Waker
+) -> AsyncGenerator[bytes]:
+    """Yield what changes in a service of which this node holds the shard."""
+    await _reached(context, key, known)
+    push = context.backend.push
+    push.subscribe(waker, key, {key: known})
+    waker.behind.clear()
+    position = position_here(context, key)
+    if known == position and known.revision:
+        # A page names the revision of the service's last change with the epoch of the answer.
+        known = context.backend.registry.state_of(key).position
+    first, has_none, quiet_s = True, False, 0.0
+    try:
+        while not context.watches.stopping and is_here(context, key):
+            state = context.backend.registry.state_of(key)
+            missing = state.catch_up(key, known)
+            is_news = missing.kind == "delta" and bool(missing.upserted or missing.removed)
+            if missing.kind == "snapshot" and not first:
+                # An empty service always comes as a snapshot, and has no revision once it is
+                # forgotten: that is news only to a reader that has instances.
+                is_news = bool(missing.upserted) or not has_none
+            if first or is_news:
+                quiet_s = 0.0
+                now = state.position
+                for event in told(missing.kind, key, known, now, missing.upserted, missing.removed):
+                    yield event
+                known = now
+                has_none = missing.kind == "snapshot" and not missing.upserted
+            elif quiet_s >= BEAT_S:
+                quiet_s = 0.0
+                yield BEAT
+            first = False
+            await waker.woken(LOOK_S)
+            quiet_s += LOOK_S
+    finally:
+        push.forget(waker, [key])
+
+
+async def _reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> None:
+    """Wait until this node has what a reader was told elsewhere: a replica has it in a moment.
+
+    Else a reader that changes nodes would see for a moment what was before.
+    """
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + LOOK_S
+    while not _may_judge(context, key, known) and loop.time() < until_s:
+        await asyncio.sleep(_PAUSE_S)
+
+
+async def _there(context: ApiContext, key: ServiceKey, known: LogPosition) -> AsyncGenerator[bytes]:
+    """Yield what changes in a service that other nodes hold."""
+    registry = await context.backend.gateway.registry(key.namespace)
+    async with registry.subscribe(key.service, group=key.group) as subscription:
+        position = subscription.position
+        kind = "current" if known == position and position != ORIGIN else "snapshot"
+        for event in told(kind, key, known, position, _encoded(subscription.instances), ()):
+            yield event
+        quiet_s = 0.0
+        while not context.watches.stopping:
+            try:
+                async with asyncio.timeout(LOOK_S):
+                    change = await subscription.next_change()
+            except TimeoutError:
+                quiet_s += LOOK_S
+                if quiet_s >= BEAT_S:
+                    quiet_s = 0.0
+                    yield BEAT
+                continue
+            if change is None:
+                return
+            quiet_s = 0.0
+            now = LogPosition(subscription.position.epoch, change.revision)
+            upserted = _encoded([*change.added, *change.changed])
+            removed = [gone.id for gone in change.removed]
+            for event in told("delta", key, position, now, upserted, removed):
+                yield event
+            position = now
+
+
+def _encoded(instances: Iterable[Instance]) -> list[bytes]:
+    return [instance_to_wire(each).SerializeToString() for each in instances]
+
+
+def told(
+    kind: str,
+    key: ServiceKey,
+    since: LogPosition,
+    now: LogPosition,
+    upserted: list[bytes],
+    removed: Iterable[str],
+    id_: str | None = None,
+) -> Iterable[bytes]:
+    """Return the events that tell of a service; of several the last alone has the id.
+
+    `id_`: another id than the position, which is enough for a reader of one service.
+    """
+    base: dict[str, object] = {
+        "namespace": key.namespace,
+        "group": key.group,
+        "service": key.service,
+        "shard": shard_of(*key),
+        "epoch": now.epoch,
+        "revision": now.revision,
+    }
+    position = f"{now.epoch}.{now.revision}" if id_ is None else id_
+    if kind == "current":
+        yield event_bytes("current", base, position)
+        return
+    most = limits.HTTP_EVENT_INSTANCES_MAX
+    parts = max(1, -(-len(upserted) // most))
+    for part in range(parts):
+        of_part = upserted[part * most : (part + 1) * most]
+        found: list[bodies.Instance] = [
+            instance_body(model_pb2.Instance.FromString(each)) for each in of_part
+        ]
+        is_last = part == parts - 1
+        event = {**base, "part": part + 1, "parts": parts}
+        if kind == "snapshot":
+            event["instances"] = found
+        else:
+            event["since"] = since.revision
+            event["upserted"] = found
+            event["removed"] = list(removed) if is_last else []
+        yield event_bytes(kind, event, position if is_last else "")
+
+
+def check_reach(request: ApiRequest, reach: Reach | None) -> None:
+    """Raise if who asked may be told of other services now than when that was its reach."""
+    if request.reach != reach:
+        raise UnavailableError("what you may read has changed: begin again")

@@ -1,0 +1,273 @@
+"""Registers, changes and removes instances over HTTP.
+
+Each function sends one request to the shard's primary, which decides it, and returns the answer.
+This module knows no sockets. Invariants: a request with a lease acts as the lease's owner and as
+nobody else; repeating a request that was answered changes nothing more.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from starlette.types import Scope
+
+from ssgovern.api.gateway import Gateway
+from ssgovern.api.http import bodies, parameters
+from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.endpoints import leases
+from ssgovern.api.http.endpoints.reads import (
+    STATUS_NAMES,
+    instance_body,
+    key_of,
+    no_such_instance,
+)
+from ssgovern.api.http.problems import RefusedError
+from ssgovern.api.http.request import ApiRequest, note_changed, wanted_revision, wants_absent
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    RevisionConflictError,
+    error_from_wire,
+)
+from ssgovern.model import ServiceKey, check_instance_id, instance_id
+from ssgovern.registry.entries import undecided
+from ssgovern.service.events import changes_between
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import model_pb2, native_pb2
+
+# --- registering --------------------------------------------------------------------------
+
+
+async def register(context: ApiContext, request: ApiRequest) -> Answer:
+    """Register an instance under the id in the path; it replaces an instance with that id."""
+    body = request.body
+    assert isinstance(body, parameters.InstanceAsk), "the operation says what is asked"
+    return await _register(context, request, body, request.path["id"])
+
+
+async def register_new(context: ApiContext, request: ApiRequest) -> Answer:
+    """Register an instance under the id in the body."""
+    body = request.body
+    assert isinstance(body, parameters.NewInstanceAsk), "the operation says what is asked"
+    return await _register(context, request, body, body.id or instance_id(body.host, body.port))
+
+
+async def _register(
+    context: ApiContext, asked: ApiRequest, body: parameters.InstanceAsk, name: str
+) -> Answer:
+    key = key_of(asked)
+    check_instance_id(name)
+    condition = _condition(asked)
+    secret = leases.shown(asked.headers) or leases.new_secret(context)
+    if not body.ephemeral and leases.HEADER in asked.headers:
+        raise InvalidArgumentError(
+            "an instance that is not ephemeral has no lease", field=leases.HEADER
+        )
+    request = native_pb2.RegisterRequest(tell_before=True)
+    request.lease.CopyFrom(
+        leases.lease_of(secret, body.ttl_ms) if body.ephemeral else native_pb2.Lease()
+    )
+    request.registrations.add(
+        service=key_to_wire(key),
+        instance=model_pb2.Instance(
+            id=name,
+            host=body.host,
+            port=body.port,
+            weight=body.weight,
+            status=model_pb2.Status.Name(STATUS_NAMES.index(body.status)),
+            zone=body.zone,
+            version=body.version,
+            metadata=body.metadata,
+            persistent=not body.ephemeral,
+        ),
+        condition=condition,
+    )
+    response = await context.backend.gateway.call(
+        MessageType.REGISTER,
+        request,
+        native_pb2.RegisterResponse,
+        # Sent twice, a condition would be checked against the result of the first attempt.
+        repeatable=condition is None,
+        key=key,
+    )
+    [result] = response.results
+    if result.HasField("error"):
+        refusal = error_from_wire(
+            result.error.code, result.error.retry, result.error.message, result.error.fields
+        )
+        raise RefusedError(refusal, 412) if isinstance(refusal, RevisionConflictError) else refusal
+    revision = result.instance_revision or result.revision
+    registered = bodies.Registered(
+        id=name,
+        epoch=result.epoch,
+        revision=revision,
+        lease=leases.lease_body(context, secret, body.ttl_ms) if body.ephemeral else None,
+    )
+    if not result.HasField("before"):
+        return Answer(registered, str(revision), status=201)
+    [registration] = request.registrations
+    registration.instance.lease_ms = body.ttl_ms if body.ephemeral else 0
+    if not result.instance_revision:
+        # A registration does not change what operators decided, so that is no part of the changes.
+        before = undecided(result.before)
+        note_changed(asked.scope, changes_between(before, registration.instance))
+    return Answer(registered, str(revision))
+
+
+def _condition(request: ApiRequest) -> native_pb2.Condition | None:
+    """Return the condition in the headers on what is registered under the id."""
+    revision = wanted_revision(request.headers)
+    absent = wants_absent(request.headers)
+    if "if-match" in request.headers:
+        if absent:
+            raise InvalidArgumentError(
+                "If-Match says that there is one, If-None-Match that there is none: say one",
+                field="if-none-match",
+            )
+        return native_pb2.Condition(revision=revision) if revision else _ANY
+    return _NONE if absent else None
+
+
+_ANY = native_pb2.Condition(any=True)
+_NONE = native_pb2.Condition(none=True)
+
+
+# --- changing -----------------------------------------------------------------------------
+
+
+async def update(context: ApiContext, request: ApiRequest) -> Answer:
+    """Change fields of an instance."""
+    body = request.body
+    assert isinstance(body, parameters.PatchAsk), "the operation says what is asked"
+    if not body.model_fields_set:
+        raise InvalidArgumentError("nothing to change is named", field="body")
+    changed = await change(
+        context.backend.gateway, request.scope, target_of(request), _change_of(body)
+    )
+    instance = changed.instance
+    return Answer(
+        bodies.Updated(
+            id=instance.id,
+            revision=instance.revision,
+            lease_ms=instance.lease_ms,
+            instance=instance_body(instance) if request.may_read else None,
+        ),
+        str(instance.revision),
+    )
+
+
+def _change_of(body: parameters.PatchAsk) -> native_pb2.InstanceChange:
+    said = body.model_fields_set
+    status = model_pb2.Status.Name(STATUS_NAMES.index(body.status))
+    wanted = native_pb2.InstanceChange(
+        weight=body.weight if "weight" in said else None,
+        status=status if "status" in said else None,
+        out_of_service=not body.enabled if "enabled" in said else None,
+        reset=body.reset,
+    )
+    if "metadata" in said:
+        wanted.metadata_clear = body.metadata is None
+        for name, value in (body.metadata or {}).items():
+            if value is None:
+                wanted.metadata_remove.append(name)
+            else:
+                wanted.metadata_set[name] = value
+    return wanted
+
+
+class Target(NamedTuple):
+    """An instance to change, with the owner and the condition of the request."""
+
+    key: ServiceKey
+    id: str
+    secret: bytes | None = None
+    """The secret of its lease, if its owner sends the request; None: an operator does."""
+    revision: int = 0
+    """The revision that it has to have; 0: any."""
+    must_be: bool = False
+    """If there is no such instance, that is an error."""
+
+
+def target_of(request: ApiRequest) -> Target:
+    """Return the instance that a request names."""
+    name = request.path["id"]
+    check_instance_id(name)
+    return Target(
+        key_of(request),
+        name,
+        leases.shown(request.headers),
+        wanted_revision(request.headers),
+        "if-match" in request.headers,
+    )
+
+
+async def change(
+    gateway: Gateway, scope: Scope, target: Target, wanted: native_pb2.InstanceChange
+) -> native_pb2.UpdateResponse:
+    """Change an instance, and note the changed fields for the audit."""
+    request = native_pb2.UpdateRequest(
+        service=key_to_wire(target.key),
+        instance_id=target.id,
+        any_owner=target.secret is None,
+        if_revision=target.revision,
+        change=wanted,
+        lease=None if target.secret is None else leases.lease_of(target.secret),
+        tell_before=True,
+    )
+    try:
+        answer = await gateway.call(
+            MessageType.UPDATE,
+            request,
+            native_pb2.UpdateResponse,
+            # Sent twice, a condition would be checked against the result of the first attempt.
+            repeatable=not target.must_be,
+            key=target.key,
+        )
+    except RevisionConflictError as error:
+        raise RefusedError(error, 412) from None
+    except NotFoundError as error:
+        if target.must_be:
+            raise RefusedError(error, 412) from None
+        raise
+    note_changed(scope, changes_between(answer.before, answer.instance))
+    return answer
+
+
+# --- deregistering ------------------------------------------------------------------------
+
+
+async def deregister(context: ApiContext, request: ApiRequest) -> Answer:
+    """Remove an instance. If there is none, that is an error only with If-Match."""
+    answer = await remove(context.backend.gateway, request.scope, target_of(request))
+    return Answer(
+        bodies.Deregistered(removed=answer.removed, epoch=answer.epoch, revision=answer.revision)
+    )
+
+
+async def remove(gateway: Gateway, scope: Scope, target: Target) -> native_pb2.DeregisterResponse:
+    """Remove an instance, and note it for the audit."""
+    request = native_pb2.DeregisterRequest(
+        service=key_to_wire(target.key),
+        instance_id=target.id,
+        any_owner=target.secret is None,
+        if_revision=target.revision,
+        lease=None if target.secret is None else leases.lease_of(target.secret),
+        tell_before=True,
+    )
+    try:
+        answer = await gateway.call(
+            MessageType.DEREGISTER,
+            request,
+            native_pb2.DeregisterResponse,
+            repeatable=not target.must_be,
+            key=target.key,
+        )
+    except RevisionConflictError as error:
+        raise RefusedError(error, 412) from None
+    if answer.removed:
+        note_changed(scope, changes_between(answer.before, None))
+    elif target.must_be:
+        raise RefusedError(no_such_instance(target.key, target.id), 412)
+    return answer

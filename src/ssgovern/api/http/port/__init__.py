@@ -1,0 +1,1 @@
+"""The HTTP port: connections, their limits, routing, authentication and proxies."""

@@ -1,0 +1,422 @@
+"""The ASGI application of a node's HTTP port: routes, checks, errors, one line of log each.
+
+Translates and decides nothing. Every failure leaves as problem+json; one that is a fault of ours
+is answered with 500 and logged, and the node goes on: nothing here touches what a node keeps.
+Invariants: names are taken from the path as it was sent, each part decoded once, so that a name
+with a slash is one name, and `..` is a name like any other; no answer invites other origins,
+and what they ask to change is refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from typing import TypeAlias
+
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from ssgovern import limits
+from ssgovern.api.http import request as reading
+from ssgovern.api.http.answers import Answer, Stream
+from ssgovern.api.http.backend import Backend
+from ssgovern.api.http.bodies import Health, Problem
+from ssgovern.api.http.console.brought import form_bytes_max
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.listening import ListenerLeft, Listeners
+from ssgovern.api.http.openapi import openapi_document
+from ssgovern.api.http.operation import Operation
+from ssgovern.api.http.operations import DOCUMENT_PATH, OPERATIONS
+from ssgovern.api.http.port.auth import LOGIN_PATH, LOGOUT_PATH, Gate, log_in_address
+from ssgovern.api.http.port.proxies import Outside, is_of_browser, may_be_of_anybody
+from ssgovern.api.http.port.routing import Routes
+from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES, RefusedError, refusal
+from ssgovern.api.http.reference import REFERENCE_PATH, reference_page, reference_policy
+from ssgovern.api.http.request import ApiRequest
+from ssgovern.api.http.sse import failure, not_now
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    OutcomeUnknownError,
+    SsGovernError,
+    UnauthenticatedError,
+    UnavailableError,
+    UnsupportedTypeError,
+)
+from ssgovern.model.hosts import folded, is_loopback
+
+log = logging.getLogger("ssgovern.http")
+
+Headers: TypeAlias = "dict[str, str]"
+Page: TypeAlias = "Callable[[Headers], Awaitable[tuple[int, Headers, bytes]]]"
+"""Something that is only read, and not part of the open API."""
+
+_ON_EVERY_ANSWER = {
+    "x-content-type-options": "nosniff",
+    "content-security-policy": "default-src 'none'; frame-ancestors 'none'",
+    "referrer-policy": "same-origin",
+}
+"""Unless the answer has its own."""
+_NOT_KEPT = {"cache-control": "no-store"}
+_ASKED_AGAIN = {"cache-control": "no-cache"}
+_JSON = {"content-type": reading.JSON_MEDIA_TYPE}
+_READING = ("GET", "HEAD")
+_EVENTS = {
+    "content-type": reading.EVENTS_MEDIA_TYPE,
+    **_NOT_KEPT,
+    # nginx keeps the events back otherwise.
+    "x-accel-buffering": "no",
+}
+
+
+class Front:
+    """The application. `hosts` are the names it is asked by; None: whatever the Host header says.
+
+    On loopback they matter: without access control, a page of anybody's that lets its own name
+    point to this machine could else read everything through the user's browser. `pages` answers
+    what is neither the open API nor one of the pages here: the console. `outside` knows proxies.
+    `reached`: other machines reach this node. As long as it has no access control the same could be
+    done by browsers in its network; programs there may call it by any name.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        hosts: tuple[str, ...] | None = None,
+        pages: ASGIApp | None = None,
+        gate: Gate | None = None,
+        outside: Outside | None = None,
+        *,
+        reached: bool = False,
+    ) -> None:
+        self._reached = reached
+        self._backend = backend
+        self._outside = outside or Outside()
+        self._hosts = None if hosts is None else (*hosts, self._outside.host)
+        self._pages = pages
+        self._gate = gate
+        self.context = ApiContext(backend)
+        self._listeners = Listeners()
+        if gate is not None:
+            gate.listeners.append(self._listeners.look)
+        self._document = json.dumps(openapi_document(OPERATIONS)).encode()
+        self.answers = dict.fromkeys((2, 3, 4, 5), 0)
+        """Answers so far, by the first digit of their status."""
+        self._routes: Routes[Operation | Page] = Routes()
+        self._routes.add("GET", "/healthz/live", self._live)
+        self._routes.add("GET", "/healthz/ready", self._ready)
+        self._routes.add("GET", "/metrics", self._metrics)
+        self._routes.add("GET", DOCUMENT_PATH, self._openapi)
+        self._routes.add("GET", REFERENCE_PATH, self._docs)
+        for each in OPERATIONS:
+            self._routes.add(each.method, each.path, each)
+
+    def body_bytes_max(self, method: str, raw_path: str) -> int:
+        """Return how long the body of a request may be."""
+        found = self._routes.find(raw_path)
+        target = None if found is None else found.by_method.get(method)
+        if isinstance(target, Operation):
+            return target.body_bytes_max
+        return form_bytes_max(raw_path)
+
+    def stop(self) -> None:
+        """End what would else go on for ever: streams of changes."""
+        self.context.stop()
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        assert scope["type"] == "http", "no websockets and no lifespan are asked for"
+        began_s = asyncio.get_running_loop().time()
+        status = 0
+
+        async def sending(message: Message) -> None:
+            nonlocal status
+            if message["type"] == "http.response.start":
+                status = message["status"]
+                self.answers[status // 100] += 1
+            await send(message)
+
+        if scope["client"] is not None:
+            forwarded_for = reading.headers_of(scope["headers"]).get("x-forwarded-for", "")
+            scope["client"] = self._outside.client(scope["client"], forwarded_for)
+        raw_path = scope["raw_path"].decode("ascii")
+        failure: SsGovernError | None = None
+        try:
+            await self._answer(scope, raw_path, receive, sending)
+        except RefusedError as refused:
+            failure = refused.error
+            await _refuse(
+                refused.error, sending, refused.status, refused.headers, detail=refused.detail
+            )
+        except SsGovernError as error:
+            failure = error
+            await _refuse(error, sending)
+        except ListenerLeft:
+            log.debug("%s %.200s: nobody waits for the answer", scope["method"], raw_path)
+        except Exception:
+            # The outermost of a request: it costs one answer, not the node.
+            log.exception("%s %.200s failed", scope["method"], raw_path)
+            failure = OutcomeUnknownError("the node failed to answer; its log says more")
+            if status:
+                raise
+            await _send(sending, 500, {"content-type": PROBLEM_MEDIA_TYPE}, _OUR_FAULT)
+        if self._gate is not None:
+            self._gate.note(scope, raw_path, status, failure, reading.noted(scope))
+        if log.isEnabledFor(logging.DEBUG):
+            spent_ms = (asyncio.get_running_loop().time() - began_s) * 1000.0
+            client = scope["client"] or ("?", 0)
+            log.debug(
+                "%s %s %.200s %d in %.1f ms", client[0], scope["method"], raw_path, status, spent_ms
+            )
+
+    async def _answer(self, scope: Scope, raw_path: str, receive: Receive, send: Send) -> None:
+        headers = reading.headers_of(scope["headers"])
+        self._check_host(headers)
+        gate = self._gate
+        if gate is not None and raw_path in (LOGIN_PATH, LOGOUT_PATH):
+            if scope["method"] not in _READING:
+                self._outside.check_origin(headers)
+            if raw_path == LOGOUT_PATH:
+                with suppress(UnauthenticatedError, UnavailableError):
+                    gate.let_in(scope, headers)
+            origin = str((scope["client"] or ("?", 0))[0])
+            query = scope["query_string"]
+            reply = await gate.serve(raw_path, scope["method"], headers, origin, receive, query)
+            await _send(send, *reply)
+            return
+        found = self._routes.find(raw_path)
+        if found is None:
+            if self._pages is None or raw_path.startswith("/api/"):
+                raise NotFoundError(f"nothing is here; {DOCUMENT_PATH} says what there is")
+            if gate is not None and gate.sends_to_login(scope["method"], raw_path, headers):
+                address = log_in_address(raw_path, scope["query_string"])
+                await _send(send, 303, {"location": address, **_NOT_KEPT}, b"")
+                return
+            await self._pages(scope, receive, send)
+            return
+        method = scope["method"]
+        target = found.by_method.get("GET" if method == "HEAD" else method)
+        if target is None:
+            allowed = ", ".join(found.by_method)
+            if "GET" in found.by_method:
+                allowed += ", HEAD"
+            error = UnsupportedTypeError(f"{method} is not for this: allowed are {allowed}")
+            raise RefusedError(error, 405, headers={"allow": allowed})
+        if not isinstance(target, Operation):
+            if gate is not None and target == self._metrics:
+                gate.check_metrics(headers)
+            status, said, body = await target(headers)
+            await _send(send, status, said, body)
+            return
+        if not (target.streams and method == "GET" and _wants_events(headers)):
+            await self._operate(target, found.names, headers, scope, receive, send)
+            return
+        try:
+            await self._operate(target, found.names, headers, scope, receive, send)
+        except SsGovernError as error:
+            # Before the first event: what breaks a stream later is told in the stream.
+            if STATUSES[error.code] < 500:
+                raise
+            await _send(send, 200, _EVENTS, not_now(error))
+
+    async def _operate(
+        self,
+        target: Operation,
+        names: Mapping[str, str],
+        headers: Headers,
+        scope: Scope,
+        receive: Receive,
+        send: Send,
+    ) -> None:
+        """Answer a request for an operation of the open API."""
+        method, gate = scope["method"], self._gate
+        # Who is nobody is told so before anything else of the request is looked at.
+        principal = None if gate is None else gate.let_in(scope, headers)
+        if method not in _READING:
+            self._outside.check_origin(headers)
+            if gate is not None:
+                gate.check_csrf(headers)
+        query = reading.query_of(target.query, scope["query_string"].decode("latin-1"))
+        asked = ApiRequest(
+            path=reading.names_of(names),
+            query=query,
+            headers=headers,
+            scope=scope,
+        )
+        if gate is not None and target.body_bytes_max > limits.HTTP_BODY_BYTES_MAX:
+            # A long body is read of those only who may send it.
+            gate.check(principal, target, asked)
+        if target.body is not None:
+            asked.body = await reading.body_of(target.body, receive, headers, target.body_bytes_max)
+            scope[reading.WANTED] = reading.wanted_of(asked.body)
+        if gate is not None:
+            gate.check(principal, target, asked)
+
+        def check() -> None:
+            """Raise if who asked may hear of this no more, or is nobody by now."""
+            if gate is not None:
+                gate.check(gate.who(headers), target, asked)
+
+        if query.waits:
+            async with self._listeners.listening(check, receive):
+                answer = await target.handle(self.context, asked)
+        else:
+            answer = await target.handle(self.context, asked)
+        if isinstance(answer, Stream):
+            await self._stream(answer, method, receive, send, check)
+        else:
+            await _send_document(send, target, answer, headers)
+
+    async def _stream(
+        self,
+        stream: Stream,
+        method: str,
+        receive: Receive,
+        send: Send,
+        check: Callable[[], None],
+    ) -> None:
+        """Send events until they end, or nobody listens who may."""
+        if method == "HEAD":
+            await stream.events.aclose()
+            await _send(send, 200, _EVENTS, b"")
+            return
+        await send(_start(200, _EVENTS))
+        last = b""
+        try:
+            async with self._listeners.listening(check, receive):
+                async for event in stream.events:
+                    check()
+                    await send({"type": "http.response.body", "body": event, "more_body": True})
+        except SsGovernError as error:
+            last = failure(error)
+        finally:
+            await stream.events.aclose()
+        await send({"type": "http.response.body", "body": last, "more_body": False})
+
+    def _check_host(self, headers: Mapping[str, str]) -> None:
+        named = headers.get("host")
+        if self._hosts is None or named is None:
+            return
+        name = folded(_without_port(named))
+        if name in self._hosts or is_loopback(name):
+            return
+        if self._reached and not (
+            self._is_open() and is_of_browser(headers) and may_be_of_anybody(name)
+        ):
+            return
+        raise InvalidArgumentError(
+            f"the request is for {named[:100]!r}; without access control this node answers browsers"
+            " by its own names only. Set http.public_url to what browsers open"
+            if self._reached
+            else f"the request is for {named[:100]!r}; this node listens on loopback and answers "
+            "to its own names only. Behind a proxy, set http.public_url to what browsers open",
+            field="host",
+        )
+
+    def _is_open(self) -> bool:
+        return self._gate is None or not self._gate.access.enforced
+
+    # --- health and metrics ----------------------------------------------------------------
+
+    async def _live(self, _headers: Headers) -> tuple[int, Headers, bytes]:
+        """It answers, so it lives: also while it recovers, which may take long."""
+        return _health(Health(status="ok", detail=""))
+
+    async def _ready(self, _headers: Headers) -> tuple[int, Headers, bytes]:
+        why_not = self._backend.not_ready()
+        return _health(Health(status="not ready" if why_not else "ok", detail=why_not))
+
+    async def _metrics(self, headers: Headers) -> tuple[int, Headers, bytes]:
+        body, media_type = self._backend.metrics(headers.get("accept", ""))
+        return 200, {**_NOT_KEPT, "content-type": media_type}, body
+
+    async def _openapi(self, _headers: Headers) -> tuple[int, Headers, bytes]:
+        return 200, {**_ASKED_AGAIN, **_JSON}, self._document
+
+    async def _docs(self, _headers: Headers) -> tuple[int, Headers, bytes]:
+        said = {"content-type": "text/html; charset=utf-8"}
+        return (
+            200,
+            {**_ASKED_AGAIN, **said, "content-security-policy": reference_policy()},
+            reference_page(OPERATIONS),
+        )
+
+
+def _wants_events(headers: Mapping[str, str]) -> bool:
+    return reading.EVENTS_MEDIA_TYPE in headers.get("accept", "")
+
+
+# --- sending ------------------------------------------------------------------------------
+
+
+def _start(status: int, headers: Mapping[str, str]) -> Message:
+    together = {**_ON_EVERY_ANSWER, **headers}
+    return {
+        "type": "http.response.start",
+        "status": status,
+        "headers": [(name.encode(), value.encode("latin-1")) for name, value in together.items()],
+    }
+
+
+async def _send(send: Send, status: int, headers: Mapping[str, str], body: bytes) -> None:
+    sized = headers if status in (204, 304) else {**headers, "content-length": str(len(body))}
+    await send(_start(status, sized))
+    await send({"type": "http.response.body", "body": body, "more_body": False})
+
+
+async def _send_document(
+    send: Send, operation: Operation, answer: Answer, headers: Mapping[str, str]
+) -> None:
+    media = {"content-type": answer.media_type} if answer.media_type else _JSON
+    said = {**media, **_NOT_KEPT}
+    if answer.tag:
+        tag = f'"{answer.tag}"'
+        said = {**media, **_ASKED_AGAIN, "etag": tag}
+        unchanged = operation.method == "GET" and reading.names_tag(
+            headers.get("if-none-match", ""), tag
+        )
+        if answer.status == 304 or unchanged:
+            await _send(send, 304, {**_ASKED_AGAIN, "etag": tag}, b"")
+            return
+    body = answer.body if isinstance(answer.body, bytes) else answer.body.model_dump_json().encode()
+    await _send(send, answer.status, said, body)
+
+
+async def _refuse(
+    error: SsGovernError,
+    send: Send,
+    status: int = 0,
+    headers: Mapping[str, str] | None = None,
+    detail: str = "",
+) -> None:
+    problem, said = refusal(error, status, detail)
+    body = problem.model_dump_json().encode()
+    await _send(send, problem.status, {**said, **(headers or {})}, body)
+
+
+_OUR_FAULT = (
+    Problem(
+        type="urn:ss-govern:error:internal",
+        title="internal",
+        status=500,
+        detail="the node failed to answer; its log says more",
+        code=0,
+        retry="never",
+        fields={},
+    )
+    .model_dump_json()
+    .encode()
+)
+
+
+def _health(health: Health) -> tuple[int, Headers, bytes]:
+    code = 200 if health.status == "ok" else 503
+    return code, {**_NOT_KEPT, **_JSON}, health.model_dump_json().encode()
+
+
+def _without_port(named: str) -> str:
+    if named.startswith("["):
+        return named[1:].partition("]")[0]
+    return named.partition(":")[0]

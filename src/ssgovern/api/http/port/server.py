@@ -1,0 +1,558 @@
+"""The HTTP port: uvicorn's protocol in the node's own loop, with the limits it lacks.
+
+This module knows sockets and limits, and no page. Uvicorn limits neither the size of a request's
+head nor the time it takes to arrive, and its own server handles the process's signals: so only its
+protocol is used. Invariants: a connection costs bounded memory and is closed when it makes no
+progress in time (`_deadline_s`); at the limit a new connection replaces one that is not busy, no
+address keeps all of them busy, and a health check is answered even if all are (`room`); a refused
+client gets the reason as problem+json, if it can still read it; `stop` leaves no task, socket or
+timer behind.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import logging
+import math
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from email.utils import formatdate
+from typing import Any, NamedTuple
+
+from httptools import HttpParserError, HttpParserUpgrade, HttpRequestParser
+from starlette.types import ASGIApp
+from uvicorn.config import Config
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
+from uvicorn.server import ServerState
+
+from ssgovern import limits
+from ssgovern.api.http.port.connection_limits import Room
+from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
+from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, TIME_EXTENSION
+from ssgovern.api.http.sse import not_now
+from ssgovern.errors import (
+    DeadlineExceededError,
+    LimitExceededError,
+    OverloadedError,
+    RemoteProtocolError,
+    SsGovernError,
+)
+from ssgovern.model.hosts import counted_as
+from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.listening import Listening, listen
+from ssgovern.transport.tls import TlsListener
+
+log = logging.getLogger("ssgovern.http")
+
+_SWEEP_S = 0.25
+_HEALTH = b"/healthz/"
+_OK = 200
+"""The status of a refusal for a browser that wants events (`sse.not_now`)."""
+_NO_ROOM = "this node answers as many connections as it may: try again, or ask another node"
+_FORWARDED = b"x-forwarded-for"
+_REASONS = {200: "OK", 400: "Bad Request", 408: "Request Timeout", 413: "Content Too Large"} | {
+    431: "Request Header Fields Too Large",
+    503: "Service Unavailable",
+}
+
+
+class Bounds(NamedTuple):
+    """The number of connections and their times. Sizes are in `limits` alone."""
+
+    connections_max: int = limits.CONNECTIONS_MAX
+    head_ms: int = limits.HTTP_HEAD_MS
+    request_ms: int = limits.HTTP_REQUEST_MS
+    idle_ms: int = limits.HTTP_IDLE_MS
+
+
+class _Refused(Exception):  # noqa: N818 - it unwinds a parser, and is no error of ours
+    """Raised through the parser to end a connection."""
+
+
+class HttpServer:
+    """One HTTP port. `start` it once, `stop` it from the same loop."""
+
+    def __init__(
+        self,
+        app: ASGIApp,
+        wall_ms: Callable[[], int],
+        bounds: Bounds | None = None,
+        descriptors: Descriptors | None = None,
+        outside: Outside | None = None,
+        body_bytes_max: Callable[[str, str], int] = lambda _method, _path: (
+            limits.HTTP_BODY_BYTES_MAX
+        ),
+    ) -> None:
+        """`body_bytes_max` says how long the body of a request may be, by its method and path, if
+        that is more than usual."""
+        self.bounds = bounds or Bounds()
+        self.room: Room[HttpConnection] = Room(
+            self.bounds.connections_max, limits.HTTP_CONNECTIONS_SPARE
+        )
+        self._descriptors = descriptors or Descriptors()
+        self.outside = outside or Outside()
+        self.body_bytes_max = body_bytes_max
+        self._full_told_s = -math.inf
+        self._wall_ms = wall_ms
+        self._config = Config(
+            app,
+            http=HttpConnection,
+            ws="none",
+            lifespan="off",
+            log_config=None,
+            # What a client does wrong is its own business, and no warning here.
+            log_level="error",
+            access_log=False,
+            proxy_headers=False,
+            timeout_keep_alive=limits.HTTP_IDLE_MS // 1000 + 1,
+        )
+        self._config.load()
+        self._state = ServerState()
+        self._server: Listening | None = None
+        self._sweeping: asyncio.TimerHandle | None = None
+        self._stopping = False
+        self.refused = 0
+        """Connections ended because of a limit."""
+
+    def __len__(self) -> int:
+        return len(self.room)
+
+    async def start(self, host: str, port: int, tls: TlsListener | None = None) -> tuple[str, int]:
+        """Begin to accept; return the first address bound to. Raises OSError."""
+        loop = asyncio.get_running_loop()
+
+        def accept() -> asyncio.Protocol:
+            return HttpConnection(self, self._config, self._state)
+
+        self._server = await listen(
+            accept if tls is None else tls.accepting(accept, _NO_TLS), host, port, backlog=4096
+        )
+        self._sweep(loop)
+        return self._server.address
+
+    async def stop(self, release: Callable[[], Awaitable[None]] | None = None) -> None:
+        """Accept no more connections, give requests some time to finish, then close all.
+
+        `release` then ends what the remaining requests wait for.
+        """
+        if self._server is None:
+            return
+        self._stopping = True
+        self._server.close()
+        for connection in self.room.all():
+            connection.shutdown()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.HTTP_STOP_MS / 1000.0):
+                await self._ended()
+        for connection in self.room.all():
+            connection.transport.abort()
+        if release is not None:
+            await release()
+        # Whoever was sending wakes up when its connection is lost, and ends.
+        await self._ended()
+        if self._sweeping is not None:
+            self._sweeping.cancel()
+
+    async def _ended(self) -> None:
+        while len(self.room) or self._state.tasks:
+            await asyncio.sleep(0.01)
+
+    def _sweep(self, loop: asyncio.AbstractEventLoop) -> None:
+        date = formatdate(self._wall_ms() // 1000, usegmt=True).encode()
+        self._state.default_headers = [(b"date", date)]
+        now_s = loop.time()
+        for connection in [*self.room.asking, *self.room.busy, *self.room.leaving]:
+            connection.look_at_time(now_s)
+        # All may be idle equally long: the first that is not due ends the search.
+        due = list(itertools.takewhile(lambda each: each.is_due(now_s), self.room.idle))
+        for connection in due:
+            self._let_go(connection)
+        self._sweeping = loop.call_later(_SWEEP_S, self._sweep, loop)
+
+    # --- for its connections ---------------------------------------------------------------
+
+    def opened(self, connection: HttpConnection) -> None:
+        """Add a connection. Raises OverloadedError if there is no room even for a health check."""
+        self.room.on_opened(connection, connection.address)
+        if self._stopping:
+            raise OverloadedError("this node is stopping: ask another")
+        if self._descriptors.are_short(connection.transport):
+            connection.is_spare = not self._make_room(connection)
+        if self.room.is_crowded and not self._make_room(connection):
+            self._tell_full(connection.address)
+            raise OverloadedError(_NO_ROOM)
+
+    def make_busy(self, connection: HttpConnection, address: str) -> None:
+        """Make room for a connection that has sent a request, which counts for an address.
+
+        Raises OverloadedError.
+        """
+        if connection.is_spare and not self._make_room(connection):
+            self._descriptors.on_turned_away("HTTP")
+            raise OverloadedError("this node has no file descriptors left: ask another node")
+        connection.is_spare = False
+        if connection in self.room.busy:
+            return
+        try:
+            self.room.check(address)
+        except OverloadedError:
+            self._tell_full(address)
+            raise
+        if self.room.is_full:
+            self._make_room(connection)
+        self.room.on_busy(connection, address)
+
+    def _make_room(self, connection: HttpConnection) -> bool:
+        """Close a connection for another one, unless all are busy."""
+        other = self.room.first_to_go(connection)
+        if other is None:
+            return False
+        self._let_go(other)
+        return True
+
+    def _let_go(self, connection: HttpConnection) -> None:
+        self.room.let_go(connection)
+        connection.transport.close()
+
+    def _tell_full(self, address: str) -> None:
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._full_told_s >= limits.FULL_TOLD_MS / 1000.0:
+            self._full_told_s = now_s
+            log.error(
+                "HTTP turns clients away, such as %s: %d connections are busy, %d of them for that"
+                " address, and there may be %d. If it is a proxy, name it in http.trusted_proxies;"
+                " else raise limits.connections_max, and the limit of file descriptors to twice as"
+                " much",
+                address,
+                len(self.room.busy),
+                self.room.busy_for(address),
+                self.room.connections_max,
+            )
+
+
+class HttpConnection(HttpToolsProtocol):
+    """One connection: uvicorn's protocol with limits."""
+
+    def __init__(self, host: HttpServer, config: Config, state: ServerState) -> None:
+        super().__init__(config, state, {})
+        self._host = host
+        self.address = "?"
+        """Of the far end, as it is counted."""
+        self._is_proxy = False
+        self._deadline_s = 0.0
+        self._answering: RequestResponseCycle | None = None
+        """The request that is answered at present; `cycle` is the last that has arrived."""
+        self._in_head = True
+        """The head of a request has not arrived, or only a part of it."""
+        self._read_bytes = 0
+        """Bytes read from the socket since the head began."""
+        self._head_bytes = 0
+        """Bytes of the head that the parser has read."""
+        self._body_bytes = 0
+        self._is_offer = False
+        """The client offers to switch to another protocol."""
+        self._refusal: tuple[SsGovernError, int] | None = None
+        self._thrown_away: int | None = None
+        """Bytes received after the refusal; None: the connection was not refused."""
+        self._is_asking = False
+        """A request has arrived in part."""
+        self.is_spare = False
+        """It holds one of the last descriptors: only a health check is answered."""
+
+    def __repr__(self) -> str:
+        return f"<HttpConnection {self.client} head={self._head_bytes} body={self._body_bytes}>"
+
+    def _give(self, time_ms: int) -> None:
+        self._deadline_s = self.loop.time() + time_ms / 1000.0
+
+    # --- asyncio.Protocol ------------------------------------------------------------------
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        super().connection_made(transport)
+        self._give(self._host.bounds.idle_ms)
+        if self.client is not None:
+            self.address = counted_as(self.client[0])
+            self._is_proxy = self._host.outside.is_proxy(self.client[0])
+        try:
+            self._host.opened(self)
+        except OverloadedError as error:
+            self._refuse(error, 503)
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._host.room.on_closed(self)
+        self._hang_up()
+        super().connection_lost(exc)
+
+    def data_received(self, data: bytes) -> None:
+        if self._thrown_away is not None:
+            self._thrown_away += len(data)
+            if self._thrown_away > limits.HTTP_LINGER_BYTES_MAX:
+                self.transport.abort()
+            return
+        if self._in_head:
+            self._read_bytes += len(data)
+        self._on_asking()
+        self._parse(data)
+        if self._in_head and self._read_bytes > limits.HTTP_HEAD_BYTES_MAX and self._is_open:
+            # A header that does not end is not shown to us before it does.
+            self._refuse(*_head_too_large())
+
+    def _parse(self, data: bytes) -> None:
+        """Feed the parser. An offer to switch to another protocol is ignored (RFC 9110, 7.8).
+
+        Java's HTTP client offers HTTP/2 with its first request. The parser believes that the offer
+        is accepted and would not read the body: so it gets the head again, without the offer.
+        """
+        while True:
+            try:
+                self.parser.feed_data(data)
+            except HttpParserUpgrade as offer:
+                if self._is_offer:
+                    data = self._head_without_offer() + data[offer.args[0] :]
+                    continue
+            except HttpParserError:
+                self.send_400_response("")
+            return
+
+    def _head_without_offer(self) -> bytes:
+        """Return the head without the offer, for a new parser."""
+        version = self.parser.get_http_version().encode()
+        lines = [b"%s %s HTTP/%s" % (self.parser.get_method(), self.url, version)]
+        lines += [b"%s: %s" % each for each in self.headers if each[0] != b"upgrade"]
+        self.parser = HttpRequestParser(self)
+        self.parser.set_dangerous_leniencies(lenient_data_after_close=True)
+        self._is_offer = False
+        self._head_bytes = 0
+        return b"\r\n".join([*lines, b"", b""])
+
+    def is_due(self, now_s: float) -> bool:
+        """Tell whether its time is over."""
+        return now_s >= self._deadline_s
+
+    def look_at_time(self, now_s: float) -> None:
+        """End the connection if it made no progress in time."""
+        self._maybe_rest()
+        if not self.is_due(now_s):
+            return
+        begun = self._in_head and self._read_bytes > 0
+        if begun and self._thrown_away is None and self._is_open:
+            self._refuse(DeadlineExceededError("the request came too slowly"), 408)
+        else:
+            self.transport.abort()
+
+    def _on_asking(self) -> None:
+        """A part of a request has arrived."""
+        if not self._is_asking:
+            self._is_asking = True
+            if self._is_idle:
+                self._host.room.on_request(self)
+                self._give(self._host.bounds.head_ms)
+
+    def _maybe_rest(self) -> None:
+        """Become idle and drop the last request, if the client has received all of its answer."""
+        if self._is_asking or not self._is_idle or not self._host.room.is_at_work(self):
+            return
+        if not self.transport.get_write_buffer_size():
+            self.cycle = self._answering = self.scope = self.headers = None  # type: ignore[assignment]
+            self._host.room.on_answered(self)
+            self._give(self._host.bounds.idle_ms)
+
+    # --- the parser ------------------------------------------------------------------------
+
+    def on_message_begin(self) -> None:
+        super().on_message_begin()
+        self._body_bytes = 0
+        self._on_asking()
+
+    def on_url(self, url: bytes) -> None:
+        self._count_head(len(url))
+        super().on_url(url)
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        self._count_head(len(name) + len(value))
+        if name.lower() == b"content-length":
+            self._check_body(int(value))
+        super().on_header(name, value)
+
+    def on_headers_complete(self) -> None:
+        if self.parser.should_upgrade() and self.parser.get_method() != b"CONNECT":
+            self._is_offer = True
+            return
+        self._in_head = False
+        self._head_bytes = 0
+        version = self.parser.get_http_version()
+        hosts = sum(name == b"host" for name, _ in self.headers)
+        if hosts > 1 or (hosts == 0 and version == "1.1"):
+            self._end_with(RemoteProtocolError(f"one Host header is needed, not {hosts}"), 400)
+        if not self.url.startswith(_HEALTH):
+            try:
+                self._host.make_busy(self, self._asker())
+            except OverloadedError as error:
+                wants_events = any(
+                    name == b"accept" and EVENTS_MEDIA_TYPE.encode() in value
+                    for name, value in self.headers
+                )
+                self._end_with(error, _OK if wants_events else 503)
+        if len(self.pipeline) >= limits.HTTP_PIPELINED_MAX:
+            self._end_with(*_too_many_at_once())
+        was_idle = self._is_idle
+        if was_idle:
+            self._give(self._host.bounds.request_ms)
+        self.scope["extensions"] = {TIME_EXTENSION: self._give}  # type: ignore[dict-item]
+        super().on_headers_complete()
+        if version == "1.0":
+            self.cycle.send = _Unchunked(self.cycle).send  # type: ignore[method-assign]
+        if was_idle:
+            self._answering = self.cycle
+
+    def on_body(self, body: bytes) -> None:
+        self._body_bytes += len(body)
+        self._check_body(self._body_bytes)
+        super().on_body(body)
+
+    def on_message_complete(self) -> None:
+        if self._is_offer:
+            return
+        super().on_message_complete()
+        self._in_head = True
+        self._read_bytes = 0
+        self._is_asking = False
+        self._maybe_rest()
+
+    def on_response_complete(self) -> None:
+        if self.pipeline:
+            self._answering = self.pipeline[-1][0]
+        super().on_response_complete()
+        # Its time is looked at by the port: a timer for each connection would cost memory.
+        self._unset_keepalive_if_required()
+        self._give(self._host.bounds.request_ms)
+        self._maybe_rest()
+
+    def send_400_response(self, msg: str) -> None:
+        error, status = self._refusal or (RemoteProtocolError("this is not HTTP"), 400)
+        self._refuse(error, status)
+
+    def _asker(self) -> str:
+        """Return the address that the request is counted for."""
+        if not self._is_proxy or self.client is None:
+            return self.address
+        said = b", ".join(value for name, value in self.headers if name == _FORWARDED)
+        return counted_as(self._host.outside.client(self.client, said.decode("latin-1"))[0])
+
+    # --- refusing --------------------------------------------------------------------------
+
+    @property
+    def _is_open(self) -> bool:
+        return not self.transport.is_closing()
+
+    @property
+    def _is_idle(self) -> bool:
+        """No answer is under way."""
+        return self.cycle is None or self.cycle.response_complete  # type: ignore[redundant-expr]
+
+    def _hang_up(self) -> bool:
+        """Let the answer that is under way end; return whether some of it was sent."""
+        answering = self._answering
+        if answering is None or answering.response_complete:
+            return False
+        answering.disconnected = True
+        answering.message_event.set()
+        return answering.response_started
+
+    def _count_head(self, size_bytes: int) -> None:
+        self._head_bytes += size_bytes
+        if self._head_bytes > limits.HTTP_HEAD_BYTES_MAX:
+            self._end_with(*_head_too_large())
+
+    def _check_body(self, size_bytes: int) -> None:
+        """End the connection if the body of this request may not be so long."""
+        if size_bytes <= limits.HTTP_BODY_BYTES_MAX:
+            return
+        path = self.url.partition(b"?")[0].decode("latin-1")
+        most = self._host.body_bytes_max(self.parser.get_method().decode(), path)
+        if size_bytes > most:
+            self._end_with(*_body_too_large(most))
+
+    def _end_with(self, error: SsGovernError, status: int) -> None:
+        """Unwind the parser, which then asks for a response."""
+        self._refusal = (error, status)
+        raise _Refused
+
+    def _refuse(self, error: SsGovernError, status: int) -> None:
+        """Send the reason and accept nothing more. Earlier requests without an answer get none.
+
+        For a moment, what the client still sends is read and dropped: if the connection were closed
+        with unread data, the system would discard the answer as well (RFC 9112, 9.6).
+        """
+        if self._thrown_away is not None:
+            return
+        self._host.refused += 1
+        self._host.room.let_go(self)
+        log.debug("%r refused: %s", self, error)
+        self._thrown_away = 0
+        self.pipeline.clear()
+        if self._hang_up():
+            self.transport.abort()
+            return
+        self.transport.write(_response(error, status))
+        if self.transport.can_write_eof():
+            self.transport.write_eof()
+        self._give(limits.HTTP_LINGER_MS)
+
+
+class _Unchunked:
+    """Sends answers to clients of HTTP/1.0, which know no chunks: the connection ends the answer.
+
+    nginx speaks HTTP/1.0 to its upstreams by default.
+    """
+
+    def __init__(self, cycle: RequestResponseCycle) -> None:
+        self._cycle = cycle
+        self._send = cycle.send
+        self._is_sized = True
+
+    async def send(self, message: Any) -> None:
+        if message["type"] == "http.response.start":
+            names = [name.lower() for name, _ in message.get("headers", ())]
+            self._is_sized = b"content-length" in names
+            if not self._is_sized:
+                self._cycle.chunked_encoding = False
+        elif not self._is_sized:
+            self._cycle.expected_content_length = len(message.get("body", b""))
+        await self._send(message)
+
+
+def _head_too_large() -> tuple[SsGovernError, int]:
+    most = limits.HTTP_HEAD_BYTES_MAX
+    return LimitExceededError(f"request line and headers exceed {most} bytes", limit=most), 431
+
+
+def _body_too_large(most: int) -> tuple[SsGovernError, int]:
+    return LimitExceededError(f"the body exceeds {most} bytes", limit=most), 413
+
+
+def _too_many_at_once() -> tuple[SsGovernError, int]:
+    most = limits.HTTP_PIPELINED_MAX
+    error = LimitExceededError(f"more than {most} requests wait on this connection", limit=most)
+    return error, 400
+
+
+def _response(error: SsGovernError, status: int) -> bytes:
+    if status == _OK:
+        body, media_type = not_now(error), EVENTS_MEDIA_TYPE
+    else:
+        body, media_type = problem_of(error, status).model_dump_json().encode(), PROBLEM_MEDIA_TYPE
+    later = "retry-after: 1\r\n" if status == 503 else ""
+    head = (
+        f"HTTP/1.1 {status} {_REASONS[status]}\r\n"
+        f"content-type: {media_type}\r\n{later}"
+        f"content-length: {len(body)}\r\n"
+        "connection: close\r\n\r\n"
+    )
+    return head.encode("ascii") + body
+
+
+_NO_TLS = _response(RemoteProtocolError("this port speaks TLS: use https://"), 400)
+"""The answer to a client that speaks plain HTTP to a port with TLS."""

@@ -1,0 +1,325 @@
+"""Reads a request: names, parameters, headers and body are checked before anything is done.
+
+Knows the rules of HTTP and none of the registry. Refusals are `SsGovernError`s that name the
+field. Invariant: what is not understood is refused, never passed over: a misspelt filter must
+not answer with everything.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal, TypeVar, get_args, get_origin
+from urllib.parse import parse_qsl, unquote
+
+from pydantic import BaseModel, ValidationError
+from pydantic_core import from_json, to_json
+from starlette.types import Receive, Scope
+
+from ssgovern import limits
+from ssgovern.api.http.parameters import Ask
+from ssgovern.api.http.problems import RefusedError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    UnavailableError,
+    UnsupportedTypeError,
+)
+from ssgovern.model import Reach
+from ssgovern.model.hosts import counted_as
+from ssgovern.service.access import Principal
+from ssgovern.service.audit import Changed
+from ssgovern.text import as_meant, decode_text
+
+M = TypeVar("M", bound=BaseModel)
+
+JSON_MEDIA_TYPE = "application/json"
+PATCH_MEDIA_TYPE = "application/merge-patch+json"
+EVENTS_MEDIA_TYPE = "text/event-stream"
+_PLAIN_TYPES = (int, float, bool, str)
+TIME_EXTENSION = "ssgovern.time"
+"""Key in the scope's extensions of a function that gives a slow answer more time."""
+WHO = "ssgovern.who"
+"""In the scope: who asks, for the audit and for shares, whatever becomes of them by that."""
+WANTED = "ssgovern.wanted"
+"""Key in the scope of the values that the request asks for, for the audit."""
+CHANGED = "ssgovern.changed"
+"""Key in the scope of the changed fields, each with its value before and after."""
+
+
+@dataclass(slots=True)
+class ApiRequest:
+    """A request that was read."""
+
+    path: Mapping[str, str]
+    query: BaseModel
+    body: BaseModel | None = None
+    headers: Mapping[str, str] = field(default_factory=dict)
+    """Values by names in lower case; several of one name are joined by commas."""
+    scope: Scope = field(default_factory=dict)
+    """The request as the server passed it, with the client's address and the time left."""
+    reach: Reach | None = None
+    """The services that the caller may be told of at present; None: all."""
+
+    may_read: bool = True
+    """Whether the caller may read the service of the request."""
+
+    @property
+    def asker(self) -> str:
+        """As `asker_of`."""
+        return asker_of(self.scope)
+
+    def give_time(self, time_ms: int) -> None:
+        """Give the answer this much more time before the server ends the connection."""
+        give_time(self.scope, time_ms)
+
+
+def give_time(scope: Scope, time_ms: int) -> None:
+    """Give the answer to a request this much more time."""
+    extend = scope.get("extensions", {}).get(TIME_EXTENSION)
+    if extend is not None:
+        extend(time_ms)
+
+
+def asker_of(scope: Scope) -> str:
+    """Return as whom a client is counted where many share something: its user or token; without
+    one, its address, as a trusted proxy says it."""
+    principal: Principal | None = scope.get(WHO)
+    if principal is not None:
+        return principal.credential
+    return counted_as(str((scope.get("client") or ("?", 0))[0]))
+
+
+def headers_of(pairs: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
+    """Return the headers of a request by name."""
+    found: dict[str, str] = {}
+    for name, value in pairs:
+        key, text = name.decode("latin-1"), value.decode("latin-1")
+        found[key] = f"{found[key]}, {text}" if key in found else text
+    return found
+
+
+def cookie_in(headers: Mapping[str, str], name: str) -> str:
+    """Return the value of a cookie; empty: there is none.
+
+    Others that come with it are of whoever has a port of this host, and may be anything.
+    """
+    for pair in headers.get("cookie", "").split(";"):
+        named, _, value = pair.partition("=")
+        if named.strip() == name:
+            return value.strip()
+    return ""
+
+
+def names_of(encoded: Mapping[str, str]) -> dict[str, str]:
+    """Return the named parts of a path, each decoded once. Raises InvalidArgumentError."""
+    return {name: _decoded(name, part) if "%" in part else part for name, part in encoded.items()}
+
+
+def _decoded(name: str, part: str) -> str:
+    try:
+        return unquote(part, errors="strict")
+    except UnicodeDecodeError:
+        raise InvalidArgumentError(f"{name} is not UTF-8", field=name) from None
+
+
+def query_of(kind: type[M], text: str) -> M:
+    """Return the parameters of a request. Raises InvalidArgumentError, LimitExceededError."""
+    try:
+        pairs = parse_qsl(
+            text,
+            keep_blank_values=True,
+            errors="strict",
+            max_num_fields=limits.HTTP_QUERY_PAIRS_MAX,
+        )
+    except UnicodeDecodeError:
+        raise InvalidArgumentError("the query is not UTF-8", field="query") from None
+    except ValueError:
+        raise LimitExceededError(
+            f"more than {limits.HTTP_QUERY_PAIRS_MAX} parameters",
+            field="query",
+            limit=limits.HTTP_QUERY_PAIRS_MAX,
+        ) from None
+    said: dict[str, str | list[str]] = {}
+    for name, value in pairs:
+        known = kind.model_fields.get(name)
+        if known is not None and get_origin(known.annotation) is list:
+            several = said.setdefault(name, [])
+            assert isinstance(several, list), "the name alone decides"
+            several.append(value)
+        elif name in said:
+            raise InvalidArgumentError(f"{name[:100]} is given twice", field="query")
+        else:
+            said[name] = value
+    try:
+        return kind.model_validate(_meant(kind, said))
+    except ValidationError as error:
+        raise _fault_of(error, kind) from None
+
+
+async def body_of(
+    kind: type[M],
+    receive: Receive,
+    headers: Mapping[str, str],
+    bytes_max: int = limits.HTTP_BODY_BYTES_MAX,
+) -> M:
+    """Return the body of a request; an empty one is an empty object.
+
+    Raises InvalidArgumentError, or RefusedError for one that is too long or of another type.
+    """
+    raw = await _read(receive, bytes_max)
+    if not raw:
+        raw = b"{}"
+    else:
+        media_type = headers.get("content-type", "").partition(";")[0].strip().lower()
+        if media_type not in (JSON_MEDIA_TYPE, PATCH_MEDIA_TYPE):
+            error = UnsupportedTypeError(
+                f"a body is {JSON_MEDIA_TYPE}, not {media_type[:100] or 'of no type'}: send the "
+                f"header `content-type: {JSON_MEDIA_TYPE}` (curl: --json, or -H)",
+                field="content-type",
+            )
+            raise RefusedError(error, 415)
+    try:
+        text = decode_text(raw)
+    except UnicodeDecodeError:
+        raise InvalidArgumentError(
+            "the body is not UTF-8: JSON is sent as that", field="body"
+        ) from None
+    try:
+        return _body(kind, text)
+    except ValidationError as error:
+        raise _fault_of(error, kind) from None
+
+
+def _body(kind: type[M], text: str) -> M:
+    """Return a body; one that is refused as it stands is read once more as it may be meant."""
+    try:
+        return kind.model_validate_json(text, strict=True)
+    except ValidationError:
+        try:
+            said = from_json(text)
+        except ValueError:
+            said = None
+        if not isinstance(said, dict):
+            raise
+    return kind.model_validate_json(to_json(_meant(kind, said)), strict=True)
+
+
+def _meant(kind: type[BaseModel], said: Mapping[str, object]) -> dict[str, object]:
+    """Return values in the types of their fields, where they say one in other words."""
+    fields = kind.model_fields
+    drops_null = getattr(kind, "null_is_absent", False)
+    return {
+        name: as_meant(value, *_wanted(fields[name].annotation)) if name in fields else value
+        for name, value in said.items()
+        if not (value is None and drops_null)
+    }
+
+
+def _wanted(annotation: object) -> tuple[object, tuple[str, ...]]:
+    """Return the plain type of a field, as int of `int | None`, and the words it is limited to."""
+    parts = get_args(annotation)
+    if get_origin(annotation) is Literal:
+        return str, parts
+    return next((each for each in (annotation, *parts) if each in _PLAIN_TYPES), None), ()
+
+
+async def _read(receive: Receive, most: int) -> bytes:
+    parts = []
+    size_bytes = 0
+    while True:
+        message = await receive()
+        if message["type"] == "http.disconnect":
+            raise UnavailableError("the client went away")
+        parts.append(message.get("body", b""))
+        size_bytes += len(parts[-1])
+        if size_bytes > most:
+            error = LimitExceededError(f"the body exceeds {most} bytes", field="body", limit=most)
+            raise RefusedError(error, 413)
+        if not message.get("more_body", False):
+            return b"".join(parts)
+
+
+def _fault_of(error: ValidationError, kind: type[BaseModel]) -> InvalidArgumentError:
+    """Return the first fault as an error of ours; what was sent is not repeated in it."""
+    fault = error.errors(include_input=False, include_url=False)[0]
+    name = ".".join(str(part) for part in fault["loc"])[:100] or "body"
+    known = kind.model_fields.get(str(fault["loc"][0])) if fault["loc"] else None
+    if fault["type"] == "extra_forbidden" and known is None:
+        names = ", ".join(kind.model_fields) or "none"
+        return InvalidArgumentError(f"{name} is not known here; there are: {names}", field=name)
+    if fault["type"] == "string_pattern_mismatch" and known is not None and known.description:
+        # The description helps more than the expression that the value does not match.
+        return InvalidArgumentError(f"{name} is not understood: {known.description}", field=name)
+    return InvalidArgumentError(f"{name}: {fault['msg']}", field=name)
+
+
+# --- what is written down ------------------------------------------------------------------
+
+
+def note_changed(scope: Scope, changes: Iterable[Changed]) -> None:
+    """Note for the audit which fields a request changed. Calls add up."""
+    scope.setdefault(CHANGED, []).extend(changes)
+
+
+def noted(scope: Scope) -> Sequence[Changed]:
+    """Return what is to be written down: what was changed, else what was wanted."""
+    found: Sequence[Changed] | None = scope.get(CHANGED)
+    return scope.get(WANTED, ()) if found is None else found
+
+
+def wanted_of(body: Ask) -> list[Changed]:
+    """Return what a body wants fields to be, for the audit; nothing of one with a secret."""
+    if not body.in_audit:
+        return []
+    found: list[Changed] = []
+    for name in body.model_dump(exclude_unset=True):
+        value: object = getattr(body, name)
+        if isinstance(value, dict):
+            found += [(f"{name}.{key}", "", _shown(each)) for key, each in value.items()]
+        else:
+            found.append((name, "", _shown(value)))
+    return found
+
+
+def _shown(value: object) -> str:
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    if value is None:
+        return ""
+    return f"{value:g}" if isinstance(value, float) else str(value)
+
+
+# --- conditions ---------------------------------------------------------------------------
+
+
+def names_tag(if_none_match: str, tag: str) -> bool:
+    """Tell whether the header names a tag; weak ones are as good for reading (RFC 9110)."""
+    named = [each.strip().removeprefix("W/") for each in if_none_match.split(",")]
+    return tag in named or "*" in named
+
+
+def wanted_revision(headers: Mapping[str, str]) -> int:
+    """Return the revision that If-Match names; 0: any. Raises InvalidArgumentError."""
+    said = headers.get("if-match", "*").strip()
+    if said == "*":
+        return 0
+    digits = said[1:-1] if len(said) > 2 and said[0] == said[-1] == '"' else ""
+    if not (digits.isascii() and digits.isdigit() and len(digits) <= 19) or not int(digits):
+        raise InvalidArgumentError(
+            'If-Match names one ETag of this instance, as "17"', field="if-match"
+        )
+    if int(digits) > limits.REVISION_MAX:
+        raise InvalidArgumentError("If-Match names no revision", field="if-match")
+    return int(digits)
+
+
+def wants_absent(headers: Mapping[str, str]) -> bool:
+    """Tell whether If-None-Match asks that there be none. Raises InvalidArgumentError."""
+    said = headers.get("if-none-match")
+    if said is not None and said.strip() != "*":
+        raise InvalidArgumentError(
+            "If-None-Match of a change is * (only if there is none) or left out",
+            field="if-none-match",
+        )
+    return said is not None

@@ -1,0 +1,1 @@
+"""Commands for a node's operators: status, sessions, events, audit and access."""

@@ -1,0 +1,146 @@
+"""`audit`: who changed what, and who was refused."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from datetime import UTC, datetime
+
+import click
+
+from ssgovern import limits
+from ssgovern.cli.connection import ConnectionReport, connected
+from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.interrupt import until_stopped
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import print_json, toned, visible
+from ssgovern.client.operating.audit import AuditNews, AuditPage, audit_page
+from ssgovern.client.registry import Registry
+from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
+from ssgovern.wire.pb import native_pb2
+
+_LOOK_S = 0.5
+
+_HELP = """\b
+Examples:
+  ss-govern audit                         the newest 50 entries, of all nodes
+  ss-govern audit --who ann --limit 500   what a user did; a token is called "token 4b1f…"
+  ss-govern audit --follow --json         one JSON object a line, as it is written down
+  ss-govern audit --json | jq '.entries[] | select(.outcome != "ok")'
+Takes the right to administer. Nodes answer with their newest 2,000 entries; older ones are in the
+files audit*.jsonl of their data directories. Ctrl-C ends --follow, with 130.
+"""
+
+
+@click.command(epilog=_HELP)
+@click.option("--who", default="", help="Only of this user or token, by its whole name there.")
+@click.option(
+    "--limit",
+    type=click.IntRange(1, 100_000),
+    default=50,
+    show_default=True,
+    help="At most so many, the newest; with --follow: begin with so many.",
+)
+@click.option("--follow", "-f", is_flag=True, help="Go on with what is written down.")
+@click.option("--entries", "count", type=click.IntRange(min=1), help="Leave after so many.")
+@client_command
+async def audit(target: Target, who: str, limit: int, follow: bool, count: int | None) -> int:
+    """Show changes of operators, changes over HTTP, and what was refused."""
+    if follow:
+        connection = ConnectionReport("entries come when it is back")
+        async with connected(target, connection.tell) as registry:
+            news = AuditNews(registry._session, who)
+            with connection.while_needed():
+                return await until_stopped(_follow(news, target, limit, count))
+    if count:
+        raise InvalidArgumentError("--entries is for --follow", field="entries")
+    return await _list(target, who, limit)
+
+
+async def _follow(news: AuditNews, target: Target, newest: int, count: int | None) -> None:
+    loop = asyncio.get_running_loop()
+    told = 0
+    began = False
+    while True:
+        try:
+            entries = await news.read(loop.time() + target.timeout_s, newest)
+            began = True
+        except (UnavailableError, DeadlineExceededError):
+            # That the server is away is said as it happens; who never answered is a failure.
+            if not began:
+                raise
+            entries = []
+        for each in entries:
+            if target.json:
+                print_json(_document(each))
+            else:
+                print(line_of(each))
+            told += 1
+            if told == count:
+                return
+        sys.stdout.flush()
+        await asyncio.sleep(_LOOK_S)
+
+
+async def _list(target: Target, who: str, limit: int) -> int:
+    found: list[native_pb2.AuditEntry] = []
+    failed: dict[int, str] = {}
+    after = ""
+    async with connected(target) as registry:
+        while True:
+            page = await _page(registry, target, who, after, limit - len(found))
+            found += page.entries
+            failed |= page.failed
+            after = page.next_after
+            if not after or len(found) >= limit:
+                break
+    for node, why in failed.items():
+        click.echo(f"Node {node} did not answer: {why}", err=True)
+    if target.json:
+        print_json({"entries": [_document(each) for each in found], "more": bool(after)})
+        return EXIT_OK
+    for each in reversed(found):
+        print(line_of(each))
+    if not found:
+        click.echo("Nothing that any node remembers.", err=True)
+    return EXIT_OK
+
+
+async def _page(registry: Registry, target: Target, who: str, after: str, wanted: int) -> AuditPage:
+    return await audit_page(
+        registry._session,
+        who=who,
+        after=after,
+        limit=min(wanted, limits.AUDIT_PAGE_MAX),
+        deadline=asyncio.get_running_loop().time() + target.timeout_s,
+    )
+
+
+def line_of(each: native_pb2.AuditEntry) -> str:
+    """Return an entry as one line of text, whatever its texts are."""
+    when = datetime.fromtimestamp(each.time_ms / 1000.0, UTC).astimezone()
+    outcome = toned(each.outcome, "good" if each.outcome == "ok" else "bad", sys.stdout)
+    said = f"{each.who} from {each.origin or '?'} ({each.way}): {each.action} {each.target}"
+    changes = [f"{one.name} {one.before or '-'} -> {one.after or '-'}" for one in each.changes]
+    rest = ", ".join([each.detail, *changes] if each.detail else changes)
+    line = f"{when:%Y-%m-%d %H:%M:%S}  {outcome}  {visible(said.rstrip())}"
+    at = toned(f"  at node {each.node_id}", "dim", sys.stdout)
+    return f"{line}{visible(f', {rest}') if rest else ''}{at}"
+
+
+def _document(each: native_pb2.AuditEntry) -> dict[str, object]:
+    return {
+        "node_id": each.node_id,
+        "number": each.number,
+        "time_ms": each.time_ms,
+        "who": each.who,
+        "origin": each.origin,
+        "way": each.way,
+        "action": each.action,
+        "target": each.target,
+        "outcome": each.outcome,
+        "detail": each.detail,
+        "changes": [
+            {"name": one.name, "before": one.before, "after": one.after} for one in each.changes
+        ],
+    }

@@ -1,0 +1,1 @@
+"""`ss-govern bench`: a load generator."""

@@ -1,0 +1,1 @@
+"""`ss-govern cluster`: inspect and change a cluster."""

@@ -1,0 +1,1 @@
+"""`ss-govern demo`: a demonstration with real processes."""

@@ -1,0 +1,1 @@
+"""`ss-govern run`: run a program and keep it registered."""

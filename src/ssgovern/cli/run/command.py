@@ -1,0 +1,199 @@
+"""`run`: runs a program that is registered while it can take calls, and drained before it ends."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import sys
+from collections.abc import Coroutine
+from contextlib import suppress
+
+import click
+
+from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, config_files
+from ssgovern.cli.connection import ConnectionReport, connected
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import print_json, visible
+from ssgovern.cli.run.checks import Pace, Readiness, follow, parse_check
+from ssgovern.cli.run.program import Program
+from ssgovern.cli.services.instances import instance_options
+from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
+from ssgovern.model import Status
+
+_EXIT_NOT_EXECUTABLE = 126
+_EXIT_NOT_FOUND = 127
+
+_RUN_HELP = """\b
+Examples:
+  ss-govern run payments --port 8000 -- gunicorn app:app
+  ss-govern run payments -p 8000 --check /healthz --meta lane=gray -- java -jar payments.jar
+  ss-govern run payments -p 8000 --config payments.yaml:/etc/payments.yaml -- ./payments
+  ss-govern run payments -p 443 --check https://localhost:8443/healthz -- ./payments
+It is registered when the port answers and the check succeeds. SIGTERM, SIGQUIT and Ctrl-C first
+take it out of traffic; the program gets the signal when every subscriber knows. A second one
+does not wait for that. Other signals are passed on at once.
+\b
+The exit code is the program's; 128 and the signal's number if one ended it; 127 if there is no
+such program, 126 if it cannot be run. With systemd set KillMode=mixed, or the program gets the
+signal before anybody knows.
+"""
+
+
+class _RunCommand(click.Command):
+    """Explains where the program's own options belong."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            hint = f"{error.option_name} is no option of `ss-govern run`: if it is the program's,"
+            example = "ss-govern run payments --port 8000 -- gunicorn app:app --workers 4"
+            raise click.UsageError(f"{hint} put `--` before the program: {example}", ctx) from error
+
+
+@click.command(cls=_RunCommand, epilog=_RUN_HELP)
+@click.argument("service")
+@click.argument("command", metavar="-- PROGRAM [ARGUMENT]...", nargs=-1, type=click.UNPROCESSED)
+@instance_options
+@click.option(
+    "--check",
+    metavar="PATH|URL",
+    help="Out of traffic while a GET of this fails.  [default: none, the port is enough]",
+)
+@click.option(
+    "--check-interval",
+    "interval_s",
+    type=click.FloatRange(min=0.1),
+    default=2.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time between two checks, and for each of them.",
+)
+@click.option(
+    "--check-failures",
+    "failures",
+    type=click.IntRange(min=1),
+    default=3,
+    show_default=True,
+    help="Failures in a row that take it out of traffic. One success puts it back.",
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(min=0.0),
+    default=DRAIN_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time for subscribers to learn of the stop, before the program gets the signal.",
+)
+@click.option(
+    "--grace",
+    "grace_s",
+    type=click.FloatRange(min=0.0),
+    default=GRACE_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="After that, time for calls that are on their way.",
+)
+@click.option(
+    "--config",
+    "files",
+    multiple=True,
+    callback=config_files,
+    metavar="ITEM:FILE",
+    help="Write the text of an item to FILE first, and again whenever it changes. Repeatable.",
+)
+@click.option(
+    "--config-signal",
+    "signal_name",
+    type=click.Choice(["HUP", "USR1", "USR2"]),
+    help="Tell the program so when a file has changed.",
+)
+@client_command
+async def run(
+    target: Target,
+    service: str,
+    command: tuple[str, ...],
+    port: int,
+    place: Place,
+    check: str | None,
+    interval_s: float,
+    failures: int,
+    wait_s: float,
+    grace_s: float,
+    files: list[ConfigFile],
+    signal_name: str | None,
+) -> int:
+    """Run PROGRAM as an instance of SERVICE; exit with its exit code."""
+    if not command:
+        raise click.UsageError(
+            "which program? It comes last, after two dashes:"
+            f" ss-govern run {service} --port {port} -- gunicorn app:app"
+        )
+    parsed = None if check is None else parse_check(check, port)
+    readiness = Readiness(port, place.get("host"), parsed, timeout_s=interval_s)
+
+    def tell(sentence: str) -> None:
+        # Standard output is the program's. If nobody reads the log any more, the program still
+        # has to run, and to be stopped.
+        with suppress(OSError):
+            if target.json:
+                print_json({"ss-govern": sentence}, stream=sys.stderr)
+            else:
+                click.echo(f"ss-govern: {visible(sentence)}", err=True)
+
+    report = ConnectionReport("the program runs on", tell)
+    place["group"] = target.group_name
+    registry = connected(target, report.tell)
+    presence = Presence(
+        registry,
+        service,
+        port,
+        lambda _, sentence: tell(sentence),
+        readiness.listens_at,
+        **place,
+    )
+
+    def on_change(fault: str) -> None:
+        if fault:
+            tell(f"the check fails: {fault}")
+        presence.want(Status.DOWN if fault else Status.UP)
+
+    def on_silence(fault: str) -> None:
+        tell(
+            f"{service} is not registered, because it does not answer yet: {fault}. It is"
+            " registered as soon as it does; --port and --check say where it is asked"
+        )
+
+    def on_written() -> None:
+        if signal_name is not None:
+            program.send_signal(signal.Signals[f"SIG{signal_name}"])
+
+    items = ConfigFiles(registry, target.group_name, files, tell, on_written)
+    async with Program(command) as program, presence, items:
+        try:
+            program.start()
+        except OSError as error:
+            tell(f"cannot run {command[0]}: {error.strerror}")
+            missing = isinstance(error, FileNotFoundError)
+            return _EXIT_NOT_FOUND if missing else _EXIT_NOT_EXECUTABLE
+        with report.while_needed():
+            following = follow(readiness, Pace(interval_s, failures), on_change, on_silence)
+            await _first(following, program.ended.wait(), program.asked_to_end.wait())
+            if not program.ended.is_set():
+                draining = presence.drain(timeout=wait_s, grace=grace_s)
+                await _first(draining, program.ended.wait(), program.hurried.wait())
+                program.end()
+                await program.ended.wait()
+    return program.code
+
+
+async def _first(*coroutines: Coroutine[object, object, object]) -> None:
+    """Run coroutines until one of them is done, then cancel the others."""
+    tasks = [asyncio.create_task(each) for each in coroutines]
+    done, others = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+    for task in others:
+        task.cancel()
+    await asyncio.wait(tasks)
+    for task in done:
+        task.result()

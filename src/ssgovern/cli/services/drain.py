@@ -1,0 +1,249 @@
+"""`subscribers`, `drain` and `deregister --wait`: what subscribers have applied so far."""
+
+from __future__ import annotations
+
+import click
+
+from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.output import Cell, counted, duration_text, print_json, print_table, visible
+from ssgovern.client.operating.subscribers import Delivery, Release, ServiceSubscribers, Subscriber
+from ssgovern.client.registry import Registry
+
+WAIT_S = 30.0
+"""How long commands wait for subscribers by default."""
+_NAMED_MAX = 3
+
+_SUBSCRIBERS_HELP = """\b
+Examples:
+  ss-govern subscribers orders
+  ss-govern subscribers orders --json | jq '.subscribers[] | select(.behind_s > 5)'
+Subscribers report what they have applied with their heartbeats, so a row may be a second old. A
+dash means that the client's SDK is too old to report it.
+"""
+
+_DRAIN_HELP = """\b
+Examples:
+  ss-govern drain orders 10.0.0.7:8080                  then it is safe to restart it
+  ss-govern drain orders 10.0.0.7:8080 --deregister --grace 10
+The instance is put out of service, which stays so when it registers again: `ss-govern update
+orders 10.0.0.7:8080 --enable` puts it back. Exit code 1 if some subscriber did not know in
+time, or if it registered again meanwhile; it is then not deregistered.
+"""
+
+
+@click.command(epilog=_SUBSCRIBERS_HELP)
+@click.argument("service")
+@client_command
+async def subscribers(target: Target, service: str) -> int:
+    """Show the subscribers of SERVICE, and the revision each has applied."""
+    async with connected(target) as registry:
+        found = await registry.subscribers(service, group=target.group_name)
+    return show_subscribers(target, "service", service, found)
+
+
+def show_subscribers(target: Target, kind: str, name: str, found: ServiceSubscribers) -> int:
+    """Print who follows a service or an item, and what each has."""
+    revision = 0 if found.position is None else found.position.revision
+    if target.json:
+        print_json(
+            {
+                "namespace": target.namespace,
+                "group": target.group_name,
+                kind: name,
+                "revision": revision,
+                "subscribers": [_document(each) for each in found.subscribers],
+                "unanswered": list(found.unanswered),
+            }
+        )
+        return EXIT_OK
+    if found.subscribers:
+        print_table(
+            ("CLIENT", "ADDRESS", "NODE", "SESSION", "REVISION", "BEHIND"),
+            [_row(each) for each in found.subscribers],
+            right=("REVISION", "BEHIND"),
+        )
+    else:
+        click.echo(f"Nobody follows {name}.", err=True)
+    _say_unanswered(found.unanswered)
+    return EXIT_OK
+
+
+def _row(each: Subscriber) -> tuple[str | Cell, ...]:
+    revision = "-" if each.position is None else str(each.position.revision)
+    behind = Cell("", "dim")
+    if each.behind_s:
+        behind = Cell(duration_text(int(each.behind_s * 1000)), "bad" if each.behind_s > 2 else "")
+    return (
+        Cell(visible(each.client_name), "strong"),
+        each.address,
+        str(each.node_id),
+        each.session_id[:8],
+        revision,
+        behind,
+    )
+
+
+def _document(each: Subscriber) -> dict[str, object]:
+    return {
+        "session": each.session_id,
+        "client": each.client_name,
+        "address": each.address,
+        "node": each.node_id,
+        "says": each.says,
+        "epoch": None if each.position is None else each.position.epoch,
+        "revision": None if each.position is None else each.position.revision,
+        "behind_s": each.behind_s,
+        "connected": each.connected,
+    }
+
+
+@click.command(epilog=_DRAIN_HELP)
+@click.argument("service")
+@click.argument("instance_id", metavar="INSTANCE")
+@click.option(
+    "--deregister", is_flag=True, help="Then remove it, and wait until subscribers know that, too."
+)
+@click.option(
+    "--grace",
+    type=click.FloatRange(min=0.0),
+    default=0.0,
+    metavar="SECONDS",
+    help="Time to finish its calls before it is removed.",
+)
+@click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(min=0.0),
+    default=WAIT_S,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for subscribers.",
+)
+@client_command
+async def drain(
+    target: Target, service: str, instance_id: str, deregister: bool, grace: float, wait_s: float
+) -> int:
+    """Take INSTANCE of SERVICE out of traffic; return when every subscriber knows."""
+    async with connected(target) as registry:
+        release = await registry.drain(
+            service,
+            instance_id,
+            group=target.group_name,
+            any_owner=True,
+            deregister=deregister,
+            grace=grace,
+            timeout=wait_s,
+            on_progress=None if target.json else tell_missing,
+        )
+    code = report(target, release)
+    if deregister and release.complete and release.gone is None:
+        if not target.json:
+            click.echo("It was not deregistered: it registered again meanwhile.", err=True)
+        return EXIT_FAILED
+    return code
+
+
+async def release_instance(
+    target: Target, registry: Registry, service: str, instance_id: str, wait_s: float
+) -> int:
+    """Remove an instance, wait for subscribers, and print the result."""
+    release = await registry.release(
+        service,
+        instance_id,
+        group=target.group_name,
+        any_owner=True,
+        timeout=wait_s,
+        on_progress=None if target.json else tell_missing,
+    )
+    return report(target, release)
+
+
+def report(target: Target, release: Release) -> int:
+    """Print the result and the subscribers that do not know yet; return the exit code."""
+    known = release.complete
+    asked_to_remove = release.gone is not None
+    if target.json:
+        print_json(
+            {
+                "service": release.key.service,
+                "instance": release.instance_id,
+                "complete": known,
+                "drained": _delivery_document(release.drained),
+                "removed": release.removed,
+                "gone": _delivery_document(release.gone),
+            }
+        )
+        return EXIT_OK if known and (release.removed or not asked_to_remove) else EXIT_FAILED
+    place = f"{release.key.service} {visible(release.instance_id)}"
+    delivery = release.gone or release.drained
+    assert delivery is not None, "one of the two was asked for"
+    if asked_to_remove and not release.removed:
+        click.echo(f"There is no instance {place}.", err=True)
+        return EXIT_FAILED
+    done = "deregistered" if asked_to_remove else "out of service:"
+    if known:
+        count = counted(delivery.subscribers, "subscriber")
+        click.echo(f"{done} {place}; {count} know" + ("s" if delivery.subscribers == 1 else ""))
+    else:
+        click.echo(f"{done} {place}", err=True)
+        click.echo(f"Not everybody knows: {missing(delivery)}.", err=True)
+    if release.drained is not None and not release.removed:
+        click.echo(
+            "It stays out of service when it registers again, until"
+            f" `ss-govern update {release.key.service} {visible(release.instance_id)} --enable`.",
+            err=True,
+        )
+    if delivery.silent_total:
+        click.echo(
+            f"{counted(delivery.silent_total, 'client')} of an older version cannot say whether"
+            f" they know: {_names(delivery.silent, delivery.silent_total)}.",
+            err=True,
+        )
+    return EXIT_OK if known else EXIT_FAILED
+
+
+def _delivery_document(delivery: Delivery | None) -> dict[str, object] | None:
+    if delivery is None:
+        return None
+    return {
+        "complete": delivery.complete,
+        "epoch": delivery.position.epoch,
+        "revision": delivery.position.revision,
+        "subscribers": delivery.subscribers,
+        "lacking": [_document(each) for each in delivery.lacking],
+        "lacking_total": delivery.lacking_total,
+        "silent_total": delivery.silent_total,
+        "unanswered": list(delivery.unanswered),
+    }
+
+
+def tell_missing(delivery: Delivery) -> None:
+    """Say who does not know yet."""
+    if delivery.lacking_total or delivery.unanswered:
+        click.echo(f"waiting: {missing(delivery)}", err=True)
+
+
+def missing(delivery: Delivery) -> str:
+    """Return who does not know yet, for people."""
+    parts = []
+    if delivery.lacking_total:
+        who = _names(delivery.lacking, delivery.lacking_total)
+        parts.append(f"{delivery.lacking_total} of {delivery.subscribers} lack it ({who})")
+    if delivery.unanswered:
+        nodes = ", ".join(map(str, delivery.unanswered))
+        parts.append(f"no answer from node {nodes}")
+    return "; ".join(parts) or "nodes came and went meanwhile"
+
+
+def _names(rows: tuple[Subscriber, ...], total: int) -> str:
+    named = [f"{visible(each.client_name)} at {each.address}" for each in rows[:_NAMED_MAX]]
+    more = total - len(named)
+    return ", ".join(named) + (f" and {more} more" if more > 0 else "")
+
+
+def _say_unanswered(nodes: tuple[int, ...]) -> None:
+    if nodes:
+        listed = ", ".join(map(str, nodes))
+        click.echo(f"No answer from node {listed}: who is connected there is missing.", err=True)

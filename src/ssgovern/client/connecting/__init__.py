@@ -1,0 +1,1 @@
+"""The client's session: addresses, connections, the shard map, credentials and retries."""

@@ -1,0 +1,1 @@
+"""Discovery: subscriptions, their feeds from nodes, the cache on disk and the balancer."""

@@ -1,0 +1,118 @@
+"""Finding services: read them once, or follow them.
+
+Knows names and how questions are worded; lists and their sources are `Watches`'.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ssgovern.client import arguments
+from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.following.balancer import Strategy
+from ssgovern.client.following.subscription import PrefixSubscription, Subscription
+from ssgovern.client.following.watches import Watches
+from ssgovern.client.operating.listing import list_services
+from ssgovern.client.values import ServiceSummary
+from ssgovern.model import (
+    DEFAULT_GROUP,
+    Instance,
+    Pattern,
+    ServiceKey,
+    check_name,
+    check_prefix,
+)
+from ssgovern.runtime import Runtime
+from ssgovern.wire.codec import instance_from_wire, key_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+
+class Discovering:
+    """The part of `Registry` that finds services."""
+
+    namespace: str
+    _session: ClientSession
+    _watches: Watches
+    _runtime: Runtime
+    _zone: str
+    _key: Callable[[str, str], ServiceKey]
+    _deadline: Callable[[float | None], float]
+    _seconds: Callable[[float | None], float]
+
+    async def get(
+        self,
+        service: str,
+        *,
+        group: str = DEFAULT_GROUP,
+        stale_ok: bool = False,
+        timeout: float | None = None,
+    ) -> tuple[Instance, ...]:
+        """Read the instances of a service from a node, in the order of their ids.
+
+        The answer is the newest, also while a node fails over; with `stale_ok` any node that
+        has the service may answer, with what it knows. For a list that is there while no node
+        answers, and for one read often: `subscribe`.
+        """
+        key = self._key(service, group)
+        deadline = self._deadline(timeout)
+        request = native_pb2.GetRequest(service=key_to_wire(key), replica_too=stale_ok)
+        kind, answer = MessageType.GET, native_pb2.GetResponse
+        if stale_ok:
+            response = await self._session.read_stale(kind, request, answer, deadline, key)
+        else:
+            response = await self._session.call(
+                kind, request, answer, deadline, repeatable=True, key=key
+            )
+        instances = map(instance_from_wire, response.instances)
+        return tuple(sorted(instances, key=lambda instance: instance.id))
+
+    async def services(
+        self, prefix: str = "", *, group: str | None = None, timeout: float | None = None
+    ) -> list[ServiceSummary]:
+        """List the services that have instances; `group` None: of all groups.
+
+        Read page by page, so it is not the state of one moment. `timeout` is for each page.
+        """
+        check_prefix("prefix", arguments.text("prefix", prefix))
+        if group is not None:
+            check_name("group", arguments.text("group", group))
+        seconds = self._seconds(timeout)
+        return await list_services(self._session, self.namespace, group or "", prefix, seconds)
+
+    def subscribe(
+        self,
+        service: str,
+        *,
+        group: str = DEFAULT_GROUP,
+        strategy: Strategy | str = Strategy.WEIGHTED_RANDOM,
+        zone: str | None = None,
+        timeout: float | None = None,
+    ) -> Subscription:
+        """Follow a service: `async with` it. The service need not exist yet.
+
+        Many subscriptions to one service share what the node sends.
+        """
+        self._session.check_started()
+        return Subscription(
+            self._watches,
+            self._key(service, group),
+            self._runtime,
+            timeout_s=self._seconds(timeout),
+            zone=self._zone if zone is None else arguments.text("zone", zone),
+            strategy=arguments.choice("strategy", Strategy, strategy),
+        )
+
+    def subscribe_prefix(
+        self, prefix: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
+    ) -> PrefixSubscription:
+        """Follow all services of a group whose names start with a prefix; empty: all."""
+        self._session.check_started()
+        check_name("group", arguments.text("group", group))
+        check_prefix("prefix", arguments.text("prefix", prefix))
+        return PrefixSubscription(
+            self._watches,
+            Pattern(self.namespace, group, prefix),
+            self._runtime,
+            timeout_s=self._seconds(timeout),
+        )

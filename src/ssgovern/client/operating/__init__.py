@@ -1,0 +1,1 @@
+"""Requests of operators: lists, sessions, events, audit, access and cluster changes."""

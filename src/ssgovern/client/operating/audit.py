@@ -1,0 +1,169 @@
+"""The audit of a cluster: what its nodes wrote down, put together, in pages from the newest on.
+
+Every node answers for itself, and numbers its own entries. Invariants: by the pages of one walk
+each entry that was there at its beginning is told once, whatever the clocks of nodes say and
+whatever is written down meanwhile; a node that does not answer is named, and what it has is told
+by a later page if it does then.
+"""
+
+from __future__ import annotations
+
+import heapq
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from ssgovern import limits
+from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.operating.all_nodes import ask_each, ask_node, live_nodes
+from ssgovern.errors import (
+    DeadlineExceededError,
+    InvalidArgumentError,
+    Retry,
+    SsGovernError,
+)
+from ssgovern.model import NodeId
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+_PLACE = re.compile(r"([0-9]{1,10})\.([0-9]{1,19})")
+
+Places = Mapping[int, int]
+"""Of each node, the number below which its entries have not been told yet."""
+
+
+@dataclass(frozen=True, slots=True)
+class AuditPage:
+    """Entries, the newest first; `next_after` empty: these were the last."""
+
+    entries: tuple[native_pb2.AuditEntry, ...]
+    next_after: str = ""
+    failed: tuple[tuple[int, str], ...] = ()
+
+
+async def audit_page(
+    session: ClientSession, *, who: str = "", after: str = "", limit: int, deadline: float
+) -> AuditPage:
+    """Return a page of what all nodes wrote down, or of what somebody did.
+
+    `after`: the `next_after` of the page before. Raises the error of the last node if all failed,
+    InvalidArgumentError for an `after` that no page had.
+    """
+    if not 1 <= limit <= limits.AUDIT_PAGE_MAX:
+        raise InvalidArgumentError(
+            f"limit {limit}: allowed are 1 to {limits.AUDIT_PAGE_MAX}", field="limit"
+        )
+    places = _places(after)
+
+    async def ask(node: NodeId) -> Sequence[native_pb2.AuditEntry]:
+        request = native_pb2.AuditRequest(limit=limit, before=places.get(node, 0), who=who)
+        answer = await ask_node(
+            session, node, MessageType.AUDIT, request, native_pb2.AuditResponse, deadline
+        )
+        return answer.entries
+
+    said, failed = await ask_each(session, ask, deadline)
+    entries, reached, is_more = merged(said, places, limit)
+    return AuditPage(tuple(entries), _text(reached) if is_more else "", failed)
+
+
+def merged(
+    said: Mapping[NodeId, Sequence[native_pb2.AuditEntry]], places: Places, limit: int
+) -> tuple[list[native_pb2.AuditEntry], dict[int, int], bool]:
+    """Return the newest of what nodes said, where each goes on, and whether any may.
+
+    Each said at most `limit` entries, by falling number. Entries of one node stay in the order of
+    their numbers, though its clock may have been set back.
+    """
+    in_time = heapq.merge(
+        *([(each.time_ms, node, each) for each in entries] for node, entries in said.items()),
+        key=lambda each: each[:2],
+        reverse=True,
+    )
+    taken = [(node, entry) for _, node, entry in in_time][:limit]
+    # A node of which nothing is told yet begins below what it writes down from now on.
+    places = {
+        **{node: entries[0].number + 1 if entries else 1 for node, entries in said.items()},
+        **places,
+        **{node: entry.number for node, entry in taken},
+    }
+    total = sum(len(entries) for entries in said.values())
+    is_full = any(len(entries) == limit for entries in said.values())
+    return [entry for _, entry in taken], places, total > limit or is_full
+
+
+class AuditNews:
+    """What is written down from now on, by any node: each entry once.
+
+    A node that does not answer is asked again with the next call, for all that came meanwhile.
+    """
+
+    def __init__(self, session: ClientSession, who: str = "") -> None:
+        self._session = session
+        self._who = who
+        self._told: dict[NodeId, int] = {}
+        self._began_ms = 0
+
+    async def read(self, deadline: float, newest: int = 0) -> list[native_pb2.AuditEntry]:
+        """Return what is new since the last call, the oldest first; at first the `newest` so many.
+
+        Raises what will not get better by asking again.
+        """
+        # Until a node answered, nothing was told.
+        is_first = not self._told
+        if not self._began_ms:
+            self._began_ms = self._session.runtime.wall_ms()
+        found: list[native_pb2.AuditEntry] = []
+        errors: list[SsGovernError] = []
+
+        async def ask(node: NodeId) -> None:
+            is_known = node in self._told
+            try:
+                fresh = await self._behind(node, deadline)
+            except SsGovernError as error:
+                errors.append(error)
+                return
+            # Of a node that came later, what it wrote down before that is no news.
+            since_ms = 0 if is_first or is_known else self._began_ms
+            found.extend(entry for entry in fresh if entry.time_ms >= since_ms)
+
+        nodes = await live_nodes(self._session, deadline)
+        async with TaskGroup() as tasks:
+            for node in nodes:
+                tasks.create_task(ask(node))
+        for error in errors:
+            if error.retry is Retry.NEVER and not isinstance(error, DeadlineExceededError):
+                raise error
+        found.sort(key=lambda each: (each.time_ms, each.node_id, each.number))
+        return found[max(0, len(found) - newest) :] if is_first else found
+
+    async def _behind(self, node: NodeId, deadline: float) -> list[native_pb2.AuditEntry]:
+        told = self._told.get(node)
+        request = native_pb2.AuditRequest(limit=limits.AUDIT_PAGE_MAX, who=self._who)
+        found: list[native_pb2.AuditEntry] = []
+        while True:
+            answer = await ask_node(
+                self._session, node, MessageType.AUDIT, request, native_pb2.AuditResponse, deadline
+            )
+            fresh = [entry for entry in answer.entries if entry.number > (told or 0)]
+            found += fresh
+            if told is None or len(fresh) < limits.AUDIT_PAGE_MAX:
+                break
+            request.before = fresh[-1].number
+        self._told[node] = found[0].number if found else told or 0
+        return found
+
+
+def _text(places: Places) -> str:
+    return "-".join(f"{node}.{number}" for node, number in sorted(places.items()))
+
+
+def _places(text: str) -> dict[int, int]:
+    if not text:
+        return {}
+    found = [_PLACE.fullmatch(part) for part in text.split("-")]
+    places = {int(each[1]): int(each[2]) for each in found if each is not None}
+    if len(places) != len(found) or 0 in places.values():
+        raise InvalidArgumentError(f"{text[:100]!r} is where no page ended", field="after")
+    return places

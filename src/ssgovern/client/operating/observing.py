@@ -1,0 +1,161 @@
+"""What a client asks for people who look on: sessions, and what happened lately.
+
+Every node answers for itself, so all are asked; what each said is put together by `observed`.
+Invariant: a node that does not answer is named with what the others said; only if none answers
+is it an error.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ssgovern import limits
+from ssgovern.client import arguments
+from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.operating.all_nodes import ask_all
+from ssgovern.client.operating.event_feed import EventFeed
+from ssgovern.client.operating.observed import (
+    EventFilter,
+    EventPage,
+    SessionPage,
+    event_of,
+    merged,
+    merged_sessions,
+)
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import Reach, check_name, check_text
+from ssgovern.wire.codec import reach_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+
+class Observing:
+    """The part of `Registry` that is for looking on."""
+
+    namespace: str
+    _reach: Reach | None = None
+    """Of a node that asks for somebody who may not read everything."""
+    _only: EventFilter | None = None
+    """Of a node that asks for a page of its console."""
+    _session: ClientSession
+    _deadline: Callable[[float | None], float]
+
+    async def sessions(
+        self,
+        *,
+        id_prefix: str = "",
+        client_name: str = "",
+        after: str = "",
+        limit: int = limits.SESSIONS_PAGE_MAX,
+        timeout: float | None = None,
+    ) -> SessionPage:
+        """Return a page of the sessions that nodes know, of clients and of leases.
+
+        `client_name`: of clients whose name has this in it. `after`: the `next_after` of the
+        page before. Ids are in hexadecimal. A page may have fewer than `limit` and not be the
+        last.
+        """
+        client_name = arguments.text("client_name", client_name)
+        check_text("client_name", client_name, limits.CLIENT_NAME_BYTES_MAX)
+        limit = arguments.whole("limit", limit)
+        if not 1 <= limit <= limits.SESSIONS_PAGE_MAX:
+            raise InvalidArgumentError(
+                f"limit {limit}: allowed are 1 to {limits.SESSIONS_PAGE_MAX}", field="limit"
+            )
+        request = native_pb2.SessionsRequest(
+            id_prefix=_id_bytes("id_prefix", id_prefix),
+            client_name=client_name,
+            after=_id_bytes("after", after),
+            page_size=limit,
+        )
+        answers, failed = await ask_all(
+            self._session,
+            MessageType.SESSIONS,
+            request,
+            native_pb2.SessionsResponse,
+            self._deadline(timeout),
+        )
+        page = merged_sessions(answers, limit)
+        return SessionPage(page.sessions, page.next_after, page.total, failed)
+
+    async def events(
+        self,
+        service: str = "",
+        *,
+        group: str = "",
+        all_namespaces: bool = False,
+        cluster: bool = False,
+        limit: int = 100,
+        timeout: float | None = None,
+    ) -> EventPage:
+        """Return the newest events that nodes remember, oldest first.
+
+        Of a service, a group, or the namespace; with `cluster` also what was decided about
+        nodes and shards. Nodes remember the last 10,000 changes or so, since their start.
+        """
+        request = self._events_request(service, group, all_namespaces, cluster)
+        limit = arguments.whole("limit", limit)
+        if not 1 <= limit <= limits.EVENTS_PAGE_MAX:
+            raise InvalidArgumentError(
+                f"limit {limit}: allowed are 1 to {limits.EVENTS_PAGE_MAX}", field="limit"
+            )
+        only = self._only
+        if only is not None:
+            request.MergeFrom(only.request())
+        request.newest = True
+        request.limit = limit
+        answers, failed = await ask_all(
+            self._session,
+            MessageType.EVENTS,
+            request,
+            native_pb2.EventsResponse,
+            self._deadline(timeout),
+        )
+        found = merged([event_of(said) for said in answer.events] for answer in answers)
+        if only is not None:
+            found = list(filter(only.matches, found))
+        return EventPage(tuple(found[-limit:]), failed)
+
+    def follow_events(
+        self,
+        service: str = "",
+        *,
+        group: str = "",
+        all_namespaces: bool = False,
+        cluster: bool = False,
+        limit: int = 0,
+    ) -> EventFeed:
+        """Follow what happens: `async with` it and iterate. Begins with the newest `limit`."""
+        request = self._events_request(service, group, all_namespaces, cluster)
+        limit = arguments.whole("limit", limit)
+        if not 0 <= limit <= limits.EVENTS_PAGE_MAX:
+            raise InvalidArgumentError(
+                f"limit {limit}: allowed are 0 to {limits.EVENTS_PAGE_MAX}", field="limit"
+            )
+        self._session.check_started()
+        return EventFeed(self._session, request, limit)
+
+    def _events_request(
+        self, service: str, group: str, all_namespaces: bool, cluster: bool
+    ) -> native_pb2.EventsRequest:
+        for field, name in (("service", service), ("group", group)):
+            if arguments.text(field, name):
+                check_name(field, name)
+        if all_namespaces and (service or group):
+            raise InvalidArgumentError("a service is in one namespace", field="all_namespaces")
+        return native_pb2.EventsRequest(
+            namespace="" if all_namespaces else self.namespace,
+            group=group,
+            service=service,
+            cluster=cluster,
+            reach=reach_to_wire(self._reach),
+        )
+
+
+def _id_bytes(field: str, text: str) -> bytes:
+    try:
+        return bytes.fromhex(arguments.text(field, text))
+    except ValueError:
+        raise InvalidArgumentError(
+            f"{field} {text!r}: ids are hexadecimal, two digits a byte", field=field
+        ) from None

@@ -1,0 +1,1 @@
+"""Registration: keeping instances registered, and draining them."""

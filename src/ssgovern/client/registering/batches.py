@@ -1,0 +1,148 @@
+"""Registering many instances: cut into requests, each to the node that takes it.
+
+Knows batches and outcomes; what an instance has to look like was checked before. Invariants:
+every instance has one outcome, in the order of the caller's; one that is refused does not affect
+the others; what was acknowledged is held from then on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.registering.holdings import Holdings, in_batches, registration
+from ssgovern.errors import (
+    InvalidArgumentError,
+    PermissionDeniedError,
+    RemoteProtocolError,
+    Retry,
+    SsGovernError,
+)
+from ssgovern.model import Instance, NodeId, ServiceKey, ShardId, shard_of
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.codec import error_from_message
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+Wanted = tuple[ServiceKey, Instance]
+Outcome = int | SsGovernError
+"""The revision at which an instance was committed, or why it was not."""
+
+
+class Registering:
+    """One call of `register` or `register_all`."""
+
+    def __init__(self, session: ClientSession, holdings: Holdings) -> None:
+        self._session = session
+        self._holdings = holdings
+        self._by_shard = False
+        """A node takes all of a request or none: a shard that takes nothing must not hold up
+        others."""
+
+    async def register(self, wanted: Sequence[Wanted], deadline: float) -> list[Outcome]:
+        """Register instances; those that may yet be taken are tried until the deadline."""
+        session = self._session
+        outcomes: list[Outcome] = [0] * len(wanted)
+        left = list(range(len(wanted)))
+        tries = session.tries(deadline)
+        while True:
+            await self._round(wanted, left, outcomes, deadline)
+            left = [index for index in left if _may_be_repeated(outcomes[index])]
+            if not left:
+                return outcomes
+            last = outcomes[left[0]]
+            assert isinstance(last, SsGovernError), "only those are left"
+            if not await tries.pause(last):
+                return outcomes
+            self._by_shard = last.retry is Retry.AFTER_REFRESH
+
+    async def _round(
+        self,
+        wanted: Sequence[Wanted],
+        left: list[int],
+        outcomes: list[Outcome],
+        deadline: float,
+    ) -> None:
+        """Try all that are left once, those of different nodes at the same time."""
+        session = self._session
+        if not session.is_connected:
+            try:
+                # Before there is a connection there is no map to go by.
+                await session.connected(deadline)
+            except SsGovernError as error:
+                for index in left:
+                    outcomes[index] = error
+                return
+        if len(left) == 1:
+            node = session.primary_of(wanted[left[0]][0])
+            await self._group(node, wanted, left, outcomes, deadline)
+            return
+        groups: dict[tuple[NodeId, ShardId | None], list[int]] = {}
+        for index in left:
+            key = wanted[index][0]
+            apart = shard_of(*key) if self._by_shard else None
+            groups.setdefault((session.primary_of(key), apart), []).append(index)
+        if len(groups) == 1:
+            for (node, _), indices in groups.items():
+                await self._group(node, wanted, indices, outcomes, deadline)
+            return
+        async with TaskGroup() as tasks:
+            for (node, _), indices in groups.items():
+                tasks.create_task(self._group(node, wanted, indices, outcomes, deadline))
+
+    async def _group(
+        self,
+        node: NodeId,
+        wanted: Sequence[Wanted],
+        indices: list[int],
+        outcomes: list[Outcome],
+        deadline: float,
+    ) -> None:
+        """Try those of one node; 0: nobody takes them at present."""
+        # Made batch by batch: with many, heartbeats would wait for the last.
+        items = (registration(*wanted[index]) for index in indices)
+        answered = 0
+        for batch in in_batches(items):
+            for outcome in await self._batch(node, batch, deadline):
+                index = indices[answered]
+                answered += 1
+                if isinstance(outcome, SsGovernError):
+                    outcomes[index] = outcome
+                else:
+                    outcomes[index] = outcome.revision
+                    self._holdings.hold(*wanted[index])
+                    key = wanted[index][0]
+                    self._session.on_acknowledged(key, outcome.epoch, outcome.revision)
+
+    async def _batch(
+        self, node: NodeId, batch: list[native_pb2.Registration], deadline: float
+    ) -> list[native_pb2.RegisterResult | SsGovernError]:
+        """Return for each registration its result, or its error."""
+        request = native_pb2.RegisterRequest(registrations=batch)
+        kind, answer = MessageType.REGISTER, native_pb2.RegisterResponse
+        try:
+            response = await self._session.ask(node, kind, request, answer, deadline)
+        except SsGovernError as error:
+            refused = isinstance(error, PermissionDeniedError | InvalidArgumentError)
+            if refused and len(batch) > 1:
+                # All of it was refused for what may be one of them, or one that is there twice.
+                half = len(batch) // 2
+                outcomes = await self._batch(node, batch[:half], deadline)
+                return outcomes + await self._batch(node, batch[half:], deadline)
+            return [error] * len(batch)
+        if len(response.results) != len(batch):
+            fault = RemoteProtocolError(
+                f"{len(batch)} registrations were answered by {len(response.results)} results"
+            )
+            return [fault] * len(batch)
+        results: list[native_pb2.RegisterResult | SsGovernError] = [
+            error_from_message(result.error) if result.HasField("error") else result
+            for result in response.results
+        ]
+        if any(isinstance(result, SsGovernError) for result in results):
+            self._session.refresh_after(node, results)
+        return results
+
+
+def _may_be_repeated(outcome: Outcome) -> bool:
+    return isinstance(outcome, SsGovernError) and outcome.retry is not Retry.NEVER

@@ -1,0 +1,331 @@
+"""What this client registered, and whether the nodes still have it.
+
+Two ways to be sure. A node that opened the session anew may know nothing of it: what it lacks of
+its shards is registered again before the node is asked anything else, unless its disk is full. A
+shard that changed its primary is claimed there: the node names what is missing, and only that is
+registered.
+
+Knows no dialling. Invariants: a shard stays due until its present primary answered for it;
+what the caller asked to remove is never registered again, nor what somebody else registered
+since; many clients of one failed node do not claim in the same moment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeAlias
+
+from ssgovern import limits
+from ssgovern.client.connecting.backoff import Backoff
+from ssgovern.client.connecting.links import Link, decode_or_give_up
+from ssgovern.client.connecting.shard_map import ClientMap
+from ssgovern.client.registering.holdings import Holdings, in_batches
+from ssgovern.errors import DeadlineExceededError, ErrorCode, Retry, SsGovernError
+from ssgovern.model import Instance, ServiceKey, ShardId, shard_of
+from ssgovern.runtime import Runtime
+from ssgovern.transport.channel import Channel, ConnectionLostError
+from ssgovern.wire.codec import encode, error_from_message, key_from_wire, key_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+_logger = logging.getLogger("ssgovern.client")
+
+Held: TypeAlias = tuple[ServiceKey, str]
+
+ANSWER_TIMEOUT_S = 10.0
+SPREAD_S = 1.0
+"""Claims of a shard that failed over are made within so long: not all clients at once, and well
+within a session's time to live."""
+RETRY_FIRST_S = 0.05
+RETRY_MOST_S = 1.0
+RESTORE_PATIENCE_S = 2.0
+"""How long a node that takes no registrations is not asked anything else either."""
+TAKEN_PATIENCE_S = 30.0
+"""How long an instance is claimed that somebody else has: who is gone does not have it longer."""
+MOVED = (
+    ErrorCode.SHARD_MOVED,
+    ErrorCode.SHARD_UNAVAILABLE,
+    ErrorCode.OUTCOME_UNKNOWN,
+    ErrorCode.FENCED,
+)
+"""The node, or the shard, is not what we took it for: the map knows better, soon."""
+REFUSED = (ErrorCode.PERMISSION_DENIED, ErrorCode.INVALID_ARGUMENT, ErrorCode.LIMIT_EXCEEDED)
+"""Something in the request is never taken there, and so nothing of it was."""
+
+
+class Claims:
+    """The shards that are due, and what is done about it on a node's connection."""
+
+    def __init__(
+        self,
+        holdings: Callable[[], Holdings],
+        shard_map: ClientMap,
+        runtime: Runtime,
+        want_map: Callable[[], None],
+    ) -> None:
+        self._holdings_of = holdings
+        self._map = shard_map
+        self._runtime = runtime
+        self._want_map = want_map
+        self._due: dict[ShardId, object] = {}
+        """With what made each due: it may become so once more while it is claimed."""
+        self._taken: dict[ShardId, float] = {}
+        """Shards in which somebody else has what is due, and until when it is claimed."""
+        self._known_to = b""
+        """The cluster that had all of it last."""
+
+    def __repr__(self) -> str:
+        return f"<Claims due={list(self._due)}>"
+
+    @property
+    def _holdings(self) -> Holdings:
+        return self._holdings_of()
+
+    def on_led(self, shards: Iterable[ShardId]) -> bool:
+        """Note that shards have another primary or epoch; return whether any is due."""
+        found = [shard for shard in shards if self._holdings.has_shard(shard)]
+        if not self._map.is_single:
+            self._make_due(found)
+        return bool(self._due)
+
+    def due_at(self, link: Link) -> list[ShardId]:
+        """Return the shards that a node is to be asked for."""
+        return [shard for shard in self._due if self._map.primary_of(shard) == link.node_id]
+
+    def _make_due(self, shards: Iterable[ShardId]) -> None:
+        self._due.update(dict.fromkeys(shards, object()))
+
+    def holds_at(self, link: Link) -> bool:
+        """Tell whether anything is held in shards of which a node is primary."""
+        shards = self._holdings.shards()
+        if self._map.is_single:
+            return bool(shards) and (link.node_id in self._map.nodes or not self._map.nodes)
+        return any(self._map.primary_of(shard) == link.node_id for shard in shards)
+
+    # --- on a connection -------------------------------------------------------------------
+
+    async def restore(self, link: Link, channel: Channel, *, resumed: bool) -> None:
+        """Make a node know the session's instances, before it is asked anything else."""
+        shards = [
+            shard
+            for shard in self._holdings.shards()
+            if self._map.is_single or self._map.primary_of(shard) == link.node_id
+        ]
+        if resumed and not self._map.is_single:
+            # It has a session of ours, perhaps an empty one. It may be asked which.
+            self._make_due(shards)
+            return
+        held = self._holdings.ids_in(shards)
+        if held:
+            _logger.info("session is new to %s: registering %d again", link.name, len(held))
+            for shard in shards:
+                self._due.pop(shard, None)
+                self._taken.pop(shard, None)
+            # A full disk may last, and what such a node has can be read all the while.
+            until_s = asyncio.get_running_loop().time() + RESTORE_PATIENCE_S
+            if self._map.is_single and self._map.cluster_id == self._known_to:
+                # It may have lost only a part, and others may have changed the rest since.
+                for claimed in _in_claims(held):
+                    try:
+                        await self._claim_batch(channel, claimed, until_s)
+                    except ConnectionLostError:
+                        raise
+                    except SsGovernError:
+                        # It cannot tell now; it takes registrations as soon as it can.
+                        await self._register(channel, claimed, until_s)
+            else:
+                await self._register(channel, held, until_s)
+        self._known_to = self._map.cluster_id
+
+    async def run(self, link: Link, channel: Channel) -> None:
+        """Claim what is due at a node, as long as there is a connection."""
+        rng = self._runtime.rng
+        backoff = Backoff(rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
+        while True:
+            if not self.due_at(link):
+                link.claims_due.clear()
+                await link.claims_due.wait()
+                await channel.wait_lost(rng.uniform(0.0, SPREAD_S))
+                backoff.reset()
+            shards = self.due_at(link)
+            if shards and not await self._claim(channel, shards):
+                self._want_map()
+                await channel.wait_lost(backoff.next_pause_s())
+
+    async def _claim(self, channel: Channel, shards: list[ShardId]) -> bool:
+        """Claim shards; one by one if the node does not take them together.
+
+        Returns whether none of them is due any more.
+        """
+        due = {shard: self._due.get(shard) for shard in shards}
+        try:
+            for claimed in _in_claims(self._holdings.ids_in(shards)):
+                await self._claim_batch(channel, claimed)
+        except ConnectionLostError:
+            raise
+        except DeadlineExceededError as error:
+            # What else the connection is for goes on: whether it is dead, heartbeats find out.
+            _logger.warning("%s did not answer a claim: %s", channel.peer, error)
+            return False
+        except SsGovernError as error:
+            if error.code not in MOVED and error.retry is not Retry.SAME_NODE:
+                raise
+            if len(shards) == 1 or error.retry is Retry.SAME_NODE:
+                return False
+            settled = [await self._claim(channel, [shard]) for shard in shards]
+            return all(settled)
+        for shard, cause in due.items():
+            # Else it has another primary, or this one could not take what it misses.
+            if self._due.get(shard) is cause:
+                self._due.pop(shard, None)
+                self._taken.pop(shard, None)
+        return not any(shard in self._due for shard in shards)
+
+    async def _claim_batch(
+        self, channel: Channel, claimed: list[Held], until_s: float = math.inf
+    ) -> None:
+        request = native_pb2.ClaimRequest()
+        items: dict[ServiceKey, native_pb2.Claimed] = {}
+        for key, instance_id in claimed:
+            if key not in items:
+                items[key] = request.claimed.add(service=key_to_wire(key))
+            items[key].instance_ids.append(instance_id)
+        deadline = asyncio.get_running_loop().time() + ANSWER_TIMEOUT_S
+        try:
+            body = await channel.request(MessageType.CLAIM, encode(request), deadline)
+        except SsGovernError as error:
+            if error.code is ErrorCode.PERMISSION_DENIED:
+                # What is there stays; what is not could not be registered either.
+                _logger.error("cannot claim what was registered: %s", error)
+                return
+            if error.code is not ErrorCode.UNSUPPORTED_TYPE:
+                raise
+            missing = claimed
+        else:
+            answer = decode_or_give_up(channel, native_pb2.ClaimResponse, body)
+            missing = [
+                (key_from_wire(item.service), instance_id)
+                for item in answer.missing
+                for instance_id in item.instance_ids
+            ]
+        if missing:
+            _logger.info("%s misses %d of ours: registering them again", channel.peer, len(missing))
+            await self._register(channel, missing, until_s)
+
+    async def _register(
+        self, channel: Channel, held: list[Held], until_s: float = math.inf
+    ) -> None:
+        """Register again; what the node cannot take because it is not its own is due, and what
+        it does not take for any other reason until then."""
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(self._runtime.rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
+        try:
+            while (held := await self._register_once(channel, held)) and loop.time() < until_s:
+                await channel.wait_lost(backoff.next_pause_s())
+        except DeadlineExceededError as error:
+            # Writes hang there, as while a disk does. What else the node is for goes on.
+            _logger.warning("%d were not registered again yet: %s", len(held), error)
+        self._make_due(shard_of(*key) for key, _ in held)
+
+    async def _register_once(self, channel: Channel, held: list[Held]) -> list[Held]:
+        """Register some as they are held now; return those to be tried again here."""
+        again: dict[Held, None] = {}
+        sent: dict[Held, Instance] = {}
+        # Made batch by batch: with many, heartbeats would wait for the last.
+        for batch in in_batches(self._holdings.registrations(held, sent)):
+            # What was asked to go since must not come back.
+            wanted = [item for item in batch if self._holdings.held(*_held(item)) is not None]
+            if wanted:
+                again.update(dict.fromkeys(await self._register_batch(channel, wanted)))
+            for each in map(_held, wanted):
+                # A change that was on its way already was undone by this.
+                if self._holdings.held(*each) not in (None, sent[each]):
+                    again[each] = None
+        return list(again)
+
+    async def _register_batch(
+        self, channel: Channel, batch: list[native_pb2.Registration]
+    ) -> list[Held]:
+        for item in batch if self._known_to == self._map.cluster_id else ():
+            # Who registered it since decides what it is: this process may be on its way out. One
+            # that is persistent is there in any case.
+            if not item.instance.persistent:
+                item.condition.none = item.condition.or_joins = True
+        request = native_pb2.RegisterRequest(registrations=batch)
+        deadline = asyncio.get_running_loop().time() + ANSWER_TIMEOUT_S
+        try:
+            body = await channel.request(MessageType.REGISTER, encode(request), deadline)
+        except SsGovernError as error:
+            if self._is_moved(error):
+                self._postpone(batch)
+                return []
+            held = [_held(item) for item in batch]
+            if error.code in REFUSED:
+                return await self._register_apart(channel, held, error)
+            if error.retry is not Retry.SAME_NODE:
+                raise
+            return held
+        response = decode_or_give_up(channel, native_pb2.RegisterResponse, body)
+        refused: list[Held] = []
+        for item, result in zip(batch, response.results, strict=False):
+            if not result.HasField("error"):
+                continue
+            failure = error_from_message(result.error)
+            if failure.code is ErrorCode.REVISION_CONFLICT:
+                self._on_taken(shard_of(*_held(item)[0]))
+            elif failure.retry is Retry.NEVER:
+                _logger.error("cannot register %s again: %s", item.instance.id, failure)
+            elif self._is_moved(failure):
+                self._postpone([item])
+            else:
+                refused.append(_held(item))
+        return refused
+
+    async def _register_apart(
+        self, channel: Channel, held: list[Held], refusal: SsGovernError
+    ) -> list[Held]:
+        """Register what a node takes of a batch that it refused; return what to try again."""
+        if len(held) == 1:
+            _logger.error("cannot register %s again: %s", held[0][1], refusal)
+            return []
+        half = len(held) // 2
+        again = await self._register_once(channel, held[:half])
+        return again + await self._register_once(channel, held[half:])
+
+    def _on_taken(self, shard: ShardId) -> None:
+        """Claim again what is there already: it is ours by now, or of a process that is gone, or
+        of one that registered it later."""
+        now_s = asyncio.get_running_loop().time()
+        if now_s < self._taken.setdefault(shard, now_s + TAKEN_PATIENCE_S):
+            self._make_due([shard])
+
+    def _is_moved(self, error: SsGovernError) -> bool:
+        return error.code in MOVED and not self._map.is_single
+
+    def _postpone(self, batch: list[native_pb2.Registration]) -> None:
+        self._make_due(shard_of(*key_from_wire(item.service)) for item in batch)
+        self._want_map()
+
+
+def _held(item: native_pb2.Registration) -> Held:
+    return key_from_wire(item.service), item.instance.id
+
+
+def _in_claims(held: list[Held]) -> Iterator[list[Held]]:
+    """Cut what is claimed into requests that keep to the limits of count and size."""
+    batch: list[Held] = []
+    chars = 0
+    for key, instance_id in held:
+        item_chars = sum(map(len, key)) + len(instance_id)
+        if batch and (
+            len(batch) >= limits.REGISTER_BATCH_MAX or chars + item_chars > limits.NAMED_CHARS_MAX
+        ):
+            yield batch
+            batch, chars = [], 0
+        batch.append((key, instance_id))
+        chars += item_chars
+    if batch:
+        yield batch

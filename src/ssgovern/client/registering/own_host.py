@@ -1,0 +1,158 @@
+"""Instances whose host this client chose: they follow the machine to its new address.
+
+The host is the address from which this client reaches a node. When the same node is reached from
+another one (DHCP, a VPN, a laptop that woke up elsewhere), each instance is registered there, and
+then what was left at the old address is removed. A host that the caller named never changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import replace
+from typing import Any
+
+from ssgovern.client.connecting.backoff import Backoff
+from ssgovern.client.connecting.shard_map import ClientMap
+from ssgovern.client.registering.holdings import Holdings
+from ssgovern.client.registering.registration import Registration
+from ssgovern.errors import Retry, SsGovernError
+from ssgovern.model import Instance, ServiceKey, instance_id
+from ssgovern.model.hosts import is_loopback
+from ssgovern.runtime import Runtime
+
+_logger = logging.getLogger("ssgovern.client")
+
+RETRY_FIRST_S = 0.1
+RETRY_MOST_S = 5.0
+
+Register = Callable[[ServiceKey, Instance], Awaitable[Registration]]
+Deregister = Callable[[ServiceKey, str], Awaitable[object]]
+
+
+class OwnHost:
+    """The registrations of one client that follow its address."""
+
+    def __init__(
+        self, holdings: Holdings, runtime: Runtime, register: Register, deregister: Deregister
+    ) -> None:
+        self._holdings = holdings
+        self._runtime = runtime
+        self._register = register
+        self._deregister = deregister
+        self._following: dict[tuple[ServiceKey, str], Registration] = {}
+        self._moves: dict[str, str] = {}
+        """Old addresses of this machine, with the address that replaced each."""
+        self._left: dict[tuple[ServiceKey, str], None] = {}
+        """Instances to remove at an old address: they are registered at the new one."""
+        self._tried: dict[tuple[ServiceKey, str], str] = {}
+        """Instances that may be registered anew, and their new ids: no answer has said so yet."""
+        self.task: asyncio.Task[None] | None = None
+
+    def __repr__(self) -> str:
+        return f"<OwnHost following={len(self._following)} moves={self._moves}>"
+
+    def follow(self, registration: Registration) -> None:
+        """Note that the host of a registration was chosen here."""
+        what = registration.key, registration.instance.id
+        self._following[what] = registration
+        # The machine is back where it left an instance that has yet to be removed.
+        self._left.pop(what, None)
+
+    def forget(self, key: ServiceKey, name: str) -> None:
+        """Stop following an instance, which is being deregistered."""
+        self._following.pop((key, name), None)
+        self._leave_tried(key, name, name)
+
+    def on_moved(self, old: str, new: str) -> None:
+        """Register at the new address: a node is reached from there, and not from the old one."""
+        is_running = self.task is not None and not self.task.done()
+        # What is under way may end at the old address, or go there from an older one.
+        if not is_running and all(each.instance.host != old for each in self._following.values()):
+            return
+        if self._moves.get(old) == new:
+            return
+        _logger.warning("this machine is at %s now, and was at %s: registering there", new, old)
+        self._moves = {was: new if at == old else at for was, at in self._moves.items()}
+        self._moves.pop(new, None)
+        self._moves[old] = new
+        if not is_running:
+            loop = asyncio.get_running_loop()
+            self.task = loop.create_task(self._run(), name="ssgovern own address")
+
+    async def _run(self) -> None:
+        backoff = Backoff(self._runtime.rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
+        while True:
+            moving = [
+                what
+                for what, each in self._following.items()
+                if each.instance.host in self._moves or what in self._tried
+            ]
+            if not (moving or self._left):
+                self._moves.clear()
+                return
+            for what in moving:
+                await self._try(self._move(*what), self._following, what)
+            for what in list(self._left):
+                await self._try(self._remove(*what), self._left, what)
+            await asyncio.sleep(backoff.next_pause_s())
+
+    async def _try(
+        self,
+        deed: Coroutine[Any, Any, None],
+        todo: dict[tuple[ServiceKey, str], Any],
+        what: tuple[ServiceKey, str],
+    ) -> None:
+        try:
+            await deed
+        except SsGovernError as error:
+            _logger.info("%s is not at its new address yet: %s", what[1], error)
+            if error.retry is Retry.NEVER:
+                todo.pop(what, None)
+
+    async def _move(self, key: ServiceKey, name: str) -> None:
+        registration = self._following.get((key, name))
+        held = self._holdings.held(key, name)
+        if registration is None or held is None or held.host != registration.instance.host:
+            # Meanwhile it was removed or registered anew, by this client or another.
+            self.forget(key, name)
+            return
+        # Its own host if the machine is back there: an earlier try may have moved it away.
+        host = self._moves.get(held.host, held.host)
+        is_named = name != instance_id(held.host, held.port)
+        moved = replace(held, host=host, id=name if is_named else instance_id(host, held.port))
+        self._leave_tried(key, name, moved.id)
+        self._tried[key, name] = moved.id
+        made = await self._register(key, moved)
+        if (key, name) not in self._following:
+            # Deregistered by the caller, who knew it by its old id.
+            self._left[key, moved.id] = None
+            return
+        self._tried.pop((key, name), None)
+        self.forget(key, name)
+        registration.instance, registration.revision = made.instance, made.revision
+        self.follow(registration)
+        if moved.id != name:
+            self._left[key, name] = None
+
+    def _leave_tried(self, key: ServiceKey, name: str, id_: str) -> None:
+        """Have removed what an earlier try may have registered under neither of these ids."""
+        tried = self._tried.pop((key, name), name)
+        if tried not in (name, id_):
+            self._left[key, tried] = None
+
+    async def _remove(self, key: ServiceKey, name: str) -> None:
+        await self._deregister(key, name)
+        self._left.pop((key, name), None)
+
+
+def why_unreachable(host: str, shard_map: ClientMap) -> str:
+    """Return why callers elsewhere cannot reach an instance, and what to set; empty: they can."""
+    elsewhere = [node for node in shard_map.nodes.values() if not is_loopback(node.address.host)]
+    if shard_map.is_single or not elsewhere or not is_loopback(host):
+        return ""
+    return (
+        f"callers on other machines cannot reach {host}: register with host= and the address "
+        "at which they reach this one"
+    )

@@ -1,0 +1,201 @@
+"""Keeps a program's instance: in traffic while the program takes calls, drained before it ends.
+
+The owner of the program says when it is ready and when it ends; this module makes the registry
+agree. Invariants: if the registry is away, changes are late, and the program never fails; after
+`drain` the instance is not registered again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from logging import INFO, WARNING
+from types import TracebackType
+from typing import Self, TypedDict, Unpack
+
+from ssgovern.client.operating.subscribers import Delivery
+from ssgovern.client.registering.registration import Registration, checked
+from ssgovern.client.registry import Registry
+from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, Status, check_key
+from ssgovern.runtime.tasks import cancelled
+
+DRAIN_S = 5.0
+"""Time for slow subscribers. Docker kills a container 10 s after it asked it to stop."""
+GRACE_S = 1.0
+"""Time for calls that were on their way when the last subscriber knew."""
+_PAUSE_S = 2.0
+_AWAY_S = 2.0
+"""A node that restarts is back by then; the program does not wait longer for it to end."""
+
+
+class Place(TypedDict, total=False):
+    """The arguments of `Registry.register` other than the service, the port and the status."""
+
+    host: str | None
+    instance_id: str | None
+    group: str
+    ephemeral: bool
+    weight: float
+    zone: str | None
+    version: str
+    metadata: Mapping[str, str] | None
+
+
+class Presence:
+    """One instance of a program. `async with` it; leaving it removes the instance.
+
+    `tell` is called with a level of `logging` and a sentence for operators. `listens_at` finds out
+    whether the program can be called at a host of its own machine. Raises the errors that
+    `register` would raise for these values.
+    """
+
+    def __init__(
+        self,
+        registry: Registry,
+        service: str,
+        port: int,
+        tell: Callable[[int, str], None],
+        listens_at: Callable[[str], Awaitable[bool]],
+        **place: Unpack[Place],
+    ) -> None:
+        check_key(ServiceKey(registry.namespace, place.get("group", DEFAULT_GROUP), service))
+        instance = checked(
+            Instance(
+                id=place.get("instance_id") or "",
+                host=place.get("host") or "127.0.0.1",
+                port=port,
+                weight=place.get("weight", 100.0),
+                zone=place.get("zone") or "",
+                version=place.get("version", ""),
+                metadata=place.get("metadata") or {},
+            )
+        )
+        self._registry = registry
+        self._service = service
+        self.port = instance.port
+        self._tell = tell
+        self._place = place
+        self._wanted: Status | None = None
+        self._listens_at = listens_at
+        self._changed = asyncio.Event()
+        self._asking = asyncio.Lock()
+        """Held while a node is asked for something."""
+        self._registration: Registration | None = None
+        self._keeping: asyncio.Task[None] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Presence {self._service} port={self.port} {self._registration!r}>"
+
+    @property
+    def registration(self) -> Registration | None:
+        """The instance as a node acknowledged it; None: it is not registered yet."""
+        return self._registration
+
+    async def __aenter__(self) -> Self:
+        await self._registry.open()
+        self._keeping = asyncio.create_task(self._keep(), name=f"ssgovern {self._service}")
+        return self
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        try:
+            await self._stop_keeping()
+        finally:
+            await self._registry.close()
+
+    def want(self, status: Status) -> None:
+        """Have the instance registered with this status, as soon as a node answers."""
+        self._wanted = status
+        self._changed.set()
+
+    async def drain(self, *, timeout: float = DRAIN_S, grace: float = GRACE_S) -> None:
+        """Take the instance out of traffic; return when no subscriber sends calls to it any more.
+
+        Never raises an error of the registry; `tell` gets what could not be done.
+        """
+        if self._registry.connection.connected:
+            # A node may have registered the instance already, and only its answer says so.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(min(timeout, _AWAY_S)), self._asking:
+                    pass
+        await self._stop_keeping()
+        held = self._registration
+        if held is None:
+            return
+        name = f"{self._service} {held.instance.id}"
+        try:
+            await self._registry.wait_connected(timeout=min(timeout, _AWAY_S))
+        except SsGovernError:
+            self._tell(WARNING, f"the registry is away: subscribers do not know that {name} stops")
+            return
+        try:
+            release = await held.drain(deregister=False, timeout=timeout)
+        except SsGovernError as error:
+            self._tell(WARNING, f"{name} was not drained: {error}")
+            return
+        if release.drained is not None and not release.complete:
+            self._tell(
+                WARNING, f"after {timeout:g} s {_lacking(release.drained)} that {name} stops"
+            )
+        await asyncio.sleep(grace)
+
+    async def _stop_keeping(self) -> None:
+        task, self._keeping = self._keeping, None
+        if task is not None:
+            await cancelled(task)
+
+    async def _keep(self) -> None:
+        """Bring the registry up to date whenever the wanted status changes."""
+        has_failed = False
+        while True:
+            await self._changed.wait()
+            self._changed.clear()
+            assert self._wanted is not None, "it is set before the event"
+            try:
+                async with self._asking:
+                    await self._apply(self._wanted)
+                has_failed = False
+            except SsGovernError as error:
+                if not has_failed:
+                    self._tell(
+                        WARNING,
+                        f"{self._service} is not registered yet, it is tried again: {error}",
+                    )
+                has_failed = True
+                self._changed.set()
+                await asyncio.sleep(_PAUSE_S)
+
+    async def _apply(self, status: Status) -> None:
+        held = self._registration
+        if held is not None:
+            try:
+                await held.update(status=status)
+            except NotFoundError:
+                # An operator removed it. The program's change of status registers it again.
+                held = self._registration = None
+        if held is None:
+            self._registration = held = await self._registry.register(
+                self._service, port=self.port, status=status, **self._place
+            )
+            if not await self._listens_at(held.instance.host):
+                self._tell(
+                    WARNING,
+                    f"callers are sent to {held.instance.address}, and {self._service} does not"
+                    " listen there: let it listen at 0.0.0.0, or say another host",
+                )
+        taking = "takes calls" if status is Status.UP else "is out of traffic"
+        self._tell(INFO, f"{self._service} {held.instance.id} is registered and {taking}")
+
+
+def _lacking(delivery: Delivery) -> str:
+    if not delivery.lacking_total:
+        return "not every node has said that its subscribers know"
+    names = ", ".join(f"{each.client_name} at {each.address}" for each in delivery.lacking[:3])
+    count = delivery.lacking_total
+    return f"{count} subscriber{'' if count == 1 else 's'} ({names}) did not know"

@@ -1,0 +1,1 @@
+"""The parts that only a candidate runs: Raft, founding, and the controller's driver."""

@@ -1,0 +1,539 @@
+"""What a node can be told: one table of keys, with their types, limits and defaults.
+
+The key `session.ttl_ms` is `ttl_ms` under `[session]` in the file, the variable
+`SS_GOVERN_SESSION_TTL_MS` and the flag `--session-ttl-ms`. `ssgovern.node.config.load` reads
+them. Relative paths are relative to the working directory of the process.
+
+Refuses to know how a key is used and where it was said.
+"""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Annotated, Literal, get_args, get_origin
+
+from annotated_types import Ge, Gt, Le
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field
+from pydantic.fields import FieldInfo
+
+from ssgovern import limits
+from ssgovern.node.config import values
+from ssgovern.node.config.topology import (
+    Address,
+    CandidateAddress,
+    is_any,
+    parse_candidates,
+    parse_seeds,
+)
+from ssgovern.replication.messages import ACKS_ALL
+
+ENV_PREFIX = "SS_GOVERN_"
+LISTEN_PORT = 7420
+HTTP_PORT = 7421
+
+COPIES_MAX = 7
+KEYS_ALLOWED = "keys of 64 hexadecimal digits, one a line"
+SECRET_ALLOWED = "16 to 256 letters, digits and signs without spaces; two while it is changed"
+
+
+@dataclass(frozen=True, slots=True)
+class Allowed:
+    """Words for what a key allows, where its type does not say it."""
+
+    text: str
+    several: bool = False
+    """Several may be given, in a list or separated by commas."""
+
+
+def _host_name() -> str:
+    return socket.gethostname()[: limits.CLIENT_NAME_BYTES_MAX] or "node"
+
+
+def numbered_name(node_id: int) -> str:
+    """Return the default name of a node that shares its machine with others."""
+    suffix = f"-{node_id}"
+    return _host_name()[: limits.CLIENT_NAME_BYTES_MAX - len(suffix)] + suffix
+
+
+DirectoryPath = Annotated[str, AfterValidator(values.printable), Allowed("the path of a directory")]
+
+
+class _Section(BaseModel):
+    model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
+
+
+class NodeConfig(_Section):
+    """`[node]`: who this node is."""
+
+    name: Annotated[
+        str,
+        AfterValidator(values.printable),
+        Allowed(f"1 to {limits.CLIENT_NAME_BYTES_MAX} printable characters"),
+        Field(max_length=limits.CLIENT_NAME_BYTES_MAX, description="name for people"),
+    ] = Field(default_factory=_host_name)
+    id: Annotated[int, Field(ge=1, le=2**31 - 1, description="number, unique in the cluster")] = 1
+    zone: Annotated[
+        str,
+        AfterValidator(values.line_or_nothing),
+        Allowed(f"up to {limits.ZONE_BYTES_MAX} printable characters"),
+        Field(
+            max_length=limits.ZONE_BYTES_MAX,
+            description="what fails together with it, a rack or a room: copies go to others",
+        ),
+    ] = ""
+
+
+class _PortSection(_Section):
+    """A section that says where one port is."""
+
+    host: str
+
+    @property
+    def hosts(self) -> tuple[str, ...]:
+        """Each address to listen on."""
+        return tuple(self.host.split(","))
+
+
+class ListenConfig(_PortSection):
+    """`[listen]`: where clients and peers connect to."""
+
+    host: Annotated[
+        str,
+        AfterValidator(values.hosts_to_listen("listen.port")),
+        Allowed("an address or host name of this machine; several with commas", several=True),
+        Field(description="address to listen on, several with commas; :: is all there are"),
+    ] = "127.0.0.1"
+    port: Annotated[int, Field(ge=0, le=65535, description="port; 0 takes any free one")] = (
+        LISTEN_PORT
+    )
+    insecure: Annotated[
+        bool,
+        Field(description="let whoever reaches the node do everything, if nobody is set up"),
+    ] = False
+    advertise: Annotated[
+        str,
+        AfterValidator(values.advertise),
+        Allowed("host:port at which clients and other nodes reach this one"),
+        Field(description="host:port at which others reach this node, if not where it listens"),
+    ] = ""
+
+
+class HttpConfig(_PortSection):
+    """`[http]`: console, open API, metrics and health. On where `load_config` says so."""
+
+    host: Annotated[
+        str,
+        AfterValidator(values.hosts_to_listen("http.port")),
+        Allowed("an address or host name of this machine; several with commas", several=True),
+        Field(description="address to listen on for HTTP, several with commas"),
+    ] = "127.0.0.1"
+    port: Annotated[
+        int,
+        Field(
+            ge=0,
+            le=65535,
+            description="port for HTTP; 0: none. 7421 if the node listens on 7420, else 0",
+        ),
+    ] = 0
+    public_url: Annotated[
+        str,
+        AfterValidator(values.public_url),
+        Allowed("http:// or https://, a host and perhaps a port, and no path"),
+        Field(description="what browsers open for the console, if that is a proxy's address"),
+    ] = ""
+    trusted_proxies: Annotated[
+        str,
+        AfterValidator(values.networks),
+        Allowed("addresses and networks (10.0.0.0/8), separated by commas", several=True),
+        Field(description="proxies whose X-Forwarded-For says who asks"),
+    ] = ""
+
+
+class TlsConfig(_Section):
+    """`[tls]`: one certificate for all ports, and for dialling. Off unless a file is named."""
+
+    cert: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="certificate of this node and its chain, PEM; turns TLS on everywhere"),
+    ] = ""
+    key: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="its key, PEM, not encrypted"),
+    ] = ""
+    ca: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="CA of other nodes' and of clients' certificates, PEM; none: system's"),
+    ] = ""
+    client_auth: Annotated[
+        Literal["none", "optional", "required"],
+        Field(
+            description="who shows a certificate: nobody, other nodes and clients that want to,"
+            " or everybody"
+        ),
+    ] = "none"
+
+
+class ClusterConfig(_Section):
+    """`[cluster]`: which nodes this one belongs together with. Nothing said: it stands alone."""
+
+    candidates: Annotated[
+        str,
+        AfterValidator(values.candidates),
+        Allowed(
+            "id@host:port of each, separated by commas, the same list on every node", several=True
+        ),
+        Field(description="the 1, 3 or 5 nodes that vote: id@host:port,id@host:port"),
+    ] = ""
+    join: Annotated[
+        str,
+        AfterValidator(values.seeds),
+        Allowed("host:port of nodes of the cluster, separated by commas", several=True),
+        Field(description="nodes of a running cluster, for a node that does not vote"),
+    ] = ""
+    # Excluded from every dump and repr: it must not get into logs or onto screens.
+    secret: Annotated[
+        str,
+        AfterValidator(values.secret),
+        Allowed(SECRET_ALLOWED),
+        Field(
+            exclude=True,
+            repr=False,
+            description="what nodes prove to each other; two while it changes, the old one first;"
+            " as a flag, every user of the machine can read it: better cluster.secret_file",
+        ),
+    ] = ""
+    secret_file: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(description="file that holds the secret, and nothing else; read when it changes"),
+    ] = ""
+    copies: Annotated[
+        int,
+        Field(
+            ge=0,
+            le=COPIES_MAX,
+            description="copies of each shard when the cluster is founded; 0: 3 with three"
+            " candidates or more, else 2",
+        ),
+    ] = 0
+    min_in_sync: Annotated[
+        int,
+        Field(
+            ge=0,
+            le=COPIES_MAX,
+            description="copies that must hold a write when the cluster is founded; with fewer,"
+            " writes are refused; 0: 2 with three copies or more, else 1",
+        ),
+    ] = 0
+    acks: Annotated[
+        str,
+        AfterValidator(values.acks),
+        Allowed(f'"all", "primary" or a number of copies from 1 to {COPIES_MAX}'),
+        Field(description="which copies hold a write before it is answered; all: all in sync"),
+    ] = "all"
+
+
+class AccessConfig(_Section):
+    """`[access]`: who may do anything before anybody else is set up."""
+
+    admin_token_hash: Annotated[
+        str,
+        AfterValidator(values.admin_tokens),
+        Allowed(
+            "what `ss-govern access init --cluster` prints, the same on every node", several=True
+        ),
+        Field(description="id and hash of a token that is admin on this node; not the token"),
+    ] = ""
+
+
+class ConfigurationConfig(_Section):
+    """`[config]`: the configuration centre."""
+
+    versions_kept: Annotated[
+        int, Field(ge=1, le=1_000, description="so many versions of an item are kept")
+    ] = 100
+    days_kept: Annotated[
+        int,
+        Field(
+            ge=0,
+            le=3_650,
+            description="and those that were published in so many days, up to 1000; 0: no more",
+        ),
+    ] = 0
+    # Excluded as the secret of the cluster is.
+    keys: Annotated[
+        str,
+        AfterValidator(values.secret_keys),
+        Allowed(KEYS_ALLOWED),
+        Field(
+            exclude=True,
+            repr=False,
+            description="keys for secret items, the same on every node: the first encrypts, all"
+            " decrypt; as a flag, every user of the machine can read them: better config.keys_file",
+        ),
+    ] = ""
+    keys_file: Annotated[
+        str,
+        AfterValidator(values.path_or_nothing),
+        Allowed("the path of a file"),
+        Field(
+            description="file that holds the keys, one a line (`ss-govern config new-key` makes"
+            " it); read when it changes"
+        ),
+    ] = ""
+
+
+class SessionConfig(_Section):
+    """`[session]`: when a silent client is given up."""
+
+    ttl_ms: Annotated[
+        int, Field(ge=1000, le=3_600_000, description="a session silent for so long expires")
+    ] = 5000
+    heartbeat_interval_ms: Annotated[
+        int, Field(ge=100, le=1_800_000, description="how often clients are to send a heartbeat")
+    ] = 1000
+    close_grace_ms: Annotated[
+        int,
+        Field(ge=0, le=3_600_000, description="time to come back after a connection was lost"),
+    ] = 1000
+
+
+class ProtectionConfig(_Section):
+    """`[protection]`: when too many sessions would expire at once."""
+
+    share: Annotated[
+        float, Field(gt=0.0, le=1.0, description="hold back if more than this share would expire")
+    ] = 0.5
+    sessions_min: Annotated[
+        int, Field(ge=1, le=1_000_000, description="never hold back with fewer sessions than this")
+    ] = 32
+    hold_ms: Annotated[
+        int, Field(ge=0, le=3_600_000, description="hold back for at most so long")
+    ] = 30_000
+
+
+class PersistentConfig(_Section):
+    """`[persistent]`: instances that stay without a process."""
+
+    remove_after: Annotated[
+        str,
+        AfterValidator(values.keeping),
+        Allowed('"namespace=7d" or "namespace/service=12h", several with commas', several=True),
+        Field(description="how long instances stay whose process is gone; the first fit counts"),
+    ] = ""
+
+
+class StorageConfig(_Section):
+    """`[storage]`: sizes of the write-ahead log."""
+
+    segment_bytes: Annotated[
+        int, Field(ge=1 << 20, le=1 << 30, description="size at which a new segment is begun")
+    ] = limits.WAL_SEGMENT_BYTES
+    wal_bytes_before_snapshot: Annotated[
+        int, Field(ge=1 << 20, le=1 << 40, description="size of the log that starts snapshots")
+    ] = 4 * limits.WAL_SEGMENT_BYTES
+
+
+class LimitsConfig(_Section):
+    """`[limits]`: what may connect."""
+
+    connections_max: Annotated[int, Field(ge=1, le=1_000_000, description="connections in all")] = (
+        limits.CONNECTIONS_MAX
+    )
+    connections_per_address_max: Annotated[
+        int, Field(ge=1, le=1_000_000, description="connections from one address")
+    ] = 20_000
+
+
+class LogConfig(_Section):
+    """`[log]`: what the node tells operators."""
+
+    style: Annotated[
+        Literal["console", "files", "json"],
+        Field(description="for people, rolling files, or JSON lines on standard error"),
+    ] = "console"
+    dir: Annotated[DirectoryPath, Field(description="where style files writes")] = "ss-govern-log"
+    level: Annotated[
+        Literal["debug", "info", "warning", "error"], Field(description="least level to log")
+    ] = "info"
+    file_bytes: Annotated[
+        int, Field(ge=64 << 10, le=1 << 34, description="size at which a log file is rolled")
+    ] = 64 << 20
+    files_kept: Annotated[
+        int, Field(ge=1, le=1000, description="rolled files kept beside the one being written")
+    ] = 10
+
+
+class ServerConfig(_Section):
+    """Everything a node can be told. Frozen; built by `load_config` or, in tests, by hand."""
+
+    node: NodeConfig = Field(default_factory=NodeConfig)
+    listen: ListenConfig = Field(default_factory=ListenConfig)
+    http: HttpConfig = Field(default_factory=HttpConfig)
+    tls: TlsConfig = Field(default_factory=TlsConfig)
+    cluster: ClusterConfig = Field(default_factory=ClusterConfig)
+    data_dir: Annotated[DirectoryPath, Field(description="where the node keeps its data")] = (
+        "ss-govern-data"
+    )
+    durability: Annotated[
+        str,
+        AfterValidator(values.durability),
+        Allowed('"sync", or "interval(<n>ms)" with n from 1 to 60000'),
+        Field(description="sync before an answer, or at intervals (a crash loses the last one)"),
+    ] = "sync"
+    access: AccessConfig = Field(default_factory=AccessConfig)
+    config: ConfigurationConfig = Field(default_factory=ConfigurationConfig)
+    session: SessionConfig = Field(default_factory=SessionConfig)
+    protection: ProtectionConfig = Field(default_factory=ProtectionConfig)
+    persistent: PersistentConfig = Field(default_factory=PersistentConfig)
+    storage: StorageConfig = Field(default_factory=StorageConfig)
+    limits: LimitsConfig = Field(default_factory=LimitsConfig)
+    log: LogConfig = Field(default_factory=LogConfig)
+
+    @property
+    def durability_interval_ms(self) -> int:
+        """Milliseconds between syncs; 0: every answer waits for its sync."""
+        found = values.DURABILITY.fullmatch(self.durability)
+        return int(found[1]) if found else 0
+
+    @property
+    def is_clustered(self) -> bool:
+        """Whether this node is, or wants to be, one of several."""
+        return bool(self.cluster.candidates or self.cluster.join)
+
+    @property
+    def candidates(self) -> tuple[CandidateAddress, ...]:
+        """The nodes that vote when the cluster is founded, by id. Later its log says who does."""
+        return parse_candidates(self.cluster.candidates)
+
+    @property
+    def is_candidate(self) -> bool:
+        """Whether this node votes when the cluster is founded."""
+        return self._candidate_address is not None
+
+    @property
+    def seeds(self) -> tuple[Address, ...]:
+        """Where other nodes of the cluster may be found: `join`, then the other candidates."""
+        others = (c.address for c in self.candidates if c.node_id != self.node.id)
+        return tuple(dict.fromkeys([*parse_seeds(self.cluster.join), *others]))
+
+    def advertised(self, port: int) -> str:
+        """Return host:port at which others reach this node, which listens on `port`."""
+        if self.listen.advertise:
+            return self.listen.advertise
+        if self._candidate_address is not None:
+            return str(self._candidate_address)
+        hosts = self.listen.hosts
+        return str(Address(next((host for host in hosts if not is_any(host)), hosts[0]), port))
+
+    @property
+    def cluster_secrets(self) -> tuple[bytes, ...]:
+        """What nodes prove to each other, the older one first; empty: nothing, on one machine."""
+        return tuple(map(str.encode, self.cluster.secret.split()))
+
+    @property
+    def admin_tokens(self) -> dict[str, bytes]:
+        """Hashes, by id, of the tokens that are admin on this node."""
+        said = self.access.admin_token_hash
+        pairs = [each.partition(":") for each in said.split(",")] if said else []
+        return {id_: bytes.fromhex(hashed) for id_, _, hashed in pairs}
+
+    @property
+    def copies_at_founding(self) -> int:
+        """Copies of each shard, if this node founds the cluster."""
+        return self.cluster.copies or (3 if len(self.candidates) >= 3 else 2)
+
+    @property
+    def min_in_sync_at_founding(self) -> int:
+        """Copies without which no write is taken, if this node founds the cluster."""
+        return self.cluster.min_in_sync or (2 if self.copies_at_founding >= 3 else 1)
+
+    @property
+    def acks(self) -> int:
+        """How many of the in-sync set hold a write before it is answered; 0: all of it."""
+        words = {"all": ACKS_ALL, "primary": 1}
+        return words[self.cluster.acks] if self.cluster.acks in words else int(self.cluster.acks)
+
+    @property
+    def _candidate_address(self) -> Address | None:
+        mine = (c.address for c in self.candidates if c.node_id == self.node.id)
+        return next(mine, None)
+
+
+# --- the keys ------------------------------------------------------------------------------
+
+
+@dataclass(frozen=True, slots=True)
+class ConfigKey:
+    """One key in its three spellings."""
+
+    name: str
+    kind: type
+    allowed: str
+    description: str
+    default: object
+    choices: tuple[str, ...] = ()
+    """The words that are allowed, if only some are."""
+    several: bool = False
+    """The file may have a list."""
+    is_secret: bool = False
+    """Its value is never shown."""
+
+    @property
+    def variable(self) -> str:
+        """The name in the environment."""
+        return ENV_PREFIX + self.name.replace(".", "_").upper()
+
+    @property
+    def flag(self) -> str:
+        """The option of `ss-govern server`."""
+        return "--" + self.name.replace(".", "-").replace("_", "-")
+
+
+def config_keys() -> tuple[ConfigKey, ...]:
+    """Return all keys, in the order of the example file."""
+    return tuple(_keys_of(ServerConfig, ""))
+
+
+def _keys_of(section: type[BaseModel], prefix: str) -> Iterator[ConfigKey]:
+    for name, field in section.model_fields.items():
+        kind = field.annotation
+        if isinstance(kind, type) and issubclass(kind, BaseModel):
+            yield from _keys_of(kind, f"{prefix}{name}.")
+        else:
+            yield ConfigKey(
+                prefix + name,
+                kind if isinstance(kind, type) else str,
+                _allowed(field),
+                field.description or "",
+                field.get_default(call_default_factory=True, validated_data={}),
+                get_args(field.annotation) if get_origin(field.annotation) is Literal else (),
+                any(isinstance(item, Allowed) and item.several for item in field.metadata),
+                is_secret=bool(field.exclude),
+            )
+
+
+def _allowed(field: FieldInfo) -> str:
+    if get_origin(field.annotation) is Literal:
+        *most, last = (f'"{choice}"' for choice in get_args(field.annotation))
+        return f"{', '.join(most)} or {last}"
+    if field.annotation is bool:
+        return "true or false"
+    for item in field.metadata:
+        if isinstance(item, Allowed):
+            return item.text
+    low = next((i.ge for i in field.metadata if isinstance(i, Ge)), None)
+    above = next((i.gt for i in field.metadata if isinstance(i, Gt)), None)
+    high = next(i.le for i in field.metadata if isinstance(i, Le))
+    if low is None:
+        return f"numbers above {above:g} and up to {high:g}"
+    return f"whole numbers from {low} to {high}"

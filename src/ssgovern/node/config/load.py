@@ -1,0 +1,305 @@
+"""Reading the configuration: file, environment and flags, and every fault in them at once.
+
+Flags win over the environment, the environment over the file, the file over the defaults. A
+variable that is set but empty counts as not set. Invariant: either all is valid, or every
+fault is reported, each with its source, key, value and what is allowed.
+"""
+
+from __future__ import annotations
+
+import difflib
+import re
+import tomllib
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from ssgovern.errors import ConfigError
+from ssgovern.node.config.check import ConfigFault, Said, contradictions, fault_of
+from ssgovern.node.config.keys import (
+    ENV_PREFIX,
+    HTTP_PORT,
+    LISTEN_PORT,
+    ConfigKey,
+    ServerConfig,
+    config_keys,
+    numbered_name,
+)
+from ssgovern.node.config.topology import is_loopback
+from ssgovern.node.config.values import BACKSLASHES, as_meant, why_typographic
+from ssgovern.node.membership.cluster_secrets import read_file
+from ssgovern.text import decode_text
+
+DEFAULT_FILE = "ss-govern.toml"
+
+_CLIENT_VARIABLES = frozenset(
+    ENV_PREFIX + name
+    for name in (
+        *("CONFIG", "SERVER", "NAMESPACE", "GROUP", "TIMEOUT", "DEBUG", "CACHE_DIR"),
+        *("FAILPOINTS", "TLS", "TOKEN", "TOKEN_FILE"),
+    )
+)
+"""Variables of the command line and the SDK, which may share the environment with a node."""
+
+_SERVICE_LINK = re.compile(
+    r".*_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$"
+)
+"""What Kubernetes puts into every container beside a Service named `ss-govern…`."""
+_LINKED_PORT = re.compile(r"(tcp|udp|sctp)://")
+"""What `…_PORT` says there: of a Service `ss-govern-http` the variable is that of `http.port`."""
+
+
+class ConfigFaultsError(ConfigError):
+    """All that is wrong in one configuration; `faults` for programs, the message for people."""
+
+    def __init__(self, faults: tuple[ConfigFault, ...]) -> None:
+        head = "1 fault" if len(faults) == 1 else f"{len(faults)} faults"
+        lines = "".join(f"\n  {fault}" for fault in faults)
+        super().__init__(f"{head} in the configuration:{lines}", faults=len(faults))
+        self.faults = faults
+
+
+def load_config(
+    file: Path | None,
+    environ: Mapping[str, str],
+    flags: Mapping[str, str | bool | None],
+) -> ServerConfig:
+    """Return the configuration of a node, or raise ConfigError with every fault found.
+
+    `flags` maps keys (`session.ttl_ms`) to what was given, None for what was not.
+    """
+    keys = {key.name: key for key in config_keys()}
+    faults: list[ConfigFault] = []
+    said: dict[str, Said] = {}
+    if file is not None:
+        said.update(_from_file(file, keys, faults))
+    said.update(_from_environment(environ, keys, faults))
+    for name, value in flags.items():
+        if value is not None:
+            said[name] = Said(value, f"flag {keys[name].flag}")
+
+    said = {name: _meant(item, keys[name]) for name, item in said.items()}
+    for key in keys.values():
+        if key.is_secret:
+            _read_secret(key, keys[f"{key.name}_file"], said, faults)
+    _open_http(said)
+    config, wrong = _validated(said)
+    faults.extend(
+        fault_of(name, said[name], why or f"allowed: {keys[name].allowed}")
+        for name, why in wrong.items()
+    )
+    effective = {
+        name: said.get(name, Said(key.default, "default"))
+        for name, key in keys.items()
+        if name not in wrong
+    }
+    faults.extend(contradictions(effective))
+    if faults or config is None:
+        raise ConfigFaultsError(tuple(faults))
+    if "node.name" not in said and _shares_machine(config):
+        named = config.node.model_copy(update={"name": numbered_name(config.node.id)})
+        config = config.model_copy(update={"node": named})
+    return config
+
+
+def _meant(item: Said, key: ConfigKey) -> Said:
+    """Return a value as its key wants it, whoever said it, if that is what it says."""
+    return Said(
+        as_meant(item.value, key.kind, key.choices, several=key.several, secret=key.is_secret),
+        item.source,
+    )
+
+
+def _shares_machine(config: ServerConfig) -> bool:
+    """Tell whether other nodes of the cluster are on this one's machine: their names differ."""
+    mine = config.advertised(config.listen.port).rpartition(":")[0].strip("[]").lower()
+    others = [seed.folded.host for seed in config.seeds]
+    return mine.removesuffix(".") in others or any(map(is_loopback, others))
+
+
+def _from_file(
+    file: Path, keys: Mapping[str, ConfigKey], faults: list[ConfigFault]
+) -> dict[str, Said]:
+    try:
+        text = decode_text(file.read_bytes())
+    except OSError as error:
+        reason = error.strerror or type(error).__name__
+        faults.append(ConfigFault(str(file), "", None, f"cannot be read: {reason}"))
+        return {}
+    except UnicodeDecodeError as error:
+        problem = f"is not UTF-8 text (byte {error.start}): save it as UTF-8"
+        faults.append(ConfigFault(str(file), "", None, problem))
+        return {}
+    try:
+        tables = tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        problem = f"is not valid TOML: {error}{_cause(text, str(error))}"
+        faults.append(ConfigFault(str(file), "", None, problem))
+        return {}
+
+    lines = _lines_of(text)
+    sections = {name.partition(".")[0] for name in keys if "." in name}
+    said: dict[str, Said] = {}
+    for name, value in _leaves(tables, ""):
+        source = f"{file}:{line}" if (line := _line(name, lines)) else str(file)
+        if name in keys:
+            said[name] = Said(value, source)
+        elif name in sections:
+            if value != {}:
+                faults.append(ConfigFault(source, name, value, f"is a table: write [{name}]"))
+        else:
+            faults.append(ConfigFault(source, name, value, _unknown(name, list(keys))))
+    return said
+
+
+_ERROR_LINE = re.compile(r"at line (\d+)")
+
+
+def _cause(text: str, error: str) -> str:
+    """Name the usual mistake that the line of a fault shows, if it does."""
+    found = _ERROR_LINE.search(error)
+    lines = text.splitlines()
+    line = lines[min(int(found[1]), len(lines)) - 1] if found and lines else ""
+    if "\0" in text:
+        return " (is it UTF-16 without a byte order mark? Save it as UTF-8)"
+    why = why_typographic(line)
+    if not why and "\\" in line and '"' in line:
+        why = BACKSLASHES
+    return f" ({why})" if why else ""
+
+
+def _from_environment(
+    environ: Mapping[str, str], keys: Mapping[str, ConfigKey], faults: list[ConfigFault]
+) -> dict[str, Said]:
+    variables = {key.variable: key for key in keys.values()}
+    said: dict[str, Said] = {}
+    for variable in sorted(environ):
+        text = environ[variable]
+        if not variable.startswith(ENV_PREFIX) or not text:
+            continue
+        key = variables.get(variable)
+        if key is not None:
+            if not (variable.endswith("_PORT") and _LINKED_PORT.match(text)):
+                said[key.name] = Said(text, f"environment {variable}")
+        elif not (
+            variable in _CLIENT_VARIABLES
+            or _SERVICE_LINK.match(variable)
+            or _LINKED_PORT.match(text)
+        ):
+            problem = _unknown(variable, list(variables))
+            faults.append(ConfigFault("environment", variable, text, problem))
+    return said
+
+
+def _read_secret(
+    key: ConfigKey, file: ConfigKey, said: dict[str, Said], faults: list[ConfigFault]
+) -> None:
+    """Take what a secret's file holds as the secret."""
+    item = said.get(file.name)
+    if item is None or not isinstance(item.value, str) or not item.value:
+        return
+    beside = said.get(key.name)
+    if beside is not None and beside.value:
+        problem = f"{key.name} is said as well ({beside.source}): keep one of the two"
+        faults.append(fault_of(file.name, item, problem))
+        return
+    try:
+        secret = read_file(item.value)
+    except OSError as error:
+        reason = error.strerror or type(error).__name__
+        faults.append(fault_of(file.name, item, f"cannot be read: {reason}"))
+    except (UnicodeDecodeError, ValueError):
+        faults.append(fault_of(file.name, item, f"holds other than {key.allowed}"))
+    else:
+        # An empty file is a secret that is wrong, not one that is not there.
+        said[key.name] = Said(secret or " ", f"{item.source}: {item.value}")
+
+
+def _open_http(said: dict[str, Said]) -> None:
+    """Give HTTP its usual port where the native one is the usual one.
+
+    Whoever chose another may run several nodes on one machine: the port beside it may be the
+    next node's.
+    """
+    native = said.get("listen.port")
+    if "http.port" not in said and (native is None or native.value == LISTEN_PORT):
+        said["http.port"] = Said(HTTP_PORT, "default")
+
+
+def _validated(said: Mapping[str, Said]) -> tuple[ServerConfig | None, dict[str, str]]:
+    """Return the configuration, or the keys that are wrong, each with its mistake if it has a
+    name."""
+    nested: dict[str, object] = {}
+    for name, item in said.items():
+        section, dot, leaf = name.rpartition(".")
+        if dot:
+            table = nested.setdefault(section, {})
+            assert isinstance(table, dict), "sections and keys have different names"
+            table[leaf] = item.value
+        else:
+            nested[name] = item.value
+    try:
+        return ServerConfig.model_validate(nested), {}
+    except ValidationError as error:
+        wrong = {
+            ".".join(map(str, fault["loc"])): str(fault.get("ctx", {}).get("error", ""))
+            for fault in error.errors()
+        }
+        return None, {
+            name: why_typographic(item.value) or wrong[name]
+            for name, item in said.items()
+            if name in wrong
+        }
+
+
+def _unknown(name: str, known: list[str]) -> str:
+    """Say that a key is unknown, and which one may have been meant."""
+    leaf = name.rpartition(".")[2]
+    meant = [key for key in known if key.rpartition(".")[2] == leaf]
+    if len(meant) > 1:
+        meant = difflib.get_close_matches(name, meant, n=1, cutoff=0.7) or meant
+    if not meant:
+        meant = difflib.get_close_matches(name, known, n=1, cutoff=0.7)
+    if not meant:
+        leaves = {key.rpartition(".")[2]: key for key in known}
+        close = difflib.get_close_matches(leaf, list(leaves), n=1, cutoff=0.7)
+        meant = [leaves[found] for found in close]
+    if not meant:
+        return "unknown key; `ss-govern server --help` lists all"
+    return f"unknown key; did you mean {' or '.join(meant)}?"
+
+
+def _leaves(table: Mapping[str, object], prefix: str) -> Iterator[tuple[str, object]]:
+    for name, value in table.items():
+        if isinstance(value, dict) and value:
+            yield from _leaves(value, f"{prefix}{name}.")
+        else:
+            yield prefix + name, value
+
+
+_TABLE_LINE = re.compile(r"\s*\[\[?([^\[\]]+)\]\]?\s*(?:#.*)?")
+_KEY_LINE = re.compile(r"\s*([\w\s.\"'-]+?)\s*=")
+
+
+def _lines_of(text: str) -> dict[str, int]:
+    """Return the line of each key. Good for messages only: it does not know all of TOML."""
+    lines: dict[str, int] = {}
+    table = ""
+    for number, line in enumerate(text.splitlines(), start=1):
+        if found := _TABLE_LINE.fullmatch(line):
+            table = _bare(found[1]) + "."
+            lines.setdefault(table[:-1], number)
+        elif found := _KEY_LINE.match(line):
+            lines.setdefault(table + _bare(found[1]), number)
+    return lines
+
+
+def _bare(dotted: str) -> str:
+    return re.sub(r"[\s\"']", "", dotted)
+
+
+def _line(name: str, lines: Mapping[str, int]) -> int | None:
+    while name not in lines and "." in name:
+        name = name.rpartition(".")[0]
+    return lines.get(name)

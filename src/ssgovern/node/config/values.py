@@ -1,0 +1,214 @@
+"""Converts configuration values from what people write to the one form that a node uses.
+
+Knows types and spellings, and no key and no source. A validator raises ValueError: with words where
+a mistake has a name, else without, and what the key allows says enough. Invariant: free text (a
+name, a path, a secret) is never changed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from ipaddress import ip_network
+
+from ssgovern import text
+from ssgovern.model import Reach, ServiceKey
+from ssgovern.model.hosts import is_url, port_in, without_brackets
+from ssgovern.model.origins import origin_of
+from ssgovern.node.config.topology import parse_address, parse_candidates, parse_seeds
+from ssgovern.service.lost import Keeping
+from ssgovern.transport.handshake import SECRETS_MAX
+
+DURABILITY = re.compile(r"interval\(\s*([0-9]{1,6})\s*ms\s*\)")
+_SECRET = re.compile(r"[!-~]{16,256}")
+_SECRET_KEY = re.compile(r"[0-9a-f]{64}")
+_ADMIN_TOKEN = re.compile(r"[0-9a-z]{1,32}:[0-9a-f]{64}")
+_ACKS = re.compile(r"all|primary|[1-7]")
+_QUOTE = re.compile(r"[“”„‟«»‘’‚‛＂]")
+_SPACE = re.compile(r"[\u00a0\u2000-\u200b\u202f\u3000\ufeff]")
+
+
+def as_meant(
+    value: object, kind: type, choices: Sequence[str], *, several: bool, secret: bool
+) -> object:
+    """Return a value in the type that its key has, if it says one; else as it is.
+
+    `choices`: the words that are allowed, if only some are; `several`: it may be a list.
+    """
+    if several and isinstance(value, list) and all(isinstance(each, str) for each in value):
+        return ",".join(value)
+    if isinstance(value, str):
+        # A Kubernetes secret that was made from a file keeps the newline at its end.
+        value = value.rstrip("\r\n")
+    if secret:
+        return value
+    if isinstance(value, str) and (kind is not str or choices):
+        meant = text.as_meant(bare(value), kind, choices)
+        return value if isinstance(meant, str) and meant not in choices else meant
+    return text.as_meant(value, kind)
+
+
+def bare(text: str) -> str:
+    """Return text without the space around it, nor the quotes that `docker --env-file` leaves."""
+    text = text.strip()
+    if len(text) >= 2 and text[0] == text[-1] and text[0] in "\"'":
+        return text[1:-1].strip()
+    return text
+
+
+def why_typographic(value: object) -> str:
+    """Name a typographic quote or a special space in a value; empty: there is none."""
+    if not isinstance(value, str):
+        return ""
+    if found := _QUOTE.search(value):
+        return f"{found[0]} is a typographic quote, as word processors make them: write \" or '"
+    if found := _SPACE.search(value):
+        code = f"U+{ord(found[0]):04X}"
+        return (
+            f"there is a special space in it ({code}), as copied from a web page: type a plain one"
+        )
+    return ""
+
+
+# --- validators ------------------------------------------------------------------------------
+
+
+def printable(text: str) -> str:
+    """Check a name or a path."""
+    if text and any(sign in text for sign in "\t\n\r\b\f\v"):
+        raise ValueError(BACKSLASHES)
+    if not text or not text.isprintable():
+        raise ValueError
+    return text
+
+
+BACKSLASHES = (
+    "a backslash in double quotes begins an escape, as \\n for a new line: write the path in"
+    " single quotes, or with /"
+)
+
+
+def path_or_nothing(text: str) -> str:
+    """Check a path that may be left out."""
+    return printable(text) if text else ""
+
+
+def line_or_nothing(text: str) -> str:
+    """Check text that may be left out."""
+    if not text.isprintable():
+        raise ValueError
+    return text
+
+
+def hosts_to_listen(port_key: str) -> Callable[[str], str]:
+    """Return what checks the addresses to listen on, whose port is another key's."""
+
+    def hosts(text: str) -> str:
+        found = [without_brackets(each.strip()) for each in bare(text).split(",")]
+        for host in found:
+            if not host or not host.isprintable():
+                raise ValueError
+            if is_url(host):
+                raise ValueError(f"only a host belongs here, its port into {port_key}")
+            if port_in(host):
+                raise ValueError(f"the port belongs into {port_key}")
+            if " " in host or "@" in host or why_typographic(host):
+                raise ValueError
+        return ",".join(dict.fromkeys(found))
+
+    return hosts
+
+
+def public_url(text: str) -> str:
+    """Bring the address of the console to the form in which browsers name it."""
+    return origin_of(text) if text else ""
+
+
+def networks(text: str) -> str:
+    """Check addresses and networks, and join them by commas."""
+    return ",".join(str(ip_network(each.strip())) for each in text.split(",") if each.strip())
+
+
+def durability(text: str) -> str:
+    """Check when a write is synced."""
+    text = bare(text).lower()
+    if text == "sync":
+        return text
+    found = DURABILITY.fullmatch(text)
+    if found is None or not 1 <= int(found[1]) <= 60_000:
+        raise ValueError
+    return f"interval({int(found[1])}ms)"
+
+
+_KEEPING = re.compile(r"([^=\s]+)\s*=\s*([0-9]{1,6})\s*([smhd])")
+_UNIT_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
+
+
+def parse_keeping(text: str) -> tuple[Keeping, ...]:
+    """Return for how long lost instances stay, in the order in which it is said."""
+    found = []
+    for item in filter(None, map(str.strip, text.split(","))):
+        said = _KEEPING.fullmatch(item)
+        parts = said[1].split("/") if said else []
+        if said is None or len(parts) > 3 or not all(parts):
+            raise ValueError(f'"{item}" is not like staging=1d or prod/orders=12h')
+        namespace, *rest = parts
+        *group, service = rest or ["*"]
+        ms = int(said[2]) * _UNIT_MS[said[3]]
+        services = Reach([ServiceKey(namespace, group[0] if group else "*", service)])
+        found.append(Keeping(services, ms))
+    return tuple(found)
+
+
+def keeping(text: str) -> str:
+    """Check how long lost instances are kept."""
+    parse_keeping(text)
+    return text
+
+
+def candidates(text: str) -> str:
+    """Check the candidates."""
+    return ",".join(f"{node}@{address}" for node, address in parse_candidates(bare(text)))
+
+
+def seeds(text: str) -> str:
+    """Check the addresses of nodes to join."""
+    return ",".join(map(str, parse_seeds(bare(text))))
+
+
+def advertise(text: str) -> str:
+    """Check the address at which others reach the node."""
+    return str(parse_address(bare(text))) if text else ""
+
+
+def secret(text: str) -> str:
+    """Check the cluster's secret, or the two while it is changed."""
+    each = dict.fromkeys(text.split())
+    if text and not (0 < len(each) <= SECRETS_MAX and all(map(_SECRET.fullmatch, each))):
+        raise ValueError
+    return " ".join(each)
+
+
+def secret_keys(text: str) -> str:
+    """Check keys for secret items: lines of 64 hexadecimal digits, and of comments."""
+    lines = (line.partition("#")[0] for line in text.splitlines())
+    each = dict.fromkeys(" ".join(lines).replace(",", " ").lower().split())
+    if text and not (each and all(map(_SECRET_KEY.fullmatch, each))):
+        raise ValueError
+    return " ".join(each)
+
+
+def admin_tokens(text: str) -> str:
+    """Check ids and hashes of tokens."""
+    each = [part.strip().lower() for part in bare(text).split(",")] if text else []
+    if not all(map(_ADMIN_TOKEN.fullmatch, each)):
+        raise ValueError
+    return ",".join(each)
+
+
+def acks(text: str) -> str:
+    """Check the number of copies that must have a write."""
+    text = bare(text).lower()
+    if not _ACKS.fullmatch(text):
+        raise ValueError
+    return text

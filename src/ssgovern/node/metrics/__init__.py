@@ -1,0 +1,1 @@
+"""A node's metrics, for Prometheus and for the console's charts."""

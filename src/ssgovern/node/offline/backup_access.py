@@ -1,0 +1,87 @@
+"""Users, tokens and roles in a backup: where a stopped node keeps them, and what a backup holds.
+
+Passwords and tokens are there by their hashes alone, as everywhere. Whatever keeps them from
+being read is said in the backup and keeps nothing else out of it: the instances matter more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ssgovern.controller.access import NOBODY_YET, AccessState
+from ssgovern.controller.access_codec import change_from_wire, change_to_wire
+from ssgovern.errors import (
+    ConfigError,
+    CorruptionError,
+    InvalidArgumentError,
+    StorageFailedError,
+    UnsupportedVersionError,
+)
+from ssgovern.node.access import store as access_store
+from ssgovern.node.membership import identity as identities
+from ssgovern.node.offline.raft_recovery import look_at
+from ssgovern.node.offline.repair import OpenDisk
+from ssgovern.storage.backup import Backup, BackupWriter
+from ssgovern.storage.overlay import OverlayDisk
+from ssgovern.wire.codec import decode, encode
+from ssgovern.wire.pb import access_pb2
+
+
+class AccessFound(NamedTuple):
+    """All users, tokens and roles, or why they are not there."""
+
+    state: AccessState | None
+    missing: str = ""
+    position: tuple[int, int] = (0, 0)
+    """Term and index of the last entry of the metadata log they are from."""
+
+
+async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
+    """Read who may do what from the directory of a node that does not run.
+
+    Nothing in it is changed. `open_disk` opens what is there to be read.
+    """
+    identity = identities.read(open_disk(data_dir))
+    try:
+        if not identity.clustered:
+            return AccessFound(access_store.load(open_disk(data_dir)))
+        if not identity.candidate:
+            return AccessFound(None, "only the directories of candidates have them")
+        known = await look_at(lambda path: OverlayDisk(open_disk(path)), data_dir)
+    except (ConfigError, CorruptionError, StorageFailedError, UnsupportedVersionError) as error:
+        return AccessFound(None, f"they cannot be read: {error.message}")
+    entries = known.recovered.entries
+    term = entries[-1].term if entries else known.recovered.snapshot.term
+    return AccessFound(known.state.access, position=(term, known.index))
+
+
+def latest_of(found: Sequence[AccessFound]) -> AccessFound:
+    """Choose what the furthest metadata log says, of several nodes of one cluster."""
+    there = [each for each in found if each.state is not None]
+    return max(there, key=lambda each: each.position) if there else found[0]
+
+
+async def write_access(writer: BackupWriter, found: AccessFound) -> None:
+    """Add what was found to a backup that has begun."""
+    state = found.state
+    if state is not None:
+        await writer.add_access(
+            encode(change_to_wire(state.whole())),
+            users=len(state.users),
+            tokens=len(state.tokens),
+            roles=len(state.roles),
+        )
+
+
+def access_in(backup: Backup) -> AccessState | None:
+    """Return who may do what as a backup has it; None if it has not. Raises CorruptionError."""
+    encoded = backup.access()
+    if encoded is None:
+        return None
+    try:
+        return NOBODY_YET.changed(change_from_wire(decode(access_pb2.AccessChanged, encoded)))
+    except InvalidArgumentError as error:
+        raise CorruptionError(
+            f"not users, tokens and roles: {error.message}", segment="backup", offset=0, shard=None
+        ) from error

@@ -1,0 +1,1 @@
+"""TLS on a node's ports, and certificates."""

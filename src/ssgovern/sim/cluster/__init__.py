@@ -1,0 +1,1 @@
+"""Simulation of production nodes: scenarios, faults, checkers and planted bugs."""

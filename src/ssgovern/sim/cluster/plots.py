@@ -1,0 +1,384 @@
+"""Plots: short plays of a small cluster, each directed at one situation.
+
+Random seeds meet some situations so rarely that a bug which shows nowhere else hides from
+thousands of them. A plot brings its situation about on purpose: it waits until the cluster is as
+it has to be, does one thing, waits again.
+
+A plot is a generator that yields what it waits for: seconds, or `until(...)`. The cast is one
+shard's primary, its replicas, and the controller; where the founding gave the roles to the wrong
+nodes a plot ends with `UnsuitableError`, and another seed is taken.
+
+Refuses to know verdicts: a plot only demands that it could be played.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ssgovern.sim.cluster.director import Director, Steps, UnsuitableError, if_ever, until
+from ssgovern.sim.cluster.scenario import ClusterScenario, cast_cluster
+from ssgovern.sim.world.process import Process
+
+
+class Plot(NamedTuple):
+    """A cast, and what happens to it."""
+
+    scenario: Callable[[int], ClusterScenario]
+    steps: Callable[[Director], Steps]
+
+
+# --- leases ----------------------------------------------------------------------------------
+
+
+def _primary_cut_off(d: Director) -> Steps:
+    """A primary is cut off from all nodes, not from who reads; others write where its shard went.
+
+    Whatever it answers when another has taken a write may be old.
+    """
+    yield until(d.is_founded)
+    primary = d.primary()
+    if primary is d.controller():
+        raise UnsuitableError
+    yield 3.0
+    writers = d.clients_of("recorder")
+    d.cut(primary, [*d.others(primary), *writers])
+    yield 1.5
+    d.renew(writers)
+    yield until(lambda: d.is_followed(primary))
+    yield 5.0
+    # Their answers are in; what comes now is about the cluster, and they are many.
+    d.dismiss([*d.clients_of("reader"), *writers[1:]])
+
+
+def _back_in_another_session(d: Director) -> Steps:
+    """A primary that was replaced reaches the controller again, and not who replaced it.
+
+    It has a new session and a lease at once, and hears of its successor when its disk lets it.
+    """
+    yield until(d.is_founded)
+    primary, replica, controller = _two_and_a_judge(d)
+    yield 3.0
+    writers = d.clients_of("recorder")
+    d.cut(primary, [replica, controller, *writers])
+    yield 1.5
+    d.renew(writers)
+    yield until(lambda: d.is_followed(primary))
+    yield 3.0
+    d.slow_disk(primary, 1.0, 1.5)
+    d.restore(primary, [controller])
+    yield 5.0
+    d.dismiss([*d.clients_of("reader"), *writers[1:]])
+
+
+def _handed_over_unheard(d: Director) -> Steps:
+    """A primary hands its shard over, and neither its disk nor a link lets it hear that it did."""
+    yield until(d.is_founded)
+    primary, replica, controller = _two_and_a_judge(d)
+    yield 3.0
+    writers = d.clients_of("recorder")
+    for other in (replica, controller):
+        d.slow_wire(other, primary, 5_000.0)
+    d.transfer(replica)
+    yield until(lambda: d.leads(replica))
+    d.cut(primary, [replica, *writers])
+    d.slow_disk(primary, 9.0, 10.0)
+    d.renew(writers)
+    yield 14.0
+    d.dismiss([*d.clients_of("reader"), *writers[1:]])
+
+
+def _readers(seed: int) -> ClusterScenario:
+    kinds = ["recorder"] * 4 + ["reader"] * 4
+    return cast_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.05)
+
+
+# --- in-sync sets ----------------------------------------------------------------------------
+
+
+def _two_and_a_judge(d: Director) -> tuple[Process, Process, Process]:
+    """Return primary and replica of the shard, neither of which is the controller; and that."""
+    controller, primary = d.controller(), d.primary()
+    replica = next(node for node in d.nodes if d.in_sync(node) and node is not primary)
+    if controller in (primary, replica):
+        raise UnsuitableError
+    return primary, replica, controller
+
+
+def _two_copies(seed: int, min_in_sync: int = 1) -> ClusterScenario:
+    kinds = ["recorder"] * 3 + ["reader"] * 3
+    return cast_cluster(seed, kinds, copies=2, min_in_sync=min_in_sync, pace_s=0.1)
+
+
+def _loses_its_replica(d: Director) -> Steps:
+    """A primary loses its only replica, is asked to write, and dies: will the replica follow it?
+
+    With a minimum of two it may: nothing was acknowledged meanwhile. With one it must not.
+    """
+    yield until(d.is_founded)
+    primary, replica, _ = _two_and_a_judge(d)
+    yield 2.0
+    d.cut(primary, [replica])
+    yield until(lambda: not d.in_sync(replica))
+    yield 3.0
+    d.kill(primary)
+    yield if_ever(lambda: d.leads(replica), 10.0)
+    yield 3.0
+
+
+def _alone_among_living(d: Director) -> Steps:
+    """A primary reaches the controller and none of its replicas, which reach each other."""
+    yield until(d.is_founded)
+    # Nodes come one after the other, and shards move until each has its share.
+    yield 3.0
+    alone = d.primary()
+    replicas = [node for node in d.others(alone) if d.in_sync(node)]
+    if d.controller() in (alone, *replicas):
+        raise UnsuitableError
+    d.cut(alone, replicas)
+    yield until(lambda: all(map(d.in_sync, replicas)) and not d.in_sync(alone), 8.0)
+    yield 2.0
+
+
+def _late_replica(d: Director) -> Steps:
+    """A replica comes back, is brought up to date over a slow wire, and loses its primary."""
+    yield until(d.is_founded)
+    primary, replica, _ = _two_and_a_judge(d)
+    yield 2.0
+    d.cut(replica, d.others(replica))
+    yield until(lambda: not d.in_sync(replica))
+    yield 4.0
+    d.slow_wire(primary, replica, 2_000.0)
+    d.restore(replica, d.others(replica))
+    yield if_ever(lambda: d.in_sync(replica), 10.0)
+    d.kill(primary, power=True)
+    yield if_ever(lambda: d.leads(replica), 10.0)
+    yield 3.0
+
+
+def _one_behind(d: Director) -> Steps:
+    """One of two replicas is behind and in sync all the same; the others die, one comes back.
+
+    Who restarted is out of the set, so that the one behind follows: it has all that was committed.
+    """
+    yield until(d.is_founded)
+    yield 2.0
+    primary = d.primary()
+    behind, other = sorted(d.others(primary), key=lambda node: node is not d.controller())
+    d.cut(primary, [behind])
+    yield 1.5
+    d.kill(primary)
+    d.kill(other)
+    yield 0.5
+    d.start(other)
+    yield until(lambda: d.is_followed(primary))
+    yield 3.0
+
+
+# --- disks -----------------------------------------------------------------------------------
+
+
+def _power_cut_of_all(d: Director) -> Steps:
+    """The power fails while slow disks still write what a primary waits for; it stays away."""
+    yield until(d.is_founded)
+    primary = d.primary()
+    replicas = d.others(primary)
+    for replica in replicas:
+        d.slow_disk(replica, 0.3, 0.5)
+    yield 4.0
+    for node in d.nodes:
+        d.kill(node, power=True)
+    yield 0.5
+    for replica in replicas:
+        d.slow_disk(replica, 0.0002, 0.002)
+        d.start(replica)
+    yield until(lambda: d.is_followed(primary))
+    yield 4.0
+
+
+def _three_copies(seed: int, min_in_sync: int = 2) -> ClusterScenario:
+    return cast_cluster(seed, ["recorder"] * 4, copies=3, min_in_sync=min_in_sync, pace_s=0.1)
+
+
+def _five_nodes(seed: int) -> ClusterScenario:
+    return cast_cluster(seed, ["recorder"] * 2, copies=3, min_in_sync=2, pace_s=0.2, others=2)
+
+
+def _stuck_disk(d: Director) -> Steps:
+    """The disk of the controller takes a minute for each write: others decide, and lead."""
+    yield until(d.is_founded)
+    yield 2.0
+    stuck = d.controller()
+    d.slow_disk(stuck, 60.0, 60.0)
+    yield until(lambda: d.controller() is not stuck)
+    yield until(lambda: not d.leads_any(stuck))
+
+
+def _slow_disk(d: Director) -> Steps:
+    """The disk of a primary takes seconds for each write: others lead until it keeps up."""
+    yield until(d.is_founded)
+    yield 2.0
+    slow = d.primary()
+    d.slow_disk(slow, 5.0, 6.0)
+    yield until(lambda: not d.leads_any(slow), 8.0)
+    yield until(lambda: not d.keeps_callers(slow), 1.0)
+    yield 15.0
+    # Between two writes it seems to be well, and must not be back for that.
+    yield until(lambda: not d.in_sync(slow), 0.0)
+    d.slow_disk(slow, 0.0002, 0.002)
+    yield until(lambda: d.in_sync(slow), 45.0)
+
+
+def _stands_still_often(d: Director) -> Steps:
+    """The machine of a primary swaps: it stands still for seconds, works for one, and so on."""
+    yield until(d.is_founded)
+    yield 2.0
+    slow = d.primary()
+    for _ in range(5):
+        slow.pause()
+        yield 4.5
+        slow.resume()
+        yield 1.5
+    for _ in range(2):
+        slow.pause()
+        yield 4.5
+        yield until(lambda: not d.in_sync(slow), 0.0)
+        slow.resume()
+        yield 1.5
+    yield until(lambda: d.in_sync(slow), 45.0)
+
+
+def _full_disks(d: Director) -> Steps:
+    """A node becomes a candidate, which it and all others write down; two have no space for it."""
+    yield until(d.is_founded)
+    yield 2.0
+    newcomer = d.nodes[-1]
+    d.fill_disks(newcomer)
+    d.fill_disks(next(iter(d.others(newcomer, d.controller()))))
+    d.add_candidate(newcomer)
+    yield 5.0
+
+
+def _full_at_start(d: Director) -> Steps:
+    """A candidate and a node that is none are killed, and find no space when they start again."""
+    yield until(d.is_founded)
+    yield 2.0
+    newcomer = d.nodes[-1]
+    killed = [newcomer, d.others(newcomer, d.controller())[0]]
+    for node in killed:
+        d.kill(node)
+        d.fill_disks(node)
+    yield until(lambda: not any(map(d.is_member, killed)))
+    for node in killed:
+        d.start(node)
+    yield until(lambda: all(map(d.is_member, killed)), 20.0)
+    yield 5.0
+
+
+# --- epochs ----------------------------------------------------------------------------------
+
+
+def _slow_beginning(d: Director) -> Steps:
+    """A primary dies before it said how far it committed; who follows is slow to begin."""
+    yield until(d.is_founded)
+    primary, replica, _ = _two_and_a_judge(d)
+    yield 2.0
+    yield until(lambda: d.applied(primary) > d.applied(replica))
+    d.kill(primary)
+    d.slow_disk(replica, 1.5, 2.0)
+    yield until(lambda: d.leads(replica))
+    yield 6.0
+
+
+def _tail_of_an_epoch(d: Director) -> Steps:
+    """A primary cut off is given entries that nobody else has; who follows begins and is idle."""
+    yield until(d.is_founded)
+    yield 2.0
+    old = d.primary()
+    d.cut(old, d.others(old))
+    yield 1.0
+    d.stage.is_writing = False
+    yield until(lambda: d.is_followed(old))
+    yield 4.0
+    d.restore(old, d.others(old))
+    yield 4.0
+
+
+# --- finding the controller ------------------------------------------------------------------
+
+
+def _mute_candidate(d: Director) -> Steps:
+    """A node that is no candidate starts while the first it would ask takes its time."""
+    yield until(d.is_founded)
+    mute, newcomer = d.nodes[0], d.nodes[-1]
+    d.mute(mute)
+    d.kill(newcomer)
+    yield until(lambda: not d.is_member(mute) and not d.is_member(newcomer))
+    d.start(newcomer)
+    yield until(lambda: d.is_member(newcomer), 20.0)
+
+
+def _one_more(seed: int) -> ClusterScenario:
+    kinds = ["recorder"]
+    return cast_cluster(seed, kinds, copies=2, min_in_sync=1, pace_s=0.5, others=1)
+
+
+# --- sessions --------------------------------------------------------------------------------
+
+
+def _session_lost_unnoticed(d: Director) -> Steps:
+    """A client is cut off from the primary until its session ends there, which then dies."""
+    yield until(d.is_founded)
+    primary = d.primary()
+    yield 6.0
+    # Whoever writes finds out what is missing, and repairs it.
+    d.stage.is_writing = False
+    yield 1.0
+    d.cut(primary, d.clients_of("provider"))
+    yield 9.0
+    d.kill(primary)
+    yield until(lambda: d.is_followed(primary))
+    yield 4.0
+
+
+def _sessions_change_hands(d: Director) -> Steps:
+    """The primary of sessions and leases dies, of some not long before they would have ended."""
+    yield until(d.is_founded)
+    primary = d.primary()
+    yield 6.0
+    d.kill(primary)
+    yield until(lambda: d.is_followed(primary))
+    yield 16.0
+
+
+def _keepers(seed: int) -> ClusterScenario:
+    kinds = ["provider"] * 2 + ["lease_keeper"] * 2 + ["recorder"]
+    return cast_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.3, services=4)
+
+
+def _providers(seed: int) -> ClusterScenario:
+    kinds = ["provider"] * 2 + ["recorder"]
+    return cast_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.3, services=4)
+
+
+PLOTS: dict[str, Plot] = {
+    "primary_cut_off": Plot(_readers, _primary_cut_off),
+    "back_in_another_session": Plot(_two_copies, _back_in_another_session),
+    "handed_over_unheard": Plot(_two_copies, _handed_over_unheard),
+    "minimum_not_reached": Plot(lambda seed: _two_copies(seed, 2), _loses_its_replica),
+    "only_copy": Plot(_two_copies, _loses_its_replica),
+    "alone_among_living": Plot(_five_nodes, _alone_among_living),
+    "late_replica": Plot(_two_copies, _late_replica),
+    "one_behind": Plot(lambda seed: _three_copies(seed, 1), _one_behind),
+    "power_cut_of_all": Plot(_three_copies, _power_cut_of_all),
+    "full_disks": Plot(_one_more, _full_disks),
+    "full_at_start": Plot(_one_more, _full_at_start),
+    "stuck_disk": Plot(_three_copies, _stuck_disk),
+    "slow_disk": Plot(_three_copies, _slow_disk),
+    "stands_still_often": Plot(_three_copies, _stands_still_often),
+    "slow_beginning": Plot(_two_copies, _slow_beginning),
+    "tail_of_an_epoch": Plot(_three_copies, _tail_of_an_epoch),
+    "mute_candidate": Plot(_one_more, _mute_candidate),
+    "sessions_change_hands": Plot(_keepers, _sessions_change_hands),
+    "session_lost_unnoticed": Plot(_providers, _session_lost_unnoticed),
+}

@@ -1,0 +1,105 @@
+"""A node that is gone for good with its disk, and the new one that takes its place.
+
+Done as `docs/cluster.md` tells operators to: a node with a new id and an empty data directory
+joins; if the dead one voted, the new one does so in its stead; then the dead one leaves. Nothing
+is copied by hand and no id is used twice.
+
+Invariant: one node of a run is lost at most, and only while others in sync have all that it has
+and a majority votes without it. What more losses may cost is documented, not tested.
+
+If all others lose power before the cluster has noticed, the lost one is formally the last that was
+in sync. Then its shards wait for it in vain, until the operator promotes who has most of them; by
+the invariant above that is everything.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ssgovern.controller.rows import NOBODY
+from ssgovern.controller.state import ClusterState
+from ssgovern.model import ORIGIN, NodeId
+from ssgovern.sim.cluster.checkers import NodeWatch
+from ssgovern.sim.cluster.judge import ClusterJudge
+from ssgovern.sim.cluster.scenario import ClusterScenario, NodePlan, newcomer
+
+_VOTERS_MIN = 3
+
+
+class Step(NamedTuple):
+    """What the operator has to say next: `unclean`, `add`, `remove` or `leave`, and of whom."""
+
+    order: str
+    node: int
+    shard: int = 0
+
+
+class Replacement:
+    """Who was lost, who came instead, and what is left to do."""
+
+    def __init__(
+        self,
+        scenario: ClusterScenario,
+        judge: ClusterJudge,
+        add_node: Callable[[NodePlan], NodeWatch],
+    ) -> None:
+        self._scenario = scenario
+        self._judge = judge
+        self._add_node = add_node
+        self._lost = self._fresh = NodeId(0)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a node was lost and has not left the cluster yet."""
+        return self._lost != 0 and not self.is_done
+
+    @property
+    def is_done(self) -> bool:
+        state = self._judge.newest()
+        return state is not None and self._lost in state.retired
+
+    def begin(self, watch: NodeWatch) -> NodeWatch | None:
+        """Return the new node for one that is about to be lost; None if it cannot be spared."""
+        state, node = self._judge.newest(), watch.plan.number
+        if self._lost or state is None or not _can_spare(state, node):
+            return None
+        fresh = newcomer(self._scenario)
+        self._lost, self._fresh = node, fresh.number
+        return self._add_node(fresh)
+
+    def next_step(self) -> Step | None:
+        """Return what is to be done now; None if nothing is, or the new node is not there yet."""
+        state = self._judge.newest()
+        if state is None or not self._lost:
+            return None
+        if (orphan := self._orphan(state)) is not None:
+            return orphan
+        lost, fresh = state.nodes.get(self._lost), state.nodes.get(self._fresh)
+        if lost is None or fresh is None or not fresh.live:
+            return None
+        if lost.candidate:
+            return Step("remove", lost.id) if fresh.candidate else Step("add", fresh.id)
+        return None if lost.leaving else Step("leave", lost.id)
+
+    def _orphan(self, state: ClusterState) -> Step | None:
+        """Return what to do for a shard that waits in vain, once all other holders are here."""
+        for shard, row in enumerate(state.rows):
+            if row.primary == NOBODY and row.eligible == (self._lost,):
+                others = [node for node in row.holders if node != self._lost]
+                tails = {node: self._judge.tail_of(node, shard) for node in others}
+                if others and None not in tails.values():
+                    best = max(others, key=lambda node: tails[node] or ORIGIN)
+                    return Step("unclean", best, shard)
+        return None
+
+
+def _can_spare(state: ClusterState, node: NodeId) -> bool:
+    """Tell whether all is left without a node: each shard's entries, and who decides."""
+    known = state.nodes.get(node)
+    if known is None or any(other.leaving for other in state.nodes.values()):
+        return False
+    voters = sum(other.candidate for other in state.nodes.values())
+    if known.candidate and voters < _VOTERS_MIN:
+        return False
+    return all(any(other != node for other in row.in_sync) for row in state.rows)

@@ -1,0 +1,1 @@
+"""Random walks over the pure cores of Raft, replication and the controller."""

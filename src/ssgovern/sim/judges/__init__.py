@@ -1,0 +1,1 @@
+"""Judges: they compare what clients observed with what the log committed."""

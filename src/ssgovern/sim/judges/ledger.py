@@ -1,0 +1,431 @@
+"""What the log of a node amounts to, kept by an observer who forgets nothing.
+
+A second, deliberately plain reading of the log: it shares no code with `ssgovern.registry` beyond
+the messages, so that both would have to be wrong in the same way. It outlives every crash of the
+node, and knows the state of every service at every revision that ever was.
+
+Invariant: `entries[i]` is the entry of revision `i + 1`; a service's `versions` rise in revision.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from types import MappingProxyType
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.model import SHARDS, Instance, LogPosition, ServiceKey, Status, shard_of
+from ssgovern.sim.judges.capability import PartLedger, judged
+from ssgovern.wire.codec import instance_from_wire, key_from_wire
+from ssgovern.wire.pb import log_pb2, native_pb2
+
+NO_INSTANCES: Mapping[str, Instance] = MappingProxyType({})
+
+
+class LedgerEntry(NamedTuple):
+    """A committed entry. `when` is world time."""
+
+    epoch: int
+    revision: int
+    body: bytes
+    when: float
+
+    @property
+    def record(self) -> log_pb2.Record:
+        return log_pb2.Record.FromString(self.body)
+
+
+class Owned(NamedTuple):
+    instance: Instance
+    session_id: bytes
+
+
+@dataclass(slots=True)
+class Decided:
+    """What operators decided of an id."""
+
+    out: bool = False
+    weight: float | None = None
+    pairs: dict[str, str] = field(default_factory=dict)
+    removed: set[str] = field(default_factory=set)
+    left_ms: int = 0
+
+    def over(self, instance: Instance) -> Instance:
+        metadata = {k: v for k, v in instance.metadata.items() if k not in self.removed}
+        weight = instance.weight if self.weight is None else self.weight
+        return replace(
+            instance, enabled=not self.out, weight=weight, metadata={**metadata, **self.pairs}
+        )
+
+    def hidden(self, instance: Instance) -> tuple[object, ...]:
+        """Return what the instance says where it does not count: followers are told that, too."""
+        decides_metadata = self.pairs or self.removed
+        return (
+            None if self.weight is None else instance.weight,
+            dict(instance.metadata) if decides_metadata else None,
+        )
+
+
+@dataclass(slots=True)
+class ServiceHistory:
+    """One service: what it is, and what it was at each revision that changed it."""
+
+    now: dict[str, Owned] = field(default_factory=dict)
+    """What followers are told, and whose word that is."""
+    owners: dict[str, list[Owned]] = field(default_factory=dict)
+    """What each owner of an instance registered, oldest first."""
+    decided: dict[str, Decided] = field(default_factory=dict)
+    hidden: dict[str, tuple[object, ...]] = field(default_factory=dict)
+    revisions: list[int] = field(default_factory=list)
+    versions: list[Mapping[str, Instance]] = field(default_factory=list)
+
+    def at(self, revision: int) -> Mapping[str, Instance]:
+        index = bisect_right(self.revisions, revision)
+        return self.versions[index - 1] if index else NO_INSTANCES
+
+    def between(self, first: int, last: int) -> Iterator[Mapping[str, Instance]]:
+        """Yield what it was at `first` and after each change up to `last`."""
+        yield self.at(first)
+        for index in range(bisect_right(self.revisions, first), bisect_right(self.revisions, last)):
+            yield self.versions[index]
+
+
+class ShardLedger:
+    """One shard's committed entries and what they mean."""
+
+    def __init__(self) -> None:
+        self.entries: list[LedgerEntry] = []
+        self.services: dict[ServiceKey, ServiceHistory] = {}
+        self.parts: dict[str, PartLedger] = {}
+        """Of other capabilities."""
+
+    @property
+    def revision(self) -> int:
+        return len(self.entries)
+
+    @property
+    def position(self) -> LogPosition:
+        if not self.entries:
+            return LogPosition(0, 0)
+        return LogPosition(self.entries[-1].epoch, len(self.entries))
+
+    def entry(self, revision: int) -> LedgerEntry | None:
+        return self.entries[revision - 1] if 1 <= revision <= len(self.entries) else None
+
+    def service(self, key: ServiceKey) -> ServiceHistory:
+        history = self.services.get(key)
+        if history is None:
+            history = self.services[key] = ServiceHistory()
+        return history
+
+    def at(self, key: ServiceKey, revision: int) -> Mapping[str, Instance]:
+        history = self.services.get(key)
+        return NO_INSTANCES if history is None else history.at(revision)
+
+    def up_to(self, revision: int) -> ShardLedger:
+        """Return the ledger as it was at a revision."""
+        shorter = ShardLedger()
+        for entry in self.entries[:revision]:
+            shorter.apply(entry)
+        return shorter
+
+    # --- meaning ---------------------------------------------------------------------------
+
+    def apply(self, entry: LedgerEntry) -> log_pb2.Record:
+        assert entry.revision == self.revision + 1, f"{entry} does not follow {self.position!r}"
+        self.entries.append(entry)
+        record = entry.record
+        match record.WhichOneof("change"):
+            case "registered":
+                self._registered(entry.revision, record)
+            case "deregistered":
+                self._deregistered(entry.revision, record)
+            case "updated":
+                self._updated(entry.revision, record)
+            case "session_ended":
+                self._session_ended(entry.revision, record)
+            case "capability":
+                self.part(record.capability.name).apply(entry.revision, record.capability.body)
+            case _:
+                assert record.HasField("epoch_started"), record
+        return record
+
+    def part(self, capability: str) -> PartLedger:
+        """Return what the entries of another capability amount to."""
+        found = self.parts.get(capability)
+        if found is None:
+            found = self.parts[capability] = judged()[capability].ledger()
+        return found
+
+    def _registered(self, revision: int, record: log_pb2.Record) -> None:
+        change = record.registered
+        history = self.service(key_from_wire(change.service))
+        instance = replace(
+            instance_from_wire(change.instance),
+            healthy=True,
+            revision=revision,
+            registered_at_ms=record.time_ms,
+        )
+        name = instance.id
+        there = history.now.get(name)
+        joins = (
+            record.rules > 0
+            and there is not None
+            and there.instance.healthy
+            and (there.instance.host, there.instance.port) == (instance.host, instance.port)
+        )
+        if change.HasField("condition"):
+            comes_back = joins and change.condition.or_joins
+            if not comes_back and not _holds(change.condition, history, name):
+                return
+        decided = history.decided.get(name)
+        if decided is not None:
+            gone_ms = record.time_ms - decided.left_ms if decided.left_ms else 0
+            if record.rules and gone_ms > limits.DECISION_KEPT_MS:
+                del history.decided[name]
+            decided.left_ms = 0
+        mine = Owned(instance, change.session_id)
+        if not joins:
+            history.owners[name] = [mine]
+            self._tell(history, revision, name, always=True)
+            return
+        names_revision = change.HasField("condition") and not change.condition.or_joins
+        if not names_revision and any(_repeats(mine, each) for each in history.owners[name]):
+            return
+        others = [each for each in history.owners[name] if each.session_id != change.session_id]
+        others = others[1 - limits.OWNERS_PER_INSTANCE_MAX :]
+        if change.condition.or_joins:
+            history.owners[name] = [mine, *others]
+        else:
+            history.owners[name] = [*others, mine]
+        self._tell(history, revision, name, always=names_revision)
+
+    def _deregistered(self, revision: int, record: log_pb2.Record) -> None:
+        change = record.deregistered
+        history = self.service(key_from_wire(change.service))
+        name = change.instance_id
+        if name not in history.now or not _may_change(history, change):
+            return
+        if change.any_owner:
+            history.decided.pop(name, None)
+            history.owners[name] = []
+        else:
+            asks = _asks_as(history, name, change.session_id)
+            history.owners[name] = [o for o in history.owners[name] if o.session_id != asks]
+        self._tell(history, revision, name, time_ms=record.time_ms if record.rules else 0)
+
+    def _updated(self, revision: int, record: log_pb2.Record) -> None:
+        change, wanted = record.updated, record.updated.change
+        history = self.service(key_from_wire(change.service))
+        name = change.instance_id
+        if name not in history.now or not _may_change(history, change):
+            return
+        decided = history.decided.setdefault(name, Decided())
+        if wanted.HasField("out_of_service"):
+            decided.out = wanted.out_of_service
+        if wanted.reset:
+            decided.weight, decided.pairs, decided.removed = None, {}, set()
+        owners = history.owners[name]
+        is_owner = any(each.session_id == change.session_id for each in owners)
+        told = history.now[name]
+        has_owner = any(each.session_id for each in owners) or not told.instance.healthy
+        if not is_owner and change.any_owner and record.rules and has_owner:
+            _decide(decided, wanted, told.session_id, owners)
+            wanted = native_pb2.InstanceChange(
+                status=wanted.status if wanted.HasField("status") else None
+            )
+        history.owners[name] = [
+            Owned(replace(patched(each.instance, wanted), revision=revision), each.session_id)
+            if not is_owner or each.session_id == change.session_id
+            else each
+            for each in owners
+        ]
+        asks_as = change.session_id if is_owner else _speaker(history.owners[name]).session_id
+        speaks = _speaker(history.owners[name]).session_id == asks_as
+        self._tell(history, revision, name, always=speaks or change.if_revision > 0)
+
+    def _session_ended(self, revision: int, record: log_pb2.Record) -> None:
+        session_id = record.session_ended.session_id
+        for history in self.services.values():
+            for name, owners in list(history.owners.items()):
+                left = [each for each in owners if each.session_id != session_id]
+                if len(left) == len(owners):
+                    continue
+                [mine] = [each for each in owners if each.session_id == session_id]
+                if not left and not mine.instance.ephemeral:
+                    lost = replace(mine.instance, healthy=False, lease_ms=0)
+                    left = [Owned(lost, b"")]
+                history.owners[name] = left
+                self._tell(history, revision, name, time_ms=record.time_ms if record.rules else 0)
+
+    def _tell(
+        self,
+        history: ServiceHistory,
+        revision: int,
+        name: str,
+        *,
+        always: bool = False,
+        time_ms: int = 0,
+    ) -> None:
+        """Work out what followers are told of an instance now."""
+        decided = history.decided.get(name, Decided())
+        if not history.owners[name]:
+            del history.owners[name], history.now[name]
+            history.hidden.pop(name, None)
+            decided.left_ms = time_ms or decided.left_ms
+            self._note(history, revision)
+            return
+        speaker = _speaker(history.owners[name])
+        told = replace(decided.over(speaker.instance), revision=revision)
+        hidden = decided.hidden(speaker.instance)
+        before = history.now.get(name)
+        if before is not None and not always and hidden == history.hidden[name]:
+            same = replace(
+                before.instance, revision=revision, registered_at_ms=told.registered_at_ms
+            )
+            if same == told:
+                told = before.instance
+        history.now[name], history.hidden[name] = Owned(told, speaker.session_id), hidden
+        own = replace(
+            speaker.instance, revision=told.revision, registered_at_ms=told.registered_at_ms
+        )
+        history.owners[name] = [
+            Owned(own, speaker.session_id) if each is speaker else each
+            for each in history.owners[name]
+        ]
+        if told.revision == revision:
+            self._note(history, revision)
+
+    def _note(self, history: ServiceHistory, revision: int) -> None:
+        version = {name: owned.instance for name, owned in history.now.items()}
+        if history.revisions and history.revisions[-1] == revision:
+            history.versions[-1] = version
+            return
+        history.revisions.append(revision)
+        history.versions.append(version)
+
+
+class Ledger:
+    """All shards, and what was proposed and not yet seen to commit."""
+
+    def __init__(self) -> None:
+        self.shards = [ShardLedger() for _ in range(SHARDS)]
+        self.branches: list[list[ShardLedger]] = [[] for _ in range(SHARDS)]
+        """Per shard, what it was before each loss that its durability allowed."""
+        self.losses = 0
+        self._proposed: dict[tuple[int, int, int], bytes] = {}
+
+    def shard(self, key: ServiceKey) -> ShardLedger:
+        return self.shards[shard_of(*key)]
+
+    def revision(self, key: ServiceKey) -> int:
+        return self.shard(key).revision
+
+    def states_at(self, key: ServiceKey, revision: int) -> Iterator[Mapping[str, Instance]]:
+        """Yield what a service was at a revision: more than one if the log was lost since."""
+        shard = shard_of(*key)
+        for branch in (self.shards[shard], *reversed(self.branches[shard])):
+            if revision <= branch.revision:
+                yield branch.at(key, revision)
+
+    def entries_at(self, shard: int, revision: int) -> Iterator[LedgerEntry]:
+        """Yield the entry of a revision, of this log and of those that were lost."""
+        for branch in (self.shards[shard], *reversed(self.branches[shard])):
+            entry = branch.entry(revision)
+            if entry is not None:
+                yield entry
+
+    def propose(self, shard: int, epoch: int, revision: int, body: bytes) -> None:
+        self._proposed[shard, epoch, revision] = body
+
+    def proposed(self, shard: int, epoch: int, revision: int) -> bytes | None:
+        return self._proposed.get((shard, epoch, revision))
+
+    def withdraw(self, shard: int, epoch: int, revision: int) -> None:
+        self._proposed.pop((shard, epoch, revision), None)
+
+    def lose(self, shard: int, revision: int) -> list[LedgerEntry]:
+        """Forget what follows a revision, as a power cut did; return it."""
+        before = self.shards[shard]
+        self.branches[shard].append(before)
+        self.shards[shard] = before.up_to(revision)
+        self.losses += 1
+        return before.entries[revision:]
+
+    @property
+    def names(self) -> list[ServiceKey]:
+        """All services there ever were."""
+        return [key for shard in self.shards for key in shard.services]
+
+    def services(self) -> Iterator[tuple[ServiceKey, ServiceHistory]]:
+        for shard in self.shards:
+            yield from shard.services.items()
+
+
+def _holds(condition: native_pb2.Condition, history: ServiceHistory, name: str) -> bool:
+    owned = history.now.get(name)
+    if condition.none or owned is None:
+        return condition.none and owned is None
+    return condition.any or condition.revision == owned.instance.revision
+
+
+def _speaker(owners: list[Owned]) -> Owned:
+    up = [each for each in owners if each.instance.status is Status.UP]
+    return (up or owners)[-1]
+
+
+def _asks_as(history: ServiceHistory, name: str, session_id: bytes) -> bytes | None:
+    """Return as which owner a session changes an instance; None: it may not."""
+    owners = [each.session_id for each in history.owners[name]]
+    return next((each for each in (session_id, b"") if each in owners), None)
+
+
+def _may_change(
+    history: ServiceHistory, change: log_pb2.InstanceDeregistered | log_pb2.InstanceUpdated
+) -> bool:
+    name = change.instance_id
+    asks_as = _asks_as(history, name, change.session_id)
+    if asks_as is None and not change.any_owner:
+        return False
+    known = [each for each in history.owners[name] if each.session_id == asks_as]
+    revisions = {each.instance.revision for each in (history.now[name], *known)}
+    return not change.if_revision or change.if_revision in revisions
+
+
+def _decide(
+    decided: Decided, wanted: native_pb2.InstanceChange, speaker: bytes, owners: list[Owned]
+) -> None:
+    [own] = [each.instance.metadata for each in owners if each.session_id == speaker]
+    if wanted.HasField("weight"):
+        decided.weight = wanted.weight
+    if wanted.metadata_clear:
+        decided.pairs, decided.removed = {}, decided.removed | set(own)
+    for name in wanted.metadata_remove:
+        decided.pairs.pop(name, None)
+        if name in own:
+            decided.removed.add(name)
+    for name, value in wanted.metadata_set.items():
+        decided.pairs[name] = value
+        decided.removed.discard(name)
+
+
+def _repeats(owned: Owned, before: Owned) -> bool:
+    """Whether an owner registers what it had registered before."""
+    said, had = owned.instance, before.instance
+    had = replace(had, revision=said.revision, registered_at_ms=said.registered_at_ms)
+    return (owned.session_id, said) == (before.session_id, had)
+
+
+def patched(instance: Instance, wanted: native_pb2.InstanceChange) -> Instance:
+    """Return an instance with the changes an update asks for."""
+    metadata = {} if wanted.metadata_clear else dict(instance.metadata)
+    for name in wanted.metadata_remove:
+        metadata.pop(name, None)
+    metadata.update(wanted.metadata_set)
+    if wanted.HasField("weight"):
+        instance = replace(instance, weight=wanted.weight)
+    if wanted.HasField("status"):
+        instance = replace(instance, status=Status(wanted.status))
+    return replace(instance, metadata=metadata)

@@ -1,0 +1,1 @@
+"""Crash fuzz of the WAL and the snapshots."""

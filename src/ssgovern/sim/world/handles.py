@@ -1,0 +1,64 @@
+"""What a simulated loop has to run: asyncio's handles, without what its debug mode costs.
+
+More than half of what a simulation does is to make and run these.
+"""
+
+from __future__ import annotations
+
+from asyncio import Handle, TimerHandle
+from collections.abc import Callable
+from contextvars import Context, copy_context
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ssgovern.sim.world.loop_network import LoopNetwork
+
+
+class SimHandle(Handle):
+    """A callback that waits for its turn."""
+
+    __slots__ = ()
+
+    _callback: Callable[..., object]
+    _context: Context
+
+    def __init__(
+        self,
+        callback: Callable[..., object],
+        args: tuple[object, ...],
+        loop: LoopNetwork,
+        context: Context | None,
+    ) -> None:
+        self._callback = callback
+        self._args = args
+        self._loop = loop
+        self._context = copy_context() if context is None else context
+        self._cancelled = False
+        self._repr = self._source_traceback = None
+
+    def cancel(self) -> None:
+        self._cancelled = True
+        self._callback = self._args = None  # type: ignore[assignment]
+
+
+class SimTimer(SimHandle, TimerHandle):
+    """A callback that waits for a moment."""
+
+    __slots__ = ()
+
+    def __init__(
+        self,
+        when: float,
+        callback: Callable[..., object],
+        args: tuple[object, ...],
+        loop: LoopNetwork,
+        context: Context | None,
+    ) -> None:
+        SimHandle.__init__(self, callback, args, loop, context)
+        self._when = when
+        self._scheduled = False
+
+    def cancel(self) -> None:
+        if not self._cancelled:
+            self._loop.on_timer_cancelled()
+            SimHandle.cancel(self)
