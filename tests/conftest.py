@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gc
 import os
+import sys
 import threading
 from collections.abc import Generator, Iterator
 from typing import TypeVar
@@ -12,8 +13,12 @@ from typing import TypeVar
 import pytest
 from hypothesis import HealthCheck, settings
 
-# One profile for everyone: the same examples in every run, none of them judged by the clock of
-# a machine that is shared.
+# Many container images turn the bytecode cache off. Every node and command that a test starts
+# would then compile the whole package again, which more than doubles its start-up time.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
+
+# The same examples in every run, and no deadlines, which a busy machine would miss.
 settings.register_profile(
     "steady",
     deadline=None,
