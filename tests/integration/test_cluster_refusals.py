@@ -415,7 +415,7 @@ def test_a_peer_that_stops_reading(home: Home) -> None:
         channel.transport.pause_reading()
         fetch = encode_checked_frame(Kind.REQUEST, MessageType.METADATA_FETCH, 1, b"")
         async with asyncio.timeout(SAID_S_MAX):
-            while "it reads nothing of its answers" not in node.said():
+            while "it is not reading its responses" not in node.said():
                 channel.send(fetch * 200)
                 await asyncio.sleep(0.02)
         channel.abort()

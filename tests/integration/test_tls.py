@@ -224,7 +224,7 @@ def test_a_cluster_links_with_certificates_and_survives_a_killed_node(
 async def no_peer_without_certificate(papers: Papers, cluster: Cluster) -> None:
     channel = await dialled(cluster.nodes[1].address, papers.dialler())
     hello = peer_pb2.PeerHelloRequest(node_id=9, nonce=bytes(32))
-    with pytest.raises(PeerRefusedError, match="wants to see a certificate"):
+    with pytest.raises(PeerRefusedError, match="requires a certificate"):
         await asked(channel, MessageType.PEER_HELLO, encode(hello))
     channel.abort()
     await channel.wait_lost()

@@ -289,7 +289,7 @@ def test_strangers_that_wait_make_room_for_nodes() -> None:
         nodes.add(5, {2: f"n2:{PORT}"})
         nodes.run(3.0)
         five = nodes.posts[5]
-        assert "as many connections of other nodes as it may" in five.links.failure(TWO)
+        assert "at its limit of peer connections" in five.links.failure(TWO)
         assert five.links.refusal(TWO) == ""
         nodes.processes[4].kill()
         nodes.until(lambda: five.links.is_open(TWO), 0.5)

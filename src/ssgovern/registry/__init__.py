@@ -1,1 +1,1 @@
-"""The meaning of a shard's log: services, instances, sessions, subscriptions. Pure."""
+"""The state machine of a shard's log: services, instances, sessions, subscriptions. Pure."""

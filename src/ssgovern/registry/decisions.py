@@ -15,27 +15,27 @@ from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 
 
 class OperatorDecision(NamedTuple):
-    """What operators decided about an id. It holds for every owner."""
+    """Operator settings for one instance id. They apply whichever owner registers it."""
 
     out_of_service: bool = False
     weight: float | None = None
     metadata_set: tuple[tuple[str, str], ...] = ()
     metadata_removed: tuple[str, ...] = ()
     left_ms: int = 0
-    """When the last owner left the instance; 0: it has an owner, or the time was not noted."""
+    """When the last owner left; 0 if the instance has an owner or the time was not recorded."""
 
     @property
     def changes_document(self) -> bool:
-        """Whether it changes fields of the document, and not only the switch."""
+        """Whether the decision sets weight or metadata, not just `out_of_service`."""
         return self.weight is not None or bool(self.metadata_set or self.metadata_removed)
 
     @property
     def is_empty(self) -> bool:
-        """Whether it decides nothing any more."""
+        """Whether the decision has no effect."""
         return not self.out_of_service and not self.changes_document
 
     def has_lapsed(self, time_ms: int) -> bool:
-        """Whether the last owner left so long ago that the id now means another instance."""
+        """Whether the decision has expired: the last owner left over `DECISION_KEPT_MS` ago."""
         return self.left_ms > 0 and time_ms - self.left_ms > limits.DECISION_KEPT_MS
 
 
@@ -86,8 +86,8 @@ def decide(
     most = limits.METADATA_PAIRS_MAX
     if len(document.metadata.keys() - removed.keys() | pairs.keys()) > most or len(removed) > most:
         return LimitExceededError(
-            f"more than {most} metadata pairs, or as many that operators removed: "
-            "reset the instance, or remove others first",
+            f"more than {most} metadata pairs, or more than {most} keys removed by operators: "
+            "reset the instance, or remove some pairs first",
             field="metadata",
             limit=most,
         )
@@ -108,7 +108,7 @@ def decide(
 
 
 def decision_to_wire(instance_id: str, decision: OperatorDecision) -> log_pb2.Decision:
-    """Return a decision as snapshots keep it."""
+    """Convert a decision to its snapshot form."""
     return log_pb2.Decision(
         instance_id=instance_id,
         out_of_service=decision.out_of_service,

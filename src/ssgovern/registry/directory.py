@@ -1,8 +1,8 @@
-"""All services of a node that have instances, in the order of their names.
+"""A sorted index of a node's services that have instances.
 
-Pure. For listing by pages and for patterns; one per node, over all its shards. Who may read some
-services is told from a part of it, in which there are no others: none of them makes a page short,
-or is named as the place where the next begins.
+Pure. There is one per node, across all its shards, for paged listings and patterns. A client with
+restricted read access is served from a filtered copy, so hidden services neither shorten a page nor
+leak through a page token.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ssgovern.model import Pattern, Reach, ServiceKey
 
 
 class Directory:
-    """A sorted list of keys; adding and removing costs one move of memory."""
+    """A sorted list of keys; an insertion or removal costs one memmove."""
 
     def __init__(self) -> None:
         self._keys: list[ServiceKey] = []
@@ -26,15 +26,15 @@ class Directory:
         return len(self._keys)
 
     def fill(self, keys: Iterable[ServiceKey]) -> None:
-        """Start from these keys, after recovery."""
+        """Replace all keys, after recovery."""
         self._keys = sorted(keys)
         self._parts.clear()
 
     def part(self, reach: Reach | None) -> Directory:
-        """Return the directory of the services within a reach; None: this one.
+        """Return the directory filtered by `reach`, or this one if `reach` is None.
 
-        It is kept and follows this one, so that all keys are looked at once and not for each
-        page. The one that was not asked for longest goes first.
+        Filtered copies are cached (LRU) and kept up to date, so the keys are scanned once rather
+        than for every page.
         """
         if reach is None:
             return self
@@ -48,13 +48,13 @@ class Directory:
         return part
 
     def add(self, key: ServiceKey) -> None:
-        """Add a key that is not there."""
+        """Add a new key."""
         insort(self._keys, key)
         for part in self._parts_of(key):
             part.add(key)
 
     def remove(self, key: ServiceKey) -> None:
-        """Remove a key that is there."""
+        """Remove an existing key."""
         index = bisect_left(self._keys, key)
         assert self._keys[index] == key, f"{key} is not in the directory"
         del self._keys[index]
@@ -65,13 +65,13 @@ class Directory:
         return (part for reach, part in self._parts.items() if reach.matches(key))
 
     def replace(self, gone: Iterable[ServiceKey], come: Iterable[ServiceKey]) -> None:
-        """Remove keys that are there and add keys that then are not, many at once.
+        """Remove existing keys, then add new ones, in bulk.
 
-        Costs a search for each, and one move of memory.
+        Costs one binary search per key and one copy of the list.
         """
         comes = dict.fromkeys(gone, False)
         for key in come:
-            # One that was to go stays.
+            # A key that is both removed and added stays.
             if comes.pop(key, True):
                 comes[key] = True
         keys, at = self._keys, 0
@@ -96,12 +96,12 @@ class Directory:
             yield keys[index]
 
     def namespaces(self, prefix: str, after: str) -> Iterator[str]:
-        """Yield the namespaces behind `after` that start with a prefix.
+        """Yield the namespaces after `after` that start with `prefix`.
 
-        Costs a search for each. The directory must not change meanwhile.
+        Costs one binary search per namespace. The directory must not change meanwhile.
         """
         keys = self._keys
-        # No name has a "\0" in it: this is the first key behind a namespace.
+        # Names never contain "\0", so appending it gives the smallest key after a namespace.
         start = max(prefix, f"{after}\0") if after else prefix
         while (index := bisect_left(keys, ServiceKey(start, "", ""))) < len(keys):
             namespace = keys[index].namespace

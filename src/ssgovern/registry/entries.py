@@ -19,10 +19,10 @@ NO_SESSION = SessionId(b"")
 
 
 class StoredInstance:
-    """One registered instance. Never changed once made, so that snapshots may share it.
+    """One registered instance. Immutable, so that snapshots can share it.
 
-    It names its service and does not refer to it: a state that is replaced has to go by itself,
-    as nobody looks for circles among what lives long.
+    It holds its service's key instead of a reference, to avoid a cycle: the garbage collector does
+    not scan long-lived objects, so reference counting alone must free a replaced state.
     """
 
     __slots__ = (
@@ -53,10 +53,10 @@ class StoredInstance:
         self.persistent = persistent
         self.available = available
         self.lease_ms = lease_ms
-        """Time to live if its session is a lease; 0: it is a client's, or there is none."""
+        """TTL of the owning lease; 0 if the owner is a client session or there is no owner."""
 
     def __repr__(self) -> str:
-        return f"<Entry {self.key} {self.id}>"
+        return f"<StoredInstance {self.key} {self.id}>"
 
 
 class Service(Topic[StoredInstance]):
@@ -67,15 +67,17 @@ class Service(Topic[StoredInstance]):
     def __init__(self, key: ServiceKey) -> None:
         super().__init__(key)
         self.instances = self.documents
-        """What followers are told, by its name here."""
+        """Alias of `documents`: the instances as subscribers see them."""
         self.available = 0
         self.size_bytes = 0
-        """Of its instances, as each of their owners registered them."""
+        """Encoded size of all instances, counting each owner's registration."""
         self.owners: dict[str, tuple[StoredInstance, ...]] = {}
-        """What each owner registered, oldest first, of the instances that have several. The one
-        in `instances` is among them, and is what followers are told."""
+        """For instances with several owners: each owner's registration, oldest first.
+
+        Subscribers see the one that is also in `instances`.
+        """
         self.decisions: dict[str, OperatorDecision] = {}
-        """What operators decided, by instance id, registered or not."""
+        """Operator decisions by instance id, including ids that are not registered."""
 
     def __repr__(self) -> str:
         return f"<Service {self.key} instances={len(self.instances)} revision={self.revision}>"
@@ -85,22 +87,22 @@ class Service(Topic[StoredInstance]):
         return bool(self.instances or self.history or self.decisions)
 
     def owners_of(self, entry: StoredInstance) -> tuple[StoredInstance, ...]:
-        """Return what each owner of an instance registered, oldest first."""
+        """Return each owner's registration of an instance, oldest first."""
         return self.owners.get(entry.id, (entry,))
 
     def bytes_of(self, entry: StoredInstance) -> int:
-        """Return how much of `size_bytes` is of an instance."""
+        """Return an instance's share of `size_bytes`."""
         if entry.id not in self.owners:
             return len(entry.encoded)
         return sum(len(each.encoded) for each in self.owners[entry.id])
 
     def is_owner(self, session_id: SessionId, instance_id: str) -> bool:
-        """Tell whether a session keeps an instance."""
+        """Whether a session is one of an instance's owners."""
         entry = self.instances.get(instance_id)
         return entry is not None and owned_by(session_id, self.owners_of(entry)) is not None
 
     def decision_at(self, instance_id: str, time_ms: int) -> OperatorDecision | None:
-        """Return what was decided of an id that is registered now, if not too long ago."""
+        """Return the decision for an id that is being registered; drop it if it has expired."""
         decision = self.decisions.get(instance_id)
         if decision is not None and decision.has_lapsed(time_ms):
             del self.decisions[instance_id]
@@ -110,19 +112,19 @@ class Service(Topic[StoredInstance]):
         return decision
 
     def note_decision(self, instance_id: str, decision: OperatorDecision) -> SsGovernError | None:
-        """Keep the decision about an id, or return an error."""
+        """Store the decision for an id, or return an error if the service has too many."""
         decisions = self.decisions
         if decision.is_empty:
             decisions.pop(instance_id, None)
             return None
         most = limits.ADMIN_STATES_PER_SERVICE_MAX
         if instance_id not in decisions and len(decisions) >= most:
-            # Nobody takes back the decision about an instance that was drained for good.
+            # Evict the decision of an unregistered instance: operators never undo a final drain.
             gone = next((name for name in decisions if name not in self.instances), None)
             if gone is None:
                 return LimitExceededError(
-                    f"operators have decided of {most} instances of the service, which is as "
-                    "many as are remembered: reset or enable some first",
+                    f"the service already has the maximum of {most} instances with operator "
+                    "decisions: reset or enable some first",
                     limit=most,
                 )
             del decisions[gone]
@@ -155,7 +157,7 @@ def is_available(instance: model_pb2.Instance) -> bool:
 
 
 def own_document(entry: StoredInstance) -> model_pb2.Instance:
-    """Return an instance as its owner says it is, without what operators decided."""
+    """Return an instance as its owner registered it, without operator decisions."""
     return undecided(model_pb2.Instance.FromString(entry.encoded))
 
 
@@ -174,7 +176,7 @@ def undecided(instance: model_pb2.Instance) -> model_pb2.Instance:
 
 
 def owned_by(session_id: bytes, owners: tuple[StoredInstance, ...]) -> StoredInstance | None:
-    """Return what a session or lease registered, if it is an owner; of `NO_SESSION`: nobody's."""
+    """Return a session's or lease's registration, if any; `NO_SESSION` finds the ownerless one."""
     return next((each for each in owners if each.session_id == session_id), None)
 
 
@@ -182,7 +184,7 @@ def joins_there(registered: InstanceToRegister, there: StoredInstance) -> bool:
     """Whether a registration adds an owner to an instance instead of replacing it."""
     said = model_pb2.Instance.FromString(registered.instance)
     old = model_pb2.Instance.FromString(there.encoded)
-    # One that is unhealthy has lost its last owner.
+    # An unhealthy instance has lost its last owner.
     return (said.host, said.port) == (old.host, old.port) and not old.unhealthy
 
 
@@ -196,7 +198,10 @@ def speaker_of(owners: tuple[StoredInstance, ...]) -> StoredInstance:
 
 
 def say_the_same(document: model_pb2.Instance, old: model_pb2.Instance) -> bool:
-    """Whether subscribers would see no difference. Changes no field of `old` that they see."""
+    """Whether two documents are equal apart from revision and registration time.
+
+    Overwrites those two fields of `old`.
+    """
     old.revision = document.revision
     old.registered_at_ms = document.registered_at_ms
     return old == document

@@ -1,9 +1,10 @@
-"""What committed entries changed of instances, the newest of it: for people who ask what happened.
+"""A ring buffer of recent instance changes, for operators.
 
-Pure, and bounded by number and by bytes. Keeps references to what was before and after and says
-nothing about it: most events are never read, and whoever reads one works out what it means.
-Invariants: events are numbered from 1 without a gap, in the order in which this node applied
-them; `first` to `last` are here, and what was before them is forgotten.
+Pure, and bounded by count and by bytes. It stores only references to the instance before and after:
+most events are never read, so the difference is computed on reading.
+
+Invariants: events are numbered from 1 without gaps, in the order this node applied them; the buffer
+holds `first` to `last`.
 """
 
 from __future__ import annotations
@@ -21,22 +22,22 @@ if TYPE_CHECKING:
 
 
 class InstanceEvent(NamedTuple):
-    """One instance changed. `before` and `after` are None where there was none, or is none."""
+    """One instance change. `before` is None for a new instance, `after` for a removed one."""
 
     time_ms: int
     position: LogPosition
     before: StoredInstance | None
     after: StoredInstance | None
     session_id: bytes
-    """Who asked for it; of an end of a session, that session."""
+    """The session that made the request, or the session that ended."""
     cause: int
-    """What kind of entry did it; of an end of a session, why it ended (`log_pb2.SessionEnd`)."""
+    """`REGISTERED`, `UPDATED`, `DEREGISTERED`, or the `log_pb2.SessionEnd` of an ended session."""
 
     @property
     def entry(self) -> StoredInstance:
         """The instance, as it is now or as it last was."""
         found = self.after or self.before
-        assert found is not None, "nothing is no event"
+        assert found is not None, "an event has a before or an after"
         return found
 
 
@@ -57,13 +58,13 @@ class RecentEvents:
         entries_max: int = limits.EVENTS_MAX,
         bytes_max: int = limits.EVENTS_BYTES_MAX,
     ) -> None:
-        # Plain tuples, made into events by who reads them: half the price on the hot path.
+        # Plain tuples, converted to events on reading: this halves the cost on the hot path.
         self._events: deque[_Noted] = deque()
         self._bytes = 0
         self._entries_max = entries_max
         self._bytes_max = bytes_max
         self.last = 0
-        """Number of the newest event there ever was."""
+        """Number of the newest event."""
 
     def __repr__(self) -> str:
         return f"<RecentEvents {self.first} to {self.last}, {self._bytes} bytes>"
@@ -73,12 +74,12 @@ class RecentEvents:
 
     @property
     def first(self) -> int:
-        """Number of the oldest event that is still here, or of the next there will be."""
+        """Number of the oldest retained event, or of the next event if the buffer is empty."""
         return self.last - len(self._events) + 1
 
     @property
     def size_bytes(self) -> int:
-        """Encoded instances that are referred to; most of them are the registry's anyway."""
+        """Encoded size of the referenced instances; most are shared with the registry."""
         return self._bytes
 
     def note(
@@ -90,7 +91,7 @@ class RecentEvents:
         session_id: bytes,
         cause: int,
     ) -> None:
-        """Keep one more. On the path of every registration."""
+        """Append an event. Hot path: called for every registration."""
         self.last += 1
         events = self._events
         events.append((time_ms, position, before, after, session_id, cause))
@@ -108,7 +109,7 @@ class RecentEvents:
         self._bytes = size_bytes
 
     def after(self, number: int) -> Iterator[tuple[int, InstanceEvent]]:
-        """Yield events behind a number with their numbers, oldest first."""
+        """Yield (number, event) for the events after `number`, oldest first."""
         first = self.first
         skipped = max(0, number + 1 - first)
         events = map(InstanceEvent._make, islice(self._events, skipped, None))

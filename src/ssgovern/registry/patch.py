@@ -10,10 +10,10 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 def patch_instance(
     instance: model_pb2.Instance, change: native_pb2.InstanceChange
 ) -> SsGovernError | None:
-    """Change `instance` in place, or return why it cannot be.
+    """Apply a change to `instance` in place, or return an error.
 
-    The values themselves were checked when the request came in; what is checked here depends
-    on what the instance already has.
+    The values were validated when the request arrived; the checks here depend on the instance's
+    current content.
     """
     metadata = instance.metadata
     if change.metadata_clear:
@@ -33,8 +33,8 @@ def patch_instance(
         instance.status = change.status
     if change.HasField("out_of_service"):
         instance.out_of_service = change.out_of_service
-    # Only metadata makes it longer; without it, what the node added to the largest instance
-    # must not keep an operator from changing it.
+    # Check the size only if metadata is set: fields added by the node can push an instance over the
+    # limit, and that must not block other changes.
     if change.metadata_set and instance.ByteSize() > limits.INSTANCE_BYTES_MAX:
         return LimitExceededError(
             f"the instance would be longer than {limits.INSTANCE_BYTES_MAX} bytes",

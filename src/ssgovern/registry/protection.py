@@ -1,28 +1,28 @@
-"""Holding back expiry when too many sessions would go at once.
+"""Delays expiry when too many sessions would expire together.
 
-Pure. When more than a set share of a shard's sessions are due together, it is likelier that
-this node (or its network) lost them than that they all died; taking them away would empty
-services that work. So they are held, visibly, but for a capped time only: Eureka's
-self-preservation, which has no cap, keeps the dead for ever.
+Pure. When more than a set share of a shard's sessions are due together, a fault of this node or its
+network is likelier than the death of all those clients, and expiring them would empty working
+services. So they are held, visibly, and for a capped time: Eureka's self-preservation has no cap
+and keeps dead instances for ever.
 
-Clients cut off at one moment fall due one after the other, as their last heartbeats were spread
-over an interval. So "together" means within a window: who ended in it counts like who is due.
-Leases are renewed as rarely as their times to live allow, so theirs is the window.
+Clients cut off at the same moment fall due one after another, because their heartbeats were spread
+over an interval. So "together" means within a window: sessions that expired in the window count as
+due. Leases are renewed as rarely as their TTL allows, so their window is their TTL.
 
-Sessions and leases come by different ways, which fail one without the other: a share of either
-kind that is too large is held, however many of the other kind live.
+Sessions and leases arrive over separate ports, which can fail independently. So the share is
+computed for each kind, regardless of how many of the other kind are alive.
 
-**Closed connections** say more than silence: if a process ends, its system closes its connections,
-and it does not come back. But a switch or a load balancer that restarts closes them as well, and
-those clients do come back. Other clients tell the two apart: do they stay connected? So if many
-connections close at once, a session ends when it had a full time to live to come back in, and
-enough others were connected during all of it. Without these it is held like a silent one.
+**A closed connection** is stronger evidence than silence: when a process exits, the OS closes its
+connections. But so does a restarting switch or load balancer, and those clients reconnect. The
+cases differ in whether other clients stay connected. So after a mass disconnect, a session expires
+once it has had a full TTL to reconnect, with enough other clients connected throughout. Otherwise
+it is held like a silent session.
 
-*Enough* is an eighth of the clients that own instances on this node. That leaves out the node's own
-clients and mere callers; a fixed number could be the few that do not need the load balancer; and a
-larger share would keep the dead of a service that was scaled down to a fifth. *During all of it*:
-the first clients to come back show that there is a way, and the others get as long to find it.
-Clients that are connected and silent are due themselves by then, and do not count.
+*Enough* is an eighth of the clients that own instances on this node, which excludes the node's own
+clients and read-only ones. A fixed number could be met by the few clients that bypass the load
+balancer; a larger share would keep the dead instances of a service scaled down to a fifth.
+*Throughout*: the first clients to reconnect prove that the node is reachable, and the rest get a
+full TTL from then. Connected but silent clients are due themselves by then, and do not count.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ if TYPE_CHECKING:
     from ssgovern.registry.sessions import Session
 
 _CONNECTED_SHARE = 1 / 8
-"""Of the clients that own instances: so many connected prove that the node can be reached."""
+"""Share of instance-owning clients that must be connected for the node to count as reachable."""
 _BACK_AT_ONCE = 1_000
-"""More clients than this need longer than the grace to connect again, whatever their share."""
+"""Above this many disconnected clients, reconnecting outlasts the close grace, at any share."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,29 +56,30 @@ class ProtectionPolicy:
     hold_ms: float = 30_000
     window_ms: float = 5_000
     lease_window_ms_max: float = 60_000
-    """Who ended is remembered no longer, however long leases live."""
+    """Cap on the window for leases, however long their TTL."""
 
 
 class Protection:
-    """Judges who among the due may go."""
+    """Decides which of the due sessions may expire."""
 
     def __init__(self, policy: ProtectionPolicy) -> None:
         self._policy = policy
         self._ended: list[tuple[float, int, bool]] = []
-        """A heap: when to forget it, shards, and whether it was a lease, of each that ended."""
+        """Heap of recently expired sessions: (end of window, shard mask, is a lease)."""
         self._ended_per_shard = [0] * SHARDS
         self._leases_ended_per_shard = [0] * SHARDS
         self._owners_ended = 0
         self._reachable_since_ms: float | None = None
-        """Since when enough clients were connected all the time, if they are."""
+        """Since when enough clients have been connected without a break; None if too few are."""
         self._many_closed_ms = -math.inf
-        """When too many clients of this node were last without their connections."""
+        """Time of the last node-wide mass disconnect."""
         self._many_closed_per_shard_ms = [-math.inf] * SHARDS
 
     def on_closed(self, session: Session, counts: SessionCounts, now_ms: float) -> None:
-        """Note whether many lost their connections. To be called for each that did, once counted.
+        """Detect a mass disconnect. Call for each closed connection, after updating `counts`.
 
-        Not when they are due: by then most may be back, and the last need their time as well.
+        Checking when sessions fall due would be too late: most clients may have reconnected by
+        then, and the stragglers need protection too.
         """
         policy = self._policy
         if policy.share >= 1.0:
@@ -97,7 +98,7 @@ class Protection:
                 self._many_closed_per_shard_ms[shard] = now_ms
 
     def look(self, due: Sequence[Session], counts: SessionCounts, now_ms: float) -> None:
-        """Note whether enough clients are connected. To be called with every tick."""
+        """Record whether enough clients are connected. Call on every tick."""
         silent = sum(1 for each in due if each.connection is not None and each.shards)
         if counts.connected - silent < _CONNECTED_SHARE * counts.owners:
             self._reachable_since_ms = None
@@ -109,9 +110,9 @@ class Protection:
     ) -> tuple[list[Session], list[Session]]:
         """Split due sessions into those that end now and those held back.
 
-        Of more than a turn of the loop can end, the rest is held back until the next call.
+        Sessions beyond the budget of one event loop iteration are held until the next call.
 
-        `counts` has all that live, those due among them.
+        `counts` covers all live sessions, including the due ones.
         """
         self._forget_ended(now_ms)
         of_sessions, of_leases = self._protected_shards(due, counts)
@@ -139,9 +140,9 @@ class Protection:
         return ending, holding
 
     def _is_held(self, session: Session, now_ms: float) -> bool:
-        """Whether it stays for now: protected, or until a moment ago.
+        """Whether a session is held: it is protected now, or was within the last TTL.
 
-        Protection of a shard ends when half of its clients are back; the others are on their way.
+        A shard's protection ends when half its clients have reconnected; the rest still need time.
         """
         since_ms = session.held_since_ms
         return (
@@ -161,7 +162,7 @@ class Protection:
         )
 
     def _is_surely_gone(self, session: Session, now_ms: float) -> bool:
-        """Whether its connection was closed, and it could have come back since and did not."""
+        """Whether the peer closed the connection and then missed a full TTL to reconnect."""
         closed_ms, reachable_ms = session.closed_at_ms, self._reachable_since_ms
         if closed_ms is None or reachable_ms is None or not session.closed_by_peer:
             return False
@@ -186,14 +187,14 @@ class Protection:
             self._owners_ended += by
 
     def _protected_shards(self, due: Sequence[Session], counts: SessionCounts) -> tuple[int, int]:
-        """Return the shards in which sessions, and those in which leases, are to be held."""
+        """Return two shard masks: where sessions are protected, and where leases are."""
         policy = self._policy
         if len(due) + len(self._ended) <= policy.share * policy.sessions_min:
             return 0, 0
         going = self._ended_per_shard.copy()
         leases_going = self._leases_ended_per_shard.copy()
-        # With each tick all who are held are due again, and copies of a program are in the same
-        # shards: so these are counted once for all of them.
+        # Held sessions are due again on every tick, and copies of one program share a shard mask,
+        # so each distinct mask is walked only once.
         for shards, sessions in Counter([session.shards for session in due]).items():
             count_shards(going, shards, sessions)
         for shards, sessions in Counter([s.shards for s in due if s.is_lease]).items():
@@ -208,7 +209,7 @@ class Protection:
             too_many_leases = self._too_many(leases, leases_total)
             too_many_sessions = self._too_many(count - leases, total - leases_total)
             if not too_many_leases and not too_many_sessions and self._too_many(count, total):
-                # There are few of either kind: together they are enough to tell.
+                # Neither kind reaches the threshold alone, but together they do.
                 too_many_leases = too_many_sessions = True
             of_sessions |= too_many_sessions << shard
             of_leases |= too_many_leases << shard

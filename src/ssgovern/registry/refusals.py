@@ -1,4 +1,4 @@
-"""The errors of log entries that change nothing. Pure: they depend on the state alone."""
+"""Errors for log entries that are rejected when applied. Pure: they depend only on the state."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ def refused_by_limit(what: str, most: int) -> Outcome:
 def refusal(
     entry: StoredInstance, mine: StoredInstance | None, *, any_owner: bool, if_revision: int
 ) -> Outcome | None:
-    """Return why an instance may not be changed; `mine`: as whoever asks registered it."""
+    """Return the rejection of a change, or None. `mine` is the requester's own registration."""
     if not any_owner and mine is None:
         return Outcome(
             error=NotOwnerError(
-                f"instance {entry.id!r} was registered by another session; "
-                "say any_owner to change it all the same",
+                f"instance {entry.id!r} was registered by another session; set any_owner to change"
+                " it anyway",
                 instance_id=entry.id,
             )
         )
-    # An owner may name what it was told of its own registration, too.
+    # An owner may also pass the revision of its own registration.
     if if_revision and (mine is None or revision_in(mine) != if_revision):
         error = other_revision(entry, if_revision)
         if error is not None:
@@ -41,19 +41,19 @@ def refusal(
 def unmet(
     condition: native_pb2.Condition, instance_id: str, there: StoredInstance | None, *, joins: bool
 ) -> SsGovernError | None:
-    """Return why the condition of a registration does not hold."""
+    """Return an error if a registration's condition does not hold."""
     if condition.none:
         if there is None or (joins and condition.or_joins):
             return None
         revision = revision_in(there)
-        return RevisionConflictError(f"there is an instance {instance_id!r}", revision=revision)
+        return RevisionConflictError(f"instance {instance_id!r} already exists", revision=revision)
     if there is None:
         return RevisionConflictError(f"there is no instance {instance_id!r}", revision=0)
     return other_revision(there, condition.revision) if condition.revision else None
 
 
 def other_revision(entry: StoredInstance, wanted: int) -> SsGovernError | None:
-    """Return why an instance is not what a request takes it for."""
+    """Return an error if the instance is not at the expected revision."""
     revision = revision_in(entry)
     if revision == wanted:
         return None

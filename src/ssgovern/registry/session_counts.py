@@ -22,19 +22,22 @@ def _none() -> list[int]:
 
 @dataclass(slots=True)
 class SessionCounts:
-    """Sessions of each shard; and *owners*: clients, not leases, that may own instances here."""
+    """Session counts per shard, and of *owners*: clients (not leases) that may own instances.
+
+    Updated on every change, so that detecting a mass disconnect needs no scan of all sessions.
+    """
 
     per_shard: list[int] = field(default_factory=_none)
     """How many sessions may own instances in each shard."""
     leases_per_shard: list[int] = field(default_factory=_none)
-    """How many of them are leases."""
+    """Leases per shard."""
     closed_per_shard: list[int] = field(default_factory=_none)
-    """How many of them lost their connection and are not back."""
+    """Sessions per shard that lost their connection and have not reconnected."""
     owners: int = 0
     connected: int = 0
     """Owners that have a connection."""
     closed: int = 0
-    """Owners that lost theirs and are not back. A restart of the node counts for none."""
+    """Owners that lost their connection and have not reconnected. A node restart does not count."""
 
     def __repr__(self) -> str:
         return (
@@ -42,9 +45,9 @@ class SessionCounts:
         )
 
     def add(self, session: Session, shards: int, by: int = 1) -> None:
-        """Count a session in these of its shards; if they are all it has, as an owner too.
+        """Count a session in `shards`, and as an owner if those are all of its shards.
 
-        With `by=-1` it is no longer counted: call that before the session changes.
+        `by=-1` subtracts it; do that before changing the session.
         """
         if not shards:
             return

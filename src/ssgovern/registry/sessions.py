@@ -1,19 +1,18 @@
-"""Who is alive: the sessions of one node and when they expire.
+"""The sessions of one node and their expiry.
 
-Pure: time comes in, in milliseconds of any monotonic clock. A heartbeat only notes the time;
-sessions wait in slots of a wheel by the time at which they might expire and are moved when that
-time comes (ZooKeeper's ExpiryQueue, made lazy), so that heartbeats cost O(1) and a tick costs
-what is due.
+Pure: callers pass the time, in milliseconds of any monotonic clock. A heartbeat only records the
+time. Sessions sit in a timer wheel at their earliest possible expiry and are rescheduled when that
+time comes (a lazy form of ZooKeeper's ExpiryQueue), so a heartbeat costs O(1) and a tick costs
+O(sessions due).
 
-A lease is a session that never has a connection: whoever holds its secret renews it by requests,
-and it has a time to live of its own.
+A lease is a session without a connection. It has its own TTL and is renewed by requests that carry
+its secret.
 
-Three things keep it from expiring who is alive: time in which this node's own loop stalled does
-not count; a connection that closed leaves `close_grace_ms` to come back; and `Protection` holds
-expiries back when too many would go at once. An end is only proposed here: it is true when the
-log has committed it.
+Three rules keep live sessions from expiring: stalls of this node's event loop do not count; a
+disconnected client has `close_grace_ms` to reconnect; and `Protection` delays mass expiry. This
+module only selects sessions to end; the end takes effect when the log commits it.
 
-Invariant: `counts` is what a walk through all sessions would count.
+Invariant: `counts` equals a full recount of all sessions.
 """
 
 from __future__ import annotations
@@ -29,17 +28,17 @@ from ssgovern.registry.protection import Protection
 from ssgovern.registry.session_counts import SessionCounts
 
 _HELD_PER_TICK = 20_000
-"""To pass over so many held sessions is worth a tick without."""
+"""When no session expires, one tick is skipped per this many held sessions, to save rescans."""
 
 
 class Connection(Protocol):
-    """What a session knows of the connection that speaks for it."""
+    """The part of a client connection that a session uses."""
 
     def refuse(self, error: SsGovernError) -> None:
-        """Say why and close."""
+        """Send the error and close."""
 
     def flush(self) -> None:
-        """Send the answers collected so far."""
+        """Send buffered responses."""
 
     def take(self, frame: bytes) -> None:
         """Send one push frame."""
@@ -71,27 +70,31 @@ class Session:
         self.ttl_ms = ttl_ms
         self.is_lease = False
         self.connection: Connection | None = None
-        """The connection that speaks for it now."""
+        """The current connection, if any."""
         self.attached_at_ms = now_ms
-        """When its client was known to be there."""
+        """When the session was opened or last attached to a connection."""
         self.last_heard_ms = now_ms
         self.closed_at_ms: float | None = None
-        """When its connection was lost, if it is not back."""
+        """When the connection was lost; None after a reconnect."""
         self.closed_by_peer = False
-        """That one was closed by the client's system, or by what is in between: not by this node,
-        and not because nobody answered. Of a client that does not come back it is evidence."""
+        """The client's OS or a middlebox closed the connection, not this node or a timeout.
+
+        If the client does not reconnect, this is evidence that it has exited.
+        """
         self.held_since_ms: float | None = None
         self.protected_at_ms = 0.0
-        """When protection last had a reason to hold it."""
+        """When the session last qualified for protection."""
         self.ended = False
-        """Its end was decided but the log could not take all of it: it must not be resumed."""
+        """The session has ended, but not every shard's log accepted that. It must not resume."""
         self.incomplete = False
         """Registrations may be missing: its client has to register again."""
         self.shards = 0
-        """Bit i: it may own instances in shard i, of which this node is primary. Cleared only
-        when the shard is another node's: what the session owns there is that node's to end."""
+        """Bit i is set if the session may own instances in shard i, which this node leads.
+
+        A bit is cleared only when another node takes over the shard, and expiry with it.
+        """
         self.under_way = 0
-        """Of a lease: registrations for it that the log has yet to decide."""
+        """Leases only: registrations that are proposed but have no outcome yet."""
         self.wheel_slot = 0
 
     def __repr__(self) -> str:
@@ -101,10 +104,10 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class SessionTiming:
-    """Times of a session's life, milliseconds."""
+    """Session timeouts, in milliseconds."""
 
     ttl_ms: float = 5000
-    """Of sessions; each lease has its own."""
+    """TTL of client sessions; each lease has its own."""
     close_grace_ms: float = 1000
     tick_ms: float = 250
 
@@ -120,11 +123,11 @@ class SessionTable:
         self._next_slot: int | None = None
         self._held: dict[Session, None] = {}
         self._ticks_off = 0
-        """Coming ticks that end nobody: none of those held may go yet."""
+        """Ticks left to skip because no held session can expire yet."""
         self._last_tick_ms: float | None = None
         self._stalled_ms = 0.0
         self._latest_ms = math.inf
-        """Running time cannot be later than this before the next tick."""
+        """Upper bound on the running time until the next tick."""
         self.counts = SessionCounts()
 
     def __len__(self) -> int:
@@ -148,17 +151,17 @@ class SessionTable:
         return self._sessions.keys()
 
     def age_ms(self, then_ms: float, now_ms: float) -> float:
-        """Return how long ago a moment of a session's life was, stalls of this node left out."""
+        """Return the age of a session timestamp, excluding stalls of this node."""
         return max(0.0, self._running_ms(now_ms) - then_ms)
 
     def find(self, session_id: SessionId) -> Session | None:
         """Return a session that has not ended."""
         return self._sessions.get(session_id)
 
-    # --- life ------------------------------------------------------------------------------
+    # --- lifecycle -------------------------------------------------------------------------
 
     def open(self, session_id: SessionId, now_ms: float, shards: int = 0) -> Session:
-        """Add a session that is not there, with a full time to live."""
+        """Add a new session with a full TTL."""
         assert session_id not in self._sessions, f"session {session_id.hex()} opened twice"
         session = Session(session_id, self._running_ms(now_ms), self._timing.ttl_ms)
         self._sessions[session_id] = session
@@ -167,14 +170,14 @@ class SessionTable:
         return session
 
     def open_lease(self, session_id: SessionId, now_ms: float, ttl_ms: float) -> Session:
-        """Add a lease that is not there, with a full time to live."""
+        """Add a new lease with a full TTL."""
         lease = self.open(session_id, now_ms)
         lease.is_lease = True
         self._set_ttl(lease, ttl_ms)
         return lease
 
     def extend(self, lease: Session, ttl_ms: float) -> None:
-        """Let a lease have at least this time to live from now on: it is promised no less."""
+        """Raise a lease's TTL to `ttl_ms`; a granted TTL is never lowered."""
         if ttl_ms > lease.ttl_ms:
             self._set_ttl(lease, ttl_ms)
 
@@ -192,16 +195,16 @@ class SessionTable:
             self.counts.add(session, added)
 
     def unclaim(self, session: Session, shards: int) -> None:
-        """Note that what the session owns in these shards is not this node's to end."""
+        """Stop being responsible for expiring the session in these shards."""
         gone = shards & session.shards
         self.counts.remove(session, gone)
         session.shards ^= gone
 
     def unclaim_all(self, shards: int) -> int:
-        """Do so for every session, as these shards are another node's now.
+        """Unclaim these shards for every session, because another node leads them now.
 
-        Sessions that are idle by that are dropped; return how many. One pass over all sessions,
-        however many shards: to be called with all of them at once.
+        Drops the sessions that become idle and returns their number. Each call scans all sessions,
+        so pass all shards in one call.
         """
         shards &= sum(1 << shard for shard, count in enumerate(self.counts.per_shard) if count)
         if not shards:
@@ -214,9 +217,9 @@ class SessionTable:
         return dropped
 
     def drop_idle(self, session: Session) -> bool:
-        """Forget a session that may own nothing here and is not connected here.
+        """Drop a session that has neither shards nor a connection on this node.
 
-        No end is proposed: it lives where it is heard, and ends where it owns something.
+        No end is proposed: the nodes where it owns instances are responsible for expiring it.
         """
         if session.shards or session.connection is not None:
             return False
@@ -224,17 +227,17 @@ class SessionTable:
         return True
 
     def renew(self, session: Session, now_ms: float) -> None:
-        """Give a session a full time to live, whatever became of its connection to this node.
+        """Give a session a full TTL, even if its connection to this node was closed.
 
-        For what another node granted it: until its client knows that this node took over, it
-        speaks to that one.
+        Needed after a failover: the client sends heartbeats to the old primary until it learns of
+        the new one.
         """
         if session.closed_at_ms is not None:
             self._set_connection(session, session.connection, None)
         self.hear(session, now_ms)
 
     def renew_all(self, now_ms: float) -> None:
-        """Give every session a full time to live: for a while nobody could be heard here."""
+        """Give every session a full TTL, after a period in which this node was unreachable."""
         for session in self._sessions.values():
             self.renew(session, now_ms)
 
@@ -244,13 +247,13 @@ class SessionTable:
             session.incomplete = True
 
     def hear(self, session: Session, now_ms: float) -> None:
-        """Note a heartbeat (or any other sign of life)."""
+        """Record a heartbeat, or any other message from the client."""
         heard_ms = now_ms - self._stalled_ms
-        # In line, because it is done for every request; see `_running_ms`.
+        # `_running_ms`, inlined because this runs for every request.
         session.last_heard_ms = heard_ms if heard_ms < self._latest_ms else self._latest_ms
 
     def attach(self, session: Session, connection: Connection, now_ms: float) -> Connection | None:
-        """Let a connection speak for the session; return the one that did before."""
+        """Attach a connection to the session; return the previous one."""
         before = session.connection
         self._set_connection(session, connection, None)
         self.hear(session, now_ms)
@@ -260,9 +263,9 @@ class SessionTable:
     def detach(
         self, session: Session, connection: Connection, now_ms: float, by_peer: bool = False
     ) -> None:
-        """A connection closed without a goodbye; if it spoke for the session, grace begins.
+        """Start the close grace if the session's current connection closed without a goodbye.
 
-        `by_peer`: neither this node closed it nor a time-out.
+        `by_peer`: it was closed neither by this node nor by a timeout.
         """
         if session.connection is not connection:
             return
@@ -283,7 +286,7 @@ class SessionTable:
         self.counts.add(session, session.shards)
 
     def end(self, session: Session) -> None:
-        """Forget a session whose end is being proposed, so that nothing more is done for it."""
+        """Remove a session whose end is being proposed, so that its later requests fail."""
         del self._sessions[session.id]
         self.counts.remove(session, session.shards)
         session.connection = None
@@ -293,7 +296,7 @@ class SessionTable:
     # --- time ------------------------------------------------------------------------------
 
     def start(self, now_ms: float) -> None:
-        """Begin to keep time: the first tick is due in `tick_ms`, and may come late as well."""
+        """Start the clock, so that a stall before the first tick is detected too."""
         self._last_tick_ms = now_ms
 
     def tick(self, now_ms: float) -> list[Session]:
@@ -302,8 +305,8 @@ class SessionTable:
         if self._last_tick_ms is not None:
             late = now_ms - self._last_tick_ms - timing.tick_ms
             if late > timing.tick_ms:
-                # While the loop stood still no heartbeat could be heard, so that time is
-                # taken out of every session's life instead of being held against it.
+                # No heartbeat can be received while the event loop is stalled, so that time does
+                # not count against any session.
                 self._stalled_ms += late
         self._last_tick_ms = now_ms
         running_ms = now_ms - self._stalled_ms
@@ -332,10 +335,10 @@ class SessionTable:
         return ending
 
     def _running_ms(self, now_ms: float) -> float:
-        """Return the time without that of stalls, also of one that no tick has found yet.
+        """Return the time minus all stalls, including one that no tick has detected yet.
 
-        Otherwise what was sent before a stall and is read right after it would seem to come
-        from the future, and a session that died meanwhile would live on by as much.
+        Otherwise a heartbeat read right after a stall would get a timestamp in the future, and a
+        dead session would expire late by the length of the stall.
         """
         return min(now_ms - self._stalled_ms, self._latest_ms)
 
@@ -379,8 +382,8 @@ class SessionTable:
         """Assert every invariant. For tests and the simulator; walks everything."""
         waiting = 0
         for slot, sessions in self._wheel.items():
-            assert sessions, f"wheel slot {slot} is empty and still here"
-            assert self._next_slot is None or slot >= self._next_slot, "a slot was passed over"
+            assert sessions, f"empty wheel slot {slot} was not removed"
+            assert self._next_slot is None or slot >= self._next_slot, "a slot was skipped"
             for session in sessions:
                 assert session.wheel_slot == slot
                 assert self._sessions[session.id] is session

@@ -1,13 +1,12 @@
-"""The state of one shard: what its log, applied from the start, amounts to.
+"""The state of one shard: the result of applying its log from the start.
 
-Pure and deterministic: `apply` reads no clock and no randomness, so that every replica that
-applied the same entries holds the same bytes. What an entry does is decided when it is applied,
-because only then is the state before it known; a refused entry changes nothing but takes its
-revision like any other.
+Pure and deterministic: `apply` reads no clock and no randomness, so replicas that applied the same
+entries hold the same bytes. An entry's effect is decided when it is applied, because only then is
+the preceding state known. A rejected entry changes nothing but still uses up a revision.
 
-Instances are kept encoded, ready to be sent. Invariants (`validate`): an entry is in its
-service and in its session's set, or in neither; a service without instances is kept only while
-it has history or an operator's mark; revisions rise by one.
+Instances are stored encoded, ready to send. Invariants (`validate`): an instance is in both its
+service and its session's set, or in neither; a service without instances is kept only while it has
+history or an operator decision; revisions increase by one.
 """
 
 from __future__ import annotations
@@ -55,19 +54,18 @@ class ShardState(Topics[Service]):
         """The last entry applied."""
         self.services = self.topics
         self.parts: dict[str, Part] = {}
-        """What other capabilities keep here, by their names."""
+        """The state of other capabilities, by capability name."""
         self.owned: dict[SessionId, dict[StoredInstance, None]] = {}
         self.emptied: dict[SessionId, None] = {}
-        """Sessions that, since changes were last taken, owned nothing here for a moment at least,
-        other than by their end."""
+        """Live sessions whose instance count here hit zero since the last `take_changes`."""
         self.lost: dict[tuple[ServiceKey, str], StoredInstance] = {}
         """Persistent instances whose last owner is gone."""
         self.epoch_starts: list[LogPosition] = []
         self.instances = 0
         self.events: RecentEvents | None = None
-        """Where changes are noted for people, if anywhere."""
+        """Optional buffer that records changes for operators."""
         self._rules = 0
-        """Of the entry that is being applied."""
+        """The rules version of the entry being applied."""
 
     def __repr__(self) -> str:
         return (
@@ -103,11 +101,12 @@ class ShardState(Topics[Service]):
                 said = record.capability
                 return self.part(said.name).apply(self.position, record.time_ms, said.body)
             case _:
-                # A newer version's record: its node must not have granted it to us.
+                # A record type of a newer version, which must not be written until all nodes know
+                # it.
                 raise AssertionError(f"{self!r}: record {epoch}/{revision} of an unknown kind")
 
     def take_changes(self) -> list[TopicChange]:
-        """Return what changed since the last call, one item per topic, oldest first."""
+        """Return and clear the pending changes, one per topic, oldest first."""
         self.emptied.clear()
         changes = super().take_changes()
         for part in self.parts.values():
@@ -173,7 +172,7 @@ class ShardState(Topics[Service]):
             lease_ms=registered.lease_ms,
         )
         if joins:
-            assert old is not None, "there is something to join"
+            assert old is not None, "only an existing instance can be joined"
             return self._joined(service, old, entry, revision, registered)
         self._put(service, entry, revision, old)
         if self.events is not None:
@@ -189,20 +188,20 @@ class ShardState(Topics[Service]):
         revision: int,
         registered: InstanceToRegister,
     ) -> Outcome:
-        """Add an owner to an instance, or let one say anew what it is."""
+        """Add an owner to an instance, or replace an existing owner's registration."""
         before = service.owners_of(old)
         mine = owned_by(entry.session_id, before)
         condition = registered.condition
         comes_back = condition is not None and condition.or_joins
-        # Of two that named the same revision only one may find it.
+        # Always bump the revision, so that only one of two conditional writes succeeds.
         always = condition is not None and not comes_back
         if mine is not None and not always and repeats(entry, mine):
-            # No news: else owners that differ would take turns, at each renewal.
+            # Ignore an unchanged renewal, or the instance would flap between differing owners.
             return Outcome(before=old.encoded, instance_revision=revision_in(old))
-        # One more takes the place of the oldest.
+        # At the limit, a new owner evicts the oldest.
         others = tuple(each for each in before if each is not mine)
         others = others[1 - limits.OWNERS_PER_INSTANCE_MAX :]
-        # Who was there before the others and only comes back lets them say what it is.
+        # A returning owner counts as the oldest, so the newer owners' registration stays visible.
         owners = (entry, *others) if comes_back else (*others, entry)
         shown = self._settle(service, old, owners, revision, always=always)
         if shown.encoded is old.encoded:
@@ -226,10 +225,10 @@ class ShardState(Topics[Service]):
         if refused is not None:
             return refused
         if change.any_owner:
-            # The operator is done with it: who comes with the same id is somebody else.
+            # An operator removed it, so a later instance with this id starts without the decision.
             service.decisions.pop(entry.id, None)
         elif len(owners) > 1:
-            assert mine is not None, "else it was refused"
+            assert mine is not None, "a non-owner was rejected above"
             self._leave(entry, mine, revision, change.session_id, DEREGISTERED, time_ms)
             return Outcome(removed=True, before=entry.encoded)
         self._remove(entry, revision, time_ms)
@@ -264,8 +263,8 @@ class ShardState(Topics[Service]):
             operators.out_of_service = wanted.out_of_service
         has_owner = any(each.session_id for each in owners) or own_document(entry).unhealthy
         if mine is None and change.any_owner and self._rules and has_owner:
-            # An operator's word has to hold when the owner registers it again; that of an owner
-            # whose session has just ended does not.
+            # Store an operator's change as a decision, so that it survives re-registration. A
+            # change by an owner whose session has just ended must not survive.
             own, operators = native_pb2.InstanceChange(), wanted
             if wanted.HasField("status"):
                 own.status = wanted.status
@@ -286,13 +285,13 @@ class ShardState(Topics[Service]):
         if error is not None:
             return Outcome(error=error)
         owners = tuple(changed.get(each, each) for each in owners)
-        # Of two that named the same revision only one may find it.
+        # Bump the revision on a conditional write, so that only one of two succeeds.
         always = mine is None or change.if_revision > 0 or speaker_of(owners) is changed[mine]
         shown = self._settle(service, entry, owners, revision, always=always)
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, change.session_id, UPDATED)
         if mine is not None and shown.session_id != mine.session_id:
-            # Another owner says what the instance is; whoever asks is told of its own part.
+            # Subscribers see another owner's registration; return the requester's own.
             return Outcome(encoded=changed[mine].encoded, before=mine.encoded)
         return Outcome(encoded=shown.encoded, before=entry.encoded)
 
@@ -334,7 +333,7 @@ class ShardState(Topics[Service]):
         cause: int,
         time_ms: int,
     ) -> None:
-        """Let one of several owners go; the others say what the instance is."""
+        """Remove one of several owners and recompute the instance from the rest."""
         owners = self.services[entry.key].owners_of(entry)
         others = tuple(each for each in owners if each is not mine)
         shown = self._settle(self.services[entry.key], entry, others, revision)
@@ -350,7 +349,7 @@ class ShardState(Topics[Service]):
     def _put(
         self, service: Service, entry: StoredInstance, revision: int, old: StoredInstance | None
     ) -> None:
-        """Let an entry take its place, which is that of all owners of `old` if there is one."""
+        """Store an instance, replacing `old` and all its owners if given."""
         if old is None:
             self.instances += 1
         else:
@@ -376,10 +375,9 @@ class ShardState(Topics[Service]):
         *,
         always: bool = False,
     ) -> StoredInstance:
-        """Make an instance what its owners, oldest first, say now; return it.
+        """Recompute an instance from its owners' registrations (oldest first) and return it.
 
-        What followers have stays as it is, bytes and revision, if it says the same; `always`: it
-        is a change all the same.
+        If subscribers would see no difference, bytes and revision are kept, unless `always` is set.
         """
         speaker = speaker_of(owners)
         document = own_document(speaker)
@@ -447,7 +445,7 @@ class ShardState(Topics[Service]):
     # --- topics ---------------------------------------------------------------------------
 
     def part(self, capability: str) -> Part:
-        """Return what a capability keeps here, with nothing in it if there was none."""
+        """Return a capability's state in this shard, creating it if needed."""
         part = self.parts.get(capability)
         if part is None:
             part = self.parts[capability] = make_part(capability)
@@ -455,40 +453,40 @@ class ShardState(Topics[Service]):
         return part
 
     def topics_like(self, key: ServiceKey | Pattern) -> Topics[Any] | None:
-        """Return where a topic of this name is, if there is any like it."""
+        """Return the topics of the capability that `key` belongs to, or None if it has no state."""
         capability, _ = split_group(key.group)
         return self.parts.get(capability) if capability else self
 
     def topic(self, key: ServiceKey) -> Topic[Any] | None:
-        """Return a service, or what another capability keeps by this name."""
+        """Return the service or other topic with this key."""
         topics = self.topics_like(key)
         return None if topics is None else topics.topics.get(key)
 
     def all_topics(self) -> Iterator[Topic[Any]]:
-        """Yield all that can be followed here."""
+        """Yield the topics of all capabilities."""
         yield from self.services.values()
         for part in self.parts.values():
             yield from part.topics.values()
 
     def begin_at(self, position: LogPosition) -> None:
-        """All that is here was restored, as of this position: nothing before it is remembered."""
+        """Set the position after restoring a snapshot; there is no history before it."""
         self.position = position
         self.history_floor = position.revision
         for part in self.parts.values():
             part.history_floor = position.revision
 
-    # --- questions -------------------------------------------------------------------------
+    # --- queries ---------------------------------------------------------------------------
 
     def lease_ms(self, session_id: SessionId) -> int:
-        """Return the time to live of a session that owns something here; 0: not a lease."""
+        """Return the lease TTL of a session that owns instances here; 0 if it is not a lease."""
         owned = self.owned[session_id]
-        # All that a lease owns says so: of a client's session one look is enough.
+        # Every instance of a lease has `lease_ms` set, so checking one rules out a lease.
         if not next(iter(owned)).lease_ms:
             return 0
         return max(entry.lease_ms for entry in owned)
 
     def catch_up(self, key: ServiceKey, known: LogPosition) -> CatchUp:
-        """Return what a subscriber that knows a topic at `known` must be told.
+        """Return the update needed by a subscriber that has a topic at position `known`.
 
         A position is trusted only if it lies on this log: an older epoch's position beyond
         where the next epoch started was never committed here (KIP-320).
@@ -500,9 +498,9 @@ class ShardState(Topics[Service]):
         return topics.missing(key, revision, self.position.revision)
 
     def changed_since(self, topics: Topics[Any], known: LogPosition) -> list[Any] | None:
-        """Return the topics that changed after a position; None: that is not known any more.
+        """Return the topics changed after `known`, or None if the history does not cover it.
 
-        Who is ahead was told by a node that is: for it nothing has changed yet.
+        A position ahead of this state came from a more current node, and yields no changes.
         """
         if known >= self.position:
             return []
@@ -540,13 +538,13 @@ class ShardState(Topics[Service]):
                 assert entry.id == instance_id
                 assert entry.key == key
                 owners = service.owners_of(entry)
-                assert entry in owners, f"{entry!r} is told and nobody says it"
+                assert entry in owners, f"{entry!r} is visible but matches no owner"
                 assert len(owners) == len({each.session_id for each in owners}), entry
                 for each in owners:
                     if each.session_id:
                         assert each in self.owned[each.session_id], each
                     else:
-                        assert each.persistent, f"{each!r} is ephemeral and belongs to nobody"
+                        assert each.persistent, f"{each!r} is ephemeral but has no owner"
             assert all(len(owners) > 1 for owners in service.owners.values()), service
             assert service.owners.keys() <= service.instances.keys(), service
             count += len(service.instances)
@@ -555,7 +553,7 @@ class ShardState(Topics[Service]):
             assert self.services[key].instances[instance_id] is entry, entry
             assert not entry.session_id, f"{entry!r} is lost and has an owner"
         for session_id, owned in self.owned.items():
-            assert owned, f"session {session_id.hex()} owns nothing and is still here"
+            assert owned, f"session {session_id.hex()} owns nothing but was not removed"
             for entry in owned:
                 service = self.services[entry.key]
                 assert entry in service.owners_of(service.instances[entry.id]), entry

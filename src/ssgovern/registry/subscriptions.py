@@ -1,8 +1,8 @@
-"""Who wants to be told of what: subscriptions by exact key and by prefix pattern.
+"""An index of subscriptions, by exact key and by prefix pattern.
 
-Pure. A subscriber is any object; it is in an audience once, however many of its subscriptions
-cover the service. A pattern may be asked for in some shards only, because its other services
-are followed on other nodes, and within a reach only, because others are not for its eyes.
+Pure. A subscriber is any object. It appears once in a service's audience, however many of its
+subscriptions match. A pattern can be limited to some shards (the client subscribes to the rest on
+other nodes) and to a reach (the services that the client may read).
 """
 
 from __future__ import annotations
@@ -17,15 +17,15 @@ from ssgovern.model import SHARDS, Pattern, Reach, ServiceKey, ShardId, shard_of
 
 @dataclass(frozen=True, slots=True)
 class MaskedPattern:
-    """The services of a pattern that are in some shards; bit i of `shards` stands for shard i."""
+    """A pattern limited to some shards; bit i of `shards` stands for shard i."""
 
     pattern: Pattern
     shards: int
     reach: Reach | None = None
-    """Only those that are within; None: all."""
+    """Further limits the pattern to these services; None means no limit."""
 
     def matches(self, key: ServiceKey) -> bool:
-        """Tell whether it covers a service."""
+        """Whether the pattern covers a service."""
         return (
             self.pattern.matches(key)
             and bool(self.shards >> shard_of(*key) & 1)
@@ -40,11 +40,11 @@ S = TypeVar("S")
 V = TypeVar("V")
 Target = ServiceKey | Pattern | MaskedPattern
 _Patterns = dict[tuple[str, str], dict[str, dict[S, V]]]
-"""By namespace and group, then by prefix: who has such a pattern, and what of it."""
+"""(namespace, group) -> prefix -> subscriber -> subscription count or shard masks."""
 
 
 def within(target: Target, reach: Reach | None) -> Target:
-    """Return what of a target is within a reach. Who may follow one service is not asked here."""
+    """Limit a pattern to a reach. A single key is returned as is; the caller checks access."""
     if reach is None or isinstance(target, ServiceKey):
         return target
     if isinstance(target, Pattern):
@@ -53,7 +53,7 @@ def within(target: Target, reach: Reach | None) -> Target:
 
 
 class SubscriptionTable(Generic[S]):
-    """All subscriptions of a node, by what they are for."""
+    """All subscriptions of a node, indexed by target."""
 
     def __init__(self) -> None:
         # The inner numbers count a subscriber's subscriptions to the same target.
@@ -61,18 +61,18 @@ class SubscriptionTable(Generic[S]):
         self._exact_of_shard: list[dict[ServiceKey, None]] = [{} for _ in range(SHARDS)]
         self._patterns: _Patterns[S, int] = {}
         self._masked: _Patterns[S, list[int]] = {}
-        """The inner lists: the masks, and last of all everything that is in one of them."""
+        """Each inner list holds a subscriber's shard masks, followed by their union."""
         self._within: dict[Reach, SubscriptionTable[S]] = {}
-        """Subscriptions that have a reach, noted there without it."""
+        """One nested table per reach; its subscriptions are stored without the reach."""
         self._covering: dict[ServiceKey, list[SubscriptionTable[S]]] = {}
-        """Of services that were asked for: the tables of reaches that they are within."""
+        """Cache: for each service, the nested tables whose reach covers it."""
         self.count = 0
 
     def __repr__(self) -> str:
         return f"<SubscriptionTable {self.count}>"
 
     def add(self, subscriber: S, target: Target) -> None:
-        """Note one more subscription."""
+        """Add one subscription."""
         if isinstance(target, ServiceKey):
             audience = self._exact.get(target)
             if audience is None:
@@ -122,7 +122,7 @@ class SubscriptionTable(Generic[S]):
         self.count -= 1
 
     def has_audience(self, key: ServiceKey) -> bool:
-        """Tell whether anybody follows a service."""
+        """Whether a service has any subscriber."""
         return (
             key in self._exact
             or bool(_matching(self._patterns, key))
@@ -130,7 +130,7 @@ class SubscriptionTable(Generic[S]):
         )
 
     def follows(self, subscriber: S, key: ServiceKey) -> bool:
-        """Tell whether a subscriber follows a service, by whatever subscription."""
+        """Whether any of a subscriber's subscriptions covers a service."""
         exact = self._exact.get(key)
         if exact is not None and subscriber in exact:
             return True
@@ -139,7 +139,7 @@ class SubscriptionTable(Generic[S]):
         return bool(self._masked or self._within) and subscriber in self._in_parts(key)
 
     def audience(self, key: ServiceKey) -> list[S]:
-        """Return who follows a service, each once."""
+        """Return a service's subscribers, without duplicates."""
         exact = self._exact.get(key)
         matching = _matching(self._patterns, key)
         in_parts = self._in_parts(key) if self._masked or self._within else None
@@ -153,11 +153,11 @@ class SubscriptionTable(Generic[S]):
         return list(everyone)
 
     def exact_in(self, shard: ShardId) -> list[ServiceKey]:
-        """Return the services of a shard that somebody follows by their names."""
+        """Return the services of a shard that have a subscription by exact key."""
         return list(self._exact_of_shard[shard])
 
     def _in_parts(self, key: ServiceKey) -> dict[S, None]:
-        """Return who follows a service by a part of a pattern."""
+        """Return the subscribers that match a service through a `MaskedPattern`."""
         bit = 1 << shard_of(*key)
         found = {
             subscriber: None
@@ -170,7 +170,7 @@ class SubscriptionTable(Generic[S]):
         return found
 
     def _tables_of(self, key: ServiceKey) -> list[SubscriptionTable[S]]:
-        """Return the tables of the reaches that a service is within. Asked with each change."""
+        """Return the nested tables whose reach covers a service. Called for every change."""
         found = self._covering.get(key)
         if found is None:
             if len(self._covering) >= limits.SERVICES_PER_PATTERN_MAX:
@@ -183,18 +183,18 @@ class SubscriptionTable(Generic[S]):
         """Assert every invariant. For tests and the simulator."""
         audiences = list(self._exact.values())
         for prefixes in self._patterns.values():
-            assert prefixes, "a pattern's namespace is empty and still here"
+            assert prefixes, "an empty pattern namespace was not removed"
             audiences += prefixes.values()
-        assert all(audiences), "an empty audience is still here"
+        assert all(audiences), "an empty audience was not removed"
         count = sum(sum(audience.values()) for audience in audiences)
         for masked in self._masked.values():
-            assert masked, "a masked pattern's namespace is empty and still here"
+            assert masked, "an empty masked pattern namespace was not removed"
             for audience in masked.values():
-                assert audience, "an empty audience of masks is still here"
+                assert audience, "an empty masked audience was not removed"
                 assert all(masks[-1] for masks in audience.values())
                 count += sum(len(masks) - 1 for masks in audience.values())
         for table in self._within.values():
-            assert table.count, "a reach that nobody has is still here"
+            assert table.count, "an unused reach was not removed"
             table.validate()
             count += table.count
         assert self.count == count
@@ -223,7 +223,7 @@ def _matching(patterns: Mapping[tuple[str, str], dict[str, V]], key: ServiceKey)
     name = key.service
     if len(prefixes) <= len(name):
         return [audience for prefix, audience in prefixes.items() if name.startswith(prefix)]
-    # Many patterns: a name has fewer beginnings than there are patterns to try.
+    # With many patterns it is cheaper to look up every prefix of the name.
     beginnings = (name[:end] for end in range(len(name) + 1))
     return [prefixes[prefix] for prefix in beginnings if prefix in prefixes]
 

@@ -1,1 +1,1 @@
-"""Use cases of the registry, independent of who asks and how."""
+"""Use cases of the registry, independent of the protocol that calls them."""

@@ -1,11 +1,11 @@
-"""Who asks, and whether they may: the same for every way into a node.
+"""Authentication and authorization, shared by all of a node's protocols.
 
-Knows users, tokens and roles as they are now (`controller.access`), and no connection, header or
-cookie. What somebody is known by is a `Principal`, one object for each user and token: when
-rights change, it is changed in place, so that whoever holds it is judged by what holds now.
+Works on the current users, tokens and roles (`controller.access`) and knows nothing of connections,
+headers or cookies. Each user and token has one `Principal` object, updated in place when rights
+change, so open connections are always checked against current rights.
 
-Invariants: secrets are compared in constant time, and whether a token is unknown or wrong cannot
-be told apart; nothing is refused while `enforced` is false, and it never becomes false again.
+Invariants: secrets are compared in constant time; an unknown token is indistinguishable from a
+wrong secret; everything is allowed while `enforced` is false, and once true it stays true.
 """
 
 from __future__ import annotations
@@ -39,30 +39,30 @@ from ssgovern.service.token_uses import TokenUses
 from ssgovern.wire.pb import native_pb2
 
 TO_READ = {each.name: each.reads or ADMIN for each in capabilities().values()}
-"""What it takes to read topics, by their capability."""
+"""The action required to read a topic, by capability name."""
 
 TOKEN_PREFIX = "ssg"
 _SECRET_BYTES = 32
 TOKEN = "token:"
-"""How the credential of a token begins; its id follows."""
+"""Prefix of a token's credential; the token id follows."""
 INTERNAL = "node"
-"""The credential of a node, and how its token goes on."""
+"""The credential of every node, and the id part of node tokens."""
 _UNKNOWN_HASH = bytes(32)
 _NO_TOKEN = (
-    "access is controlled here and no token was shown: pass one (SDK token=, command line "
-    "--token, variable SS_GOVERN_TOKEN, HTTP `Authorization: Bearer`)"
+    "access control is on and no token was sent: pass one (SDK token=, command line --token, "
+    "variable SS_GOVERN_TOKEN, HTTP `Authorization: Bearer`)"
 )
-_BAD_TOKEN = "the token is not valid here: unknown, or not whole"
+_BAD_TOKEN = "the token is not valid here: unknown or incomplete"
 
 
 class Principal:
-    """Somebody who was recognised. Changed by `Access` alone."""
+    """An authenticated user, token or node. Only `Access` modifies it."""
 
     __slots__ = ("credential", "everywhere", "expires_at_ms", "name", "refusal", "somewhere")
 
     def __init__(self, name: str, credential: str) -> None:
         self.name = name
-        """For people, and for the audit."""
+        """Shown in messages and in the audit log."""
         self.credential = credential
         self.everywhere: tuple[str, ...] = ()
         """Actions allowed for all services of all namespaces."""
@@ -70,18 +70,18 @@ class Principal:
         """Other actions, with the services for which they are allowed."""
         self.expires_at_ms = 0
         self.refusal = ""
-        """Why it is nobody any more; empty: it is somebody."""
+        """Why the principal is no longer valid; empty while it is valid."""
 
     def __repr__(self) -> str:
         return f"<Principal {self.name} {'/'.join(self.everywhere) or self.somewhere}>"
 
 
 OnAccess = Callable[[Sequence[Principal]], None]
-"""Told of principals whose rights are others now, or which are refused."""
+"""Called with the principals whose rights changed or that became invalid."""
 
 
 class Access:
-    """Owned by the node; touched in its loop only."""
+    """A node's access control. Use it only from the node's event loop."""
 
     def __init__(
         self,
@@ -91,16 +91,16 @@ class Access:
         required: bool = False,
         admin_tokens: Mapping[str, bytes] | None = None,
     ) -> None:
-        """`admin_tokens`: hashes by id, of what is admin here whatever else is set up.
+        """`admin_tokens` maps id to hash for configured tokens that always have admin rights.
 
-        `nodes` knows what this node, and those it trusts as itself, show; None: nobody is.
+        `nodes` verifies the tokens of cluster nodes; if None, all node tokens are rejected.
         """
         self._wall_ms = wall_ms
         self.nodes = nodes
         self._admin_tokens = dict(admin_tokens or {})
         self.required = required
         self.is_behind: Callable[[], bool] = lambda: False
-        """Whether others of the cluster may know somebody whom this node does not know yet."""
+        """Whether this node may lag behind the cluster's users and tokens."""
         self.state = NOBODY_YET
         self.listeners: list[OnAccess] = []
         self._principals: dict[str, Principal] = {}
@@ -109,20 +109,20 @@ class Access:
         self.uses = TokenUses(wall_ms)
         self._nodes: dict[ShownNode, Principal] = {}
         self.secrets_told: Callable[[], native_pb2.AcceptedSecrets] = native_pb2.AcceptedSecrets
-        """Tells an admin which cluster secrets this node accepts."""
+        """Reports to an admin which cluster secrets this node accepts."""
 
     def __repr__(self) -> str:
         return f"<Access {'on' if self.enforced else 'off'} {self.state!r}>"
 
     @property
     def has_admin(self) -> bool:
-        """Whether anybody is set up who may do anything."""
+        """Whether an admin has been set up."""
         return bool(self.state or self._admin_tokens)
 
-    # --- what changes ----------------------------------------------------------------------
+    # --- updates ---------------------------------------------------------------------------
 
     def replace(self, state: AccessState) -> None:
-        """Judge by this from now on."""
+        """Switch to a new access state and update all principals."""
         if state is self.state:
             return
         self.state = state
@@ -133,7 +133,7 @@ class Access:
         self._tell(changed, always=self.enforced != was_enforced)
 
     def look(self) -> None:
-        """Refuse whom time ran out. To be called about once a second."""
+        """Invalidate expired tokens and outdated node tokens. Call about once a second."""
         if self._expiring:
             now_ms = self._wall_ms()
             over = [each for each in self._expiring.values() if each.expires_at_ms <= now_ms]
@@ -154,7 +154,7 @@ class Access:
                 listener(changed)
 
     def _update(self, principal: Principal) -> bool:
-        """Bring a principal up to date; return whether that changed anything for it."""
+        """Recompute a principal's rights; return whether they changed."""
         before = principal.somewhere, principal.everywhere, principal.refusal
         kind, _, name = principal.credential.partition(":")
         roles: tuple[str, ...] = ()
@@ -193,22 +193,21 @@ class Access:
         elif token.is_over(self._wall_ms()):
             principal.refusal = f"token {id_} has expired"
         elif token.owner and (owner is None or owner.disabled):
-            principal.refusal = f"user {token.owner}, whose token {id_} is, is disabled"
+            principal.refusal = f"user {token.owner}, the owner of token {id_}, is disabled"
         else:
             principal.expires_at_ms = token.expires_at_ms
             return self.state.roles_of(token)
         return ()
 
-    # --- who asks --------------------------------------------------------------------------
+    # --- authentication --------------------------------------------------------------------
 
     def authenticate(
         self, token: str, session_id: bytes = b"", nonce: bytes = b""
     ) -> Principal | None:
-        """Return whose token it is; None while access is not controlled.
+        """Return a token's principal, or None while access control is off.
 
-        `session_id` is that of the client that shows it, if it has one, and `nonce` the challenge
-        that it was given on this connection. Raises UnauthenticatedError; UnavailableError if this
-        node cannot tell yet.
+        `session_id` is the client's session, if any, and `nonce` the challenge issued on its
+        connection. Raises UnauthenticatedError, or UnavailableError if this node is lagging.
         """
         if not self.enforced:
             return None
@@ -224,23 +223,23 @@ class Access:
             return self._authenticate_node(token, session_id, nonce)
         known = self.state.tokens.get(id_)
         expected = self._admin_tokens.get(id_, _UNKNOWN_HASH if known is None else known.hash)
-        # Compared whether or not there is such a token: how long it takes tells nothing.
+        # Compare even for an unknown token, so that timing does not reveal which ids exist.
         if not hmac.compare_digest(expected, token_hash(secret)):
             raise self.refusal(_BAD_TOKEN)
         if id_ in self._admin_tokens:
             return self._principal(f"token {id_}", f"config:{id_}")
-        assert known is not None, "its hash was compared"
+        assert known is not None, "a matching hash implies a known token"
         owner = f" of {known.owner}" if known.owner else ""
         principal = self._principal(f"token {id_}{owner}", f"{TOKEN}{id_}")
         self.uses.note(id_)
         return principal
 
     def refusal(self, reason: str) -> UnauthenticatedError | UnavailableError:
-        """Return what to raise for who is not known: this node may just not know them yet."""
+        """Return the error for unknown credentials: a retryable one if this node is lagging."""
         return _behind() if self.is_behind() else UnauthenticatedError(reason)
 
     def check_up_to_date(self) -> None:
-        """Raise UnavailableError if others of the cluster may know more."""
+        """Raise UnavailableError if this node's access state may be stale."""
         if self.is_behind():
             raise _behind()
 
@@ -249,7 +248,7 @@ class Access:
         return self._principal(name, f"user:{name}")
 
     def password_hash(self, name: str) -> str:
-        """Return what a user's password is to be compared with; empty: nothing will do."""
+        """Return a user's password hash; empty if the user is unknown or disabled."""
         user = self.state.users.get(name)
         return "" if user is None or user.disabled else user.password_hash
 
@@ -270,7 +269,7 @@ class Access:
     # --- nodes -----------------------------------------------------------------------------
 
     def node_of(self, token: str, session_id: bytes, nonce: bytes) -> ShownNode | None:
-        """Return the node whose session it is, also while access is not controlled."""
+        """Return the node that a token proves, if any, even while access control is off."""
         return None if self.nodes is None else self.nodes.check(token, session_id, nonce)
 
     def _authenticate_node(self, token: str, session_id: bytes, nonce: bytes) -> Principal:
@@ -284,21 +283,21 @@ class Access:
             found.everywhere = ACTIONS
         return found
 
-    # --- whether they may ------------------------------------------------------------------
+    # --- authorization ---------------------------------------------------------------------
 
     def check(
         self, principal: Principal | None, action: str, namespace: str, group: str, service: str
     ) -> None:
         """Raise unless an action is allowed for a service.
 
-        UnauthenticatedError if nobody asks, PermissionDeniedError naming the right that is
-        missing.
+        Raises UnauthenticatedError without a valid principal, else PermissionDeniedError naming the
+        missing right.
         """
         if not self.allows(principal, action, ServiceKey(namespace, group, service)):
             raise _denied(_somebody(principal), action, namespace, f"{group}/{service}")
 
     def allows(self, principal: Principal | None, action: str, key: ServiceKey) -> bool:
-        """Tell whether an action is allowed for a service. Raises UnauthenticatedError."""
+        """Whether an action is allowed for a service. Raises UnauthenticatedError."""
         if not self.enforced:
             return True
         somebody = _somebody(principal)
@@ -308,9 +307,9 @@ class Access:
         return reach is not None and reach.matches(key)
 
     def is_granted(self, action: str, key: ServiceKey) -> bool:
-        """Tell whether a role that somebody made allows an action for a service.
+        """Whether any custom role grants an action for a service.
 
-        Whoever has that role: so it is said what the action is needed for.
+        The role need not be assigned: defining it declares where the action is required.
         """
         return self.enforced and any(
             action in grant.actions and Reach([_services_of(grant)]).matches(key)
@@ -319,7 +318,7 @@ class Access:
         )
 
     def check_topic(self, principal: Principal | None, topic: ServiceKey) -> None:
-        """Raise unless somebody may read a service, or what another capability keeps."""
+        """Raise unless the principal may read a topic of any capability."""
         capability, group = split_group(topic.group)
         action = TO_READ.get(capability, ADMIN)
         self.check(principal, action, topic.namespace, group, topic.service)
@@ -327,7 +326,7 @@ class Access:
     def reach_like(
         self, principal: Principal | None, group: str, asked: Reach | None = None
     ) -> Reach | None:
-        """Return which topics like those of a group may be read; otherwise as `reach`."""
+        """Like `reach`, for reading the topics of the capability that `group` belongs to."""
         capability, _ = split_group(group)
         reach = self.reach(principal, TO_READ.get(capability, ADMIN), asked)
         if not capability or reach is None or reach is asked:
@@ -335,7 +334,7 @@ class Access:
         return Reach(topic_of(capability, pattern) for pattern in reach.patterns)
 
     def check_everywhere(self, principal: Principal | None, action: str) -> None:
-        """Raise unless an action is allowed for everything there is."""
+        """Raise unless an action is allowed for all services."""
         if not self.enforced:
             return
         somebody = _somebody(principal)
@@ -343,7 +342,7 @@ class Access:
             raise _denied(somebody, action, ANY, ANY)
 
     def check_somewhere(self, principal: Principal | None, action: str) -> None:
-        """Raise unless an action is allowed for anything at all."""
+        """Raise unless an action is allowed for at least one service."""
         if not self.enforced:
             return
         somebody = _somebody(principal)
@@ -353,10 +352,11 @@ class Access:
     def reach(
         self, principal: Principal | None, action: str, asked: Reach | None = None
     ) -> Reach | None:
-        """Return for which services an action is allowed; None: for all there are.
+        """Return the services for which an action is allowed, or None for all.
 
-        `asked` is said by nodes that ask for others, also of one that does not know yet that
-        access is controlled; of anybody else it is passed over. Raises as `check_somewhere`.
+        `asked` is the reach that a node sends on behalf of its own client. It is honoured even if
+        this node has not yet learned that access control is on, and ignored from any other
+        principal. Raises like `check_somewhere`.
         """
         self.check_somewhere(principal, action)
         if principal is None or principal.credential == INTERNAL:
@@ -365,13 +365,13 @@ class Access:
 
 
 def person_of(name: str) -> str:
-    """Return who is behind the name of a principal: of a token that has an owner, the owner."""
+    """Return the owner if a principal's name is that of an owned token, else the name itself."""
     token, of, owner = name.partition(" of ")
     return owner if of and token.startswith("token ") else name
 
 
 def token_hash(secret: str) -> bytes:
-    """Return the hash of a token's secret; of what is none, one that nothing has."""
+    """Hash a token's secret. A malformed secret gets a hash that matches no token."""
     try:
         raw = bytes.fromhex(secret)
     except ValueError:
@@ -382,7 +382,7 @@ def token_hash(secret: str) -> bytes:
 
 
 class NewToken(NamedTuple):
-    """A token that was just made. The text is said once and kept nowhere."""
+    """A new token. Its text is shown once and never stored."""
 
     id: str
     text: str
@@ -396,11 +396,11 @@ def new_token(random_bytes: Callable[[int], bytes]) -> NewToken:
 
 
 def check_password(password: str) -> None:
-    """Raise InvalidArgumentError for one that is too short, or too long to be hashed."""
+    """Raise InvalidArgumentError if a password is too short, or too long to hash."""
     least, most = limits.ACCESS_PASSWORD_CHARS_MIN, limits.ACCESS_PASSWORD_BYTES_MAX
     if len(password) < least or len(password.encode()) > most:
         raise InvalidArgumentError(
-            f"a password has at least {least} characters and at most {most} bytes",
+            f"a password must have at least {least} characters and at most {most} bytes",
             field="password",
             chars_min=least,
             bytes_max=most,
@@ -408,7 +408,7 @@ def check_password(password: str) -> None:
 
 
 def role_names(state: AccessState) -> list[str]:
-    """Return the roles there are, built in ones first."""
+    """Return all role names, built-in roles first."""
     return [*BUILT_IN, *sorted(state.roles)]
 
 
@@ -444,4 +444,6 @@ def _services_of(grant: Grant) -> ServiceKey:
 
 
 def _behind() -> UnavailableError:
-    return UnavailableError("this node does not know yet who may do what: ask another, or wait")
+    return UnavailableError(
+        "this node's access data is not up to date yet: retry, or try another node"
+    )

@@ -1,14 +1,13 @@
-"""What subscribers say they have applied, and who waits until they all have.
+"""Tracks the positions that subscribers have applied, and the requests that wait for them.
 
-Knows subscribers as `PushService` does, and that some of them say up to where they have applied
-a service (`applied`; None: they never will). Decides who lacks a position and who is asked to
-say at once; tells nothing itself: its owner, the push driver, calls `look` and `ask_some` in
-turns. Everything here is soft state of this node.
+Subscribers may report the position they have applied for each service (`applied` is None for those
+that never report). This module finds the subscribers that lag and asks them to report. It runs no
+task: the push driver calls `look` and `ask_some`. All state is local and in memory.
 
-Invariants: a wait is answered with yes only if every subscriber here that says anything has
-applied the position, also one whose connection was lost a moment ago, as long as its session
-lives; a wait is answered once, at its deadline at the latest; what is kept is bounded, per
-subscriber and in all, and what was dropped is told again before anybody relies on it.
+Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
+position, including recently disconnected ones whose session is alive; a wait is answered exactly
+once, by its deadline; memory is bounded per subscriber and in total, and if a needed report was
+evicted, the service is pushed again.
 """
 
 from __future__ import annotations
@@ -33,16 +32,16 @@ if TYPE_CHECKING:
     from ssgovern.service.registry import RegistryService
 
 _TELL_AGAIN_S = 0.5
-"""Who was asked and has said nothing of a service for so long is told it again."""
+"""Push a service again if a subscriber has not reported on it this long after being asked."""
 _UINT32_MAX = (1 << 32) - 1
-"""In milliseconds, less than two months."""
+"""As milliseconds, about 50 days."""
 _ASK = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
 
 Answer = Callable[[applied_pb2.AwaitAppliedResponse], None]
 
 
 class _Departed(NamedTuple):
-    """What a subscriber had when its connection was lost."""
+    """A subscriber's subscriptions and applied positions at the time it disconnected."""
 
     session_id: SessionId
     client_name: str
@@ -53,7 +52,7 @@ class _Departed(NamedTuple):
 
 
 class _Lack(NamedTuple):
-    """Who lacks a position."""
+    """The subscribers that have not applied a position."""
 
     connected: dict[PushReceiver, None]
     departed: list[_Departed]
@@ -63,7 +62,7 @@ class _Lack(NamedTuple):
 
 
 class Wait:
-    """One who waits until everybody has applied a position."""
+    """A request that waits until all subscribers have applied a position."""
 
     __slots__ = (
         "answer",
@@ -87,13 +86,13 @@ class Wait:
         self.deadline_s = deadline_s
         self.answer = answer
         self.target: LogPosition | None = None
-        """What has to be applied; None while this node itself lacks the position."""
+        """The position subscribers must reach; None until this node has applied `position`."""
         self.lack: _Lack | None = None
-        """Who lacked it when it was last looked; None: to be found out."""
+        """The subscribers that lagged at the last check; None before the first."""
         self.asked: dict[PushReceiver, float] = {}
-        """Who was asked to say it, and when; at infinity if told it again besides."""
+        """When each subscriber was asked to report; infinity once the service was re-pushed."""
         self.have_said: dict[PushReceiver, None] = {}
-        """Who has said it meanwhile, whether or not that is still kept."""
+        """Subscribers that reported the target, even if their report was evicted since."""
         self.is_over = False
 
     def __repr__(self) -> str:
@@ -101,7 +100,7 @@ class Wait:
 
 
 class AppliedPositions:
-    """See the module."""
+    """The applied positions of one node's subscribers."""
 
     def __init__(self, registry: RegistryService, push: PushService) -> None:
         self._registry = registry
@@ -111,11 +110,11 @@ class AppliedPositions:
         self._asking: dict[PushReceiver, None] = {}
         self._departed: dict[PushReceiver, _Departed] = {}
         self._recent: OrderedDict[ServiceKey, list[tuple[LogPosition, float]]] = OrderedDict()
-        """Changes that were told lately, and when they were ready to be told."""
+        """Recently pushed positions of each service, with the time each was queued."""
         self.wake: Callable[[], None] = _nothing
-        """There is something to look at, or somebody to ask."""
+        """Called when a wait needs checking or a subscriber needs asking."""
         self.on_delay: Callable[[float], None] = _ignore
-        """Hears how long it took from a commit until a subscriber had applied it, seconds."""
+        """Receives the delay in seconds from a commit until a subscriber applied it."""
 
     def __repr__(self) -> str:
         return (
@@ -123,10 +122,10 @@ class AppliedPositions:
             f"recent={len(self._recent)}>"
         )
 
-    # --- what is told and what is said -----------------------------------------------------
+    # --- pushes and reports ----------------------------------------------------------------
 
     def on_telling(self, key: ServiceKey, position: LogPosition, offered_s: float) -> None:
-        """Note that a change is being told."""
+        """Record that a change is being pushed."""
         changes = self._recent.get(key)
         if changes is None:
             changes = self._recent[key] = []
@@ -140,7 +139,7 @@ class AppliedPositions:
             self.wake()
 
     def on_said(self, subscriber: PushReceiver, said: applied_pb2.Applied, now_s: float) -> None:
-        """Take what a subscriber says. What it does not follow is passed over."""
+        """Record a subscriber's report, ignoring services that it is not subscribed to."""
         applied = subscriber.applied
         if applied is None:
             applied = subscriber.applied = {}
@@ -152,11 +151,11 @@ class AppliedPositions:
             position = LogPosition(each.epoch, each.revision)
             told = self._recent.get(key)
             if told is not None and told[-1][0] == position:
-                # One value for all who applied it.
+                # Share one position object among all subscribers.
                 position, offered_s = told[-1]
                 if position != applied.get(key):
                     self.on_delay(max(0.0, now_s - each.age_ms / 1000.0 - offered_s))
-            # Last said, last dropped.
+            # Reinsert, so that the newest report is evicted last.
             applied.pop(key, None)
             applied[key] = position
             if self._waits and (waits := self._waits.get(key)):
@@ -179,14 +178,14 @@ class AppliedPositions:
         return self._push.subscriptions.follows(subscriber, key)
 
     def unsubscribed(self, subscriber: PushReceiver, target: Target) -> None:
-        """A subscriber follows something no more, by that subscription."""
+        """Handle the end of one subscription."""
         applied = subscriber.applied
         if applied and isinstance(target, ServiceKey) and not self._follows(subscriber, target):
             applied.pop(target, None)
         self.wake_waits()
 
     def gone(self, subscriber: PushReceiver, targets: Iterable[Target], now_s: float) -> None:
-        """A subscriber's connection is lost: unless its session ends, it still has its lists."""
+        """Remember a disconnected subscriber: it uses its cached lists until its session ends."""
         self._asking.pop(subscriber, None)
         for departed in list(islice(self._departed, 64)):
             if self._departed[departed].until_s > now_s:
@@ -211,11 +210,11 @@ class AppliedPositions:
 
     @property
     def waits(self) -> int:
-        """How many wait."""
+        """Number of pending waits."""
         return len(self._shares)
 
     def wake_waits(self) -> None:
-        """Something changed that may end a wait."""
+        """Schedule a check of the pending waits, if there are any."""
         if self._waits:
             self.wake()
 
@@ -227,9 +226,9 @@ class AppliedPositions:
         answer: Answer,
         who: str = "",
     ) -> Wait:
-        """Call `answer` when everybody has applied a position, or at the deadline.
+        """Call `answer` when all subscribers have applied a position, or at the deadline.
 
-        `who` waits, and leaves room for others. Raises OverloadedError.
+        `who` identifies the client for its quota of waits. Raises OverloadedError.
         """
         self._shares.check(who, "requests wait for subscribers of this node")
         wait = Wait(key, position, deadline_s, answer, who)
@@ -239,21 +238,21 @@ class AppliedPositions:
         return wait
 
     def cancel(self, wait: Wait) -> None:
-        """Nobody waits for the answer any more."""
+        """Drop a wait without answering it."""
         if not wait.is_over:
             self._end(wait)
 
     def look(self, now_s: float) -> None:
-        """Answer those whose wait is over, and have those asked who lack what is waited for."""
+        """Answer the finished waits, and queue report requests for lagging subscribers."""
         for wait in self.waiting():
             self.look_at(wait, now_s)
 
     def waiting(self) -> list[Wait]:
-        """Return who waits now."""
+        """Return the pending waits."""
         return [wait for waits in self._waits.values() for wait in waits]
 
     def look_at(self, wait: Wait, now_s: float) -> None:
-        """Do so for one of them. Costs a look at each subscriber that lacks what it waits for."""
+        """Check one wait. The cost is linear in the number of lagging subscribers."""
         if not wait.is_over and (self._is_applied(wait, now_s) or now_s >= wait.deadline_s):
             self._end(wait)
             wait.answer(self._answer(wait, now_s))
@@ -267,7 +266,7 @@ class AppliedPositions:
             del self._waits[wait.key]
 
     def _is_applied(self, wait: Wait, now_s: float) -> bool:
-        """Whether a position is applied by all, and if not, have them asked."""
+        """Whether all subscribers have applied the position; if not, prompt the lagging ones."""
         if wait.target is None:
             wait.target = self._target(wait.key, wait.position)
             if wait.target is None:
@@ -277,17 +276,17 @@ class AppliedPositions:
             self._forget_gone(wait.key, lack)
             lack.departed[:] = self._still_away(lack.departed, wait.key, now_s)
         if not lack:
-            # Also when nobody is left: others may have come or gone meanwhile.
+            # Recompute before reporting success: subscribers may have come or gone meanwhile.
             lack = wait.lack = self._lacking(wait, now_s)
         if lack:
             self._see_to(wait, lack, now_s)
         return not lack
 
     def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
-        """Return what a subscriber must have applied to know all of a service at a position.
+        """Return the position a subscriber must have applied to be current as of `position`.
 
-        The service may not have changed since an earlier one, and then nothing later was told.
-        None: this node has yet to apply the position itself.
+        It is earlier than `position` if the service last changed earlier, since nothing later was
+        pushed. Returns None if this node has not applied `position` yet.
         """
         if not self._registry.placement.holds(shard_of(*key)):
             return position
@@ -320,10 +319,10 @@ class AppliedPositions:
     def _still_away(
         self, departed: list[_Departed], key: ServiceKey, now_s: float
     ) -> list[_Departed]:
-        """Return those that count: who follows the service again, here, does as any other."""
+        """Keep the disconnected subscribers that are recent, alive and not resubscribed here."""
         if not departed:
             return departed
-        # Once for all of them: thousands may have lost their connections at one moment.
+        # Build the set once: thousands of subscribers may have disconnected together.
         back = {each.who.session_id for each in self._audience(key)}
         find = self._registry.sessions.find
         return [
@@ -338,13 +337,13 @@ class AppliedPositions:
     def _forget_gone(self, key: ServiceKey, lack: _Lack) -> None:
         for subscriber in [each for each in lack.connected if not self._follows(each, key)]:
             del lack.connected[subscriber]
-            # It may have gone without its list: `_lacking` finds it among the departed.
+            # If it disconnected while lagging, `_lacking` finds it in `_departed`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         return self._push.subscriptions.audience(key)
 
     def _see_to(self, wait: Wait, lack: _Lack, now_s: float) -> None:
-        """Have those asked who were told; tell those again of whom nothing is known for sure."""
+        """Ask lagging subscribers to report; push again to those whose position is unknown."""
         push, key, asked = self._push, wait.key, wait.asked
         if push.is_untold(key):
             return
@@ -360,18 +359,18 @@ class AppliedPositions:
             known = (subscriber.applied or {}).get(key)
             if now_s - asked_s < _TELL_AGAIN_S or (exists and known is not None):
                 continue
-            # What it said was dropped, or what it can say is not enough to know. Told again, it
-            # has something to say, of a position no older than what it was told before.
+            # The subscriber's report was evicted or is inconclusive. A new push makes it report a
+            # position at least as new as the previous one.
             asked[subscriber] = math.inf
             push.tell_again(subscriber, key, known or ORIGIN)
             self._asking[subscriber] = None
 
     def ask_some(self) -> bool:
-        """Ask some to say what they have applied; return whether there are more to ask now."""
+        """Send one batch of report requests; return whether more may remain."""
         asked = 0
         for subscriber in list(self._asking):
             if subscriber.behind:
-                # What it is told first has to be on its way first.
+                # Its pending pushes must be sent first.
                 continue
             del self._asking[subscriber]
             if subscriber.can_take:
@@ -407,7 +406,7 @@ class AppliedPositions:
     def page(
         self, key: ServiceKey, after: bytes, size: int, now_s: float
     ) -> applied_pb2.SubscribersResponse:
-        """Return some of those who follow a service, in the order of their session ids."""
+        """Return a page of a service's subscribers, ordered by session id."""
         behind = (each for each in self._audience(key) if each.who.session_id > after)
         found = nsmallest(size + 1, behind, key=lambda each: each.who.session_id)
         response = applied_pb2.SubscribersResponse()
@@ -447,7 +446,7 @@ class AppliedPositions:
     def _lacks_since(self, key: ServiceKey, applied: dict[ServiceKey, LogPosition]) -> float | None:
         has = applied.get(key)
         if has is None and len(applied) >= limits.APPLIED_SERVICES_MAX:
-            # What it said of this one may have been dropped.
+            # Its report on this service may have been evicted.
             return None
         for position, offered_s in self._recent.get(key, ()):
             if position > (has or ORIGIN):
@@ -455,10 +454,10 @@ class AppliedPositions:
         return None
 
     def longest_lag_s(self, now_s: float) -> float:
-        """Return for how long some subscriber has lacked a change, of those told lately.
+        """Return the longest time that any subscriber has lagged behind a recent change.
 
-        Looks at a bounded number of subscribers, those of the oldest changes first; a service
-        that all have applied is not looked at again until it changes.
+        Scans a bounded number of subscribers, oldest changes first. A service that all have applied
+        is skipped until it changes again.
         """
         longest_s, room = 0.0, limits.APPLIED_SCAN_MAX
         for key in list(self._recent):
@@ -495,18 +494,18 @@ def _covers(target: Target, key: ServiceKey) -> bool:
 
 
 def _nothing() -> None:
-    """Nobody is there to be woken yet."""
+    """The default `wake` callback."""
 
 
 def _ignore(_delay_s: float) -> None:
-    """Nobody counts."""
+    """The default `on_delay` callback."""
 
 
 def position_at(state: ShardState, revision: int) -> LogPosition:
     """Return the position of a revision, with the epoch in which it was written.
 
-    The state may have entered a newer epoch since: a position that names that one would be taken
-    for one that was never on this log.
+    The shard may be in a newer epoch by now, but that epoch with an older revision would look like
+    a position from another log.
     """
     for start in reversed(state.epoch_starts):
         if start.revision <= revision:

@@ -1,9 +1,9 @@
-"""What changed in the services of a pattern, or in other topics, since a position of each shard.
+"""Reads the changes to the topics that match a pattern, since a position in each shard.
 
-For those who ask again and again instead of being told: nothing is kept for them here. A shard is
-told from its history, or whole if that does not reach back so far. Knows no connections and no
-waiting. Invariants: who takes what was told, and goes on from the positions told with it, misses
-nothing; an answer ends with the shard by which it gets too long, or costs too much.
+Serves polling clients and keeps no state for them. A shard's changes come from its history; if that
+is too short, its full content is returned. Invariants: a client that applies each response and
+continues from the returned positions misses nothing; a response ends after the shard that takes it
+over the size or scan limit.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ssgovern.service.registry import RegistryService
 
 
 class ServiceChange(NamedTuple):
-    """What became of a service or another topic; `since` 0: `upserted` is its whole list."""
+    """The change to one topic. If `since` is 0, `upserted` is its full content."""
 
     key: ServiceKey
     position: LogPosition
@@ -29,12 +29,12 @@ class ServiceChange(NamedTuple):
 
 
 class Changes(NamedTuple):
-    """An answer."""
+    """The result of `read_changes`."""
 
     told: dict[ShardId, LogPosition]
-    """Up to where which shards are told; others that were asked for are not."""
+    """The new position of each shard covered; other requested shards were not read."""
     whole: list[ShardId]
-    """Of these, the ones of which all services are told."""
+    """The covered shards that are returned in full."""
     services: list[ServiceChange]
 
 
@@ -44,15 +44,14 @@ def read_changes(
     known: Mapping[ShardId, LogPosition],
     reach: Reach | None,
 ) -> Changes:
-    """Return what changed within a reach, in shards that this node holds, from what is known of
-    each."""
+    """Return the changes within `reach` since `known`. This node must hold those shards."""
     found = Changes({}, [], [])
     instances = looked_at = 0
     for shard, position in known.items():
         if instances >= limits.CHANGES_INSTANCES_MAX or looked_at >= limits.CHANGES_SCAN_MAX:
             break
         state = registry.state_at(shard)
-        # Without any it is as good as empty: who knows of some knows them of another log.
+        # Treat a missing part as empty: any topics the client has came from another log.
         topics = state.topics_like(pattern) or Topics[Topic[Any]]()
         changed = state.changed_since(topics, position)
         if changed is None:
@@ -64,7 +63,7 @@ def read_changes(
             if pattern.matches(topic.key) and (reach is None or reach.matches(topic.key)):
                 change = _change_of(state, topic.key, position)
                 found.services.append(change)
-                # Of other capabilities one may be as long as many instances.
+                # Count by KiB too: another capability's document can be as large as many instances.
                 instances += 1 + sum(1 + (len(each) >> 10) for each in change.upserted)
         found.told[shard] = max(position, state.position)
     return found

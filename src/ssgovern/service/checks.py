@@ -1,7 +1,7 @@
-"""What a request must obey before it may reach the log. Pure.
+"""Validates requests before they reach the log. Pure.
 
-Everything that depends only on the request is refused here, so that a bad request costs no log
-entry and a replayed log never meets one.
+Every check that depends only on the request happens here, so that an invalid request costs no log
+entry and is never replayed.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ from ssgovern.wire.records import InstanceToRegister
 
 
 def service_key(message: model_pb2.ServiceKey) -> ServiceKey:
-    """Return the key of a request, checked."""
+    """Validate and return a service key."""
     return valid_key(message.namespace, message.group, message.service)
 
 
 def topic(message: model_pb2.ServiceKey) -> ServiceKey:
-    """Return the key of a service, or of what another capability keeps, checked."""
+    """Validate and return the key of a topic of any capability."""
     if is_service(message.group):
         return service_key(message)
     valid_key(message.namespace, group(message.group), message.service)
@@ -51,7 +51,7 @@ def topic(message: model_pb2.ServiceKey) -> ServiceKey:
 
 
 def group(name: str) -> str:
-    """Return what a group is called by its capability, checked."""
+    """Validate a group and return its name without the capability prefix."""
     capability, plain = split_group(name)
     if capability and not is_known(capability):
         raise InvalidArgumentError(f"there is no {capability!r} in this version", field="group")
@@ -60,7 +60,7 @@ def group(name: str) -> str:
 
 
 def pattern(message: native_pb2.Pattern) -> Pattern:
-    """Return the pattern of a request, checked."""
+    """Validate and return a pattern."""
     check_name("namespace", message.namespace)
     group(message.group)
     check_prefix("prefix", message.prefix)
@@ -68,7 +68,7 @@ def pattern(message: native_pb2.Pattern) -> Pattern:
 
 
 def reach(patterns: Sequence[model_pb2.ServiceKey]) -> Reach | None:
-    """Return for which services a node asks that asks for somebody else; None: for all."""
+    """Return the reach that a node sent on behalf of its client; None means unrestricted."""
     if len(patterns) > limits.REACH_PATTERNS_MAX:
         raise LimitExceededError(
             f"a reach of {len(patterns)} patterns: at most {limits.REACH_PATTERNS_MAX} are allowed",
@@ -87,10 +87,10 @@ def registered(
     condition: native_pb2.Condition | None = None,
     rules: int = 0,
 ) -> InstanceToRegister:
-    """Return the record of an instance that asks to be registered, checked.
+    """Validate an instance and return its registration record.
 
-    Its id is filled in if it brings none, and what keeps it alive, whatever it says of that.
-    Whether anybody can call its host is `hosts`'s to check, who knows what is there already.
+    Fills in a missing id and overwrites `lease_ms`. The `hosts` module checks that the host is
+    callable, because that depends on existing state.
     """
     host = message.host
     if host[:1] == "[":
@@ -135,10 +135,10 @@ def registered(
 
 
 def condition(registration: native_pb2.Registration, *, by_client: bool) -> native_pb2.Condition:
-    """Return the condition of a registration that has one, as it goes into the log.
+    """Return a registration's condition in the form written to the log.
 
-    `by_client`: a client's session registers, and no lease. It asks that there is none only when
-    it registers again what it had, and released SDKs do not say that they join who is there.
+    `by_client`: the owner is a client session, not a lease. Clients send the `none` condition only
+    when they re-register, and released SDKs do not set `or_joins`, so it is implied.
     """
     said = registration.condition
     match said.WhichOneof("there_is"):
@@ -149,8 +149,10 @@ def condition(registration: native_pb2.Registration, *, by_client: bool) -> nati
         case "none" if said.none:
             return native_pb2.Condition(none=True, or_joins=said.or_joins or by_client)
         case _:
-            # A newer client's, perhaps: what is not understood must not be taken to hold.
-            raise InvalidArgumentError("a condition that says nothing known", field="condition")
+            # Perhaps from a newer client. An unknown condition must not be treated as met.
+            raise InvalidArgumentError(
+                "the condition is empty or of an unknown kind", field="condition"
+            )
 
 
 def named_instance(instance_id: str) -> None:
@@ -159,7 +161,7 @@ def named_instance(instance_id: str) -> None:
 
 
 def change(message: native_pb2.InstanceChange) -> None:
-    """Check what an update wants to set."""
+    """Validate the values of an update."""
     if message.HasField("weight"):
         check_weight(message.weight)
     if message.HasField("status") and not 0 <= message.status <= model_pb2.STATUS_DOWN:
@@ -167,7 +169,7 @@ def change(message: native_pb2.InstanceChange) -> None:
     check_metadata(message.metadata_set, message.ByteSize())
     if len(message.metadata_remove) > limits.METADATA_PAIRS_MAX:
         raise LimitExceededError(
-            f"at most {limits.METADATA_PAIRS_MAX} metadata keys may be removed at once",
+            f"at most {limits.METADATA_PAIRS_MAX} metadata keys may be removed in one request",
             field="metadata_remove",
             limit=limits.METADATA_PAIRS_MAX,
         )
@@ -183,7 +185,7 @@ def change(message: native_pb2.InstanceChange) -> None:
 
 
 def listing(request: native_pb2.ListServicesRequest) -> None:
-    """Check what a listing asks for."""
+    """Validate the filters of a listing."""
     check_name("namespace", request.namespace)
     if request.group:
         group(request.group)
@@ -191,7 +193,7 @@ def listing(request: native_pb2.ListServicesRequest) -> None:
 
 
 def distinct(records: Sequence[InstanceToRegister]) -> None:
-    """Check that no instance is in a batch twice: which of the two was meant?"""
+    """Reject a batch that contains an instance twice, which would be ambiguous."""
     seen: dict[tuple[ServiceKey, str], None] = {}
     for record in records:
         place = (record.key, record.instance_id)
@@ -204,19 +206,20 @@ def distinct(records: Sequence[InstanceToRegister]) -> None:
 
 
 def batch(count: int) -> None:
-    """Check how many registrations come at once."""
+    """Check the number of registrations in one request."""
     if not count:
         raise InvalidArgumentError("no registration in the request", field="registrations")
     if count > limits.REGISTER_BATCH_MAX:
         raise LimitExceededError(
-            f"{count} registrations at once: at most {limits.REGISTER_BATCH_MAX} are allowed",
+            f"{count} registrations in one request: at most {limits.REGISTER_BATCH_MAX} are "
+            "allowed",
             field="registrations",
             limit=limits.REGISTER_BATCH_MAX,
         )
 
 
 def lease_id(session_id: bytes, secret: bytes) -> SessionId:
-    """Return the id of a lease, after it was shown that whoever asks has its secret."""
+    """Verify a lease's secret and return its id."""
     if len(session_id) != SESSION_ID_BYTES or len(secret) != SESSION_SECRET_BYTES:
         raise InvalidArgumentError(
             f"the id of a lease has {SESSION_ID_BYTES} bytes, its secret {SESSION_SECRET_BYTES}",
@@ -228,12 +231,12 @@ def lease_id(session_id: bytes, secret: bytes) -> SessionId:
 
 
 def lease_ttl_ms(ttl_ms: int) -> int:
-    """Return the time to live a lease is to have; 0 asks for the usual."""
+    """Validate and return a lease's TTL; 0 selects the default."""
     if not ttl_ms:
         return limits.LEASE_TTL_MS_DEFAULT
     if not limits.LEASE_TTL_MS_MIN <= ttl_ms <= limits.LEASE_TTL_MS_MAX:
         raise InvalidArgumentError(
-            f"a time to live of {ttl_ms} ms: allowed are {limits.LEASE_TTL_MS_MIN} to "
+            f"a time to live of {ttl_ms} ms: it must be {limits.LEASE_TTL_MS_MIN} to "
             f"{limits.LEASE_TTL_MS_MAX}",
             field="ttl_ms",
         )
@@ -241,43 +244,43 @@ def lease_ttl_ms(ttl_ms: int) -> int:
 
 
 def is_nobody(lease: native_pb2.Lease) -> bool:
-    """Tell whether a request names nobody as the owner."""
+    """Whether the lease is empty, which registers instances without an owner."""
     return not lease.session_id and not lease.session_secret and not lease.ttl_ms
 
 
 def persistent(registrations: Iterable[native_pb2.Registration]) -> None:
-    """Check that these instances stay without anyone who keeps them alive."""
+    """Check that all instances are persistent, as ownerless instances must be."""
     for each in registrations:
         if not each.instance.persistent:
             raise InvalidArgumentError(
-                "an instance that is not persistent needs a lease to keep it", field="lease"
+                "an instance that is not persistent needs a lease", field="lease"
             )
 
 
 def renewals(count: int) -> None:
-    """Check how many leases are renewed at once."""
+    """Check the number of renewals in one request."""
     if count > limits.RENEWALS_MAX:
         raise LimitExceededError(
-            f"{count} renewals at once: at most {limits.RENEWALS_MAX} are allowed",
+            f"{count} renewals in one request: at most {limits.RENEWALS_MAX} are allowed",
             field="renewals",
             limit=limits.RENEWALS_MAX,
         )
 
 
 def claimed(request: native_pb2.ClaimRequest) -> None:
-    """Check how much a client claims at once."""
+    """Check the size of a claim request."""
     count = len(request.claimed) + sum(len(each.instance_ids) for each in request.claimed)
     most = 2 * limits.REGISTER_BATCH_MAX
     if count > most:
         raise LimitExceededError(
-            f"{count} services and instances claimed at once: at most {most} are allowed",
+            f"{count} services and instances claimed in one request: at most {most} are allowed",
             field="claimed",
             limit=most,
         )
 
 
 def subscriptions(count: int) -> None:
-    """Check how many subscriptions a session has, before one more."""
+    """Check that a session with `count` subscriptions may add another."""
     if count >= limits.SUBSCRIPTIONS_PER_SESSION_MAX:
         raise LimitExceededError(
             f"at most {limits.SUBSCRIPTIONS_PER_SESSION_MAX} subscriptions are allowed",
@@ -288,9 +291,9 @@ def subscriptions(count: int) -> None:
 def subscription(
     request: native_pb2.SubscribeRequest, reach: Reach | None
 ) -> tuple[Target, dict[ServiceKey, LogPosition]]:
-    """Return what a subscription is for and what the subscriber has of it, checked.
+    """Validate a subscription; return its target and the positions the subscriber already has.
 
-    Of a pattern it is for what is within the reach; what the subscriber has may be more.
+    A pattern is limited to `reach`; the known positions may include services outside it.
     """
     target: Target
     known = {topic(item.service): LogPosition(item.epoch, item.revision) for item in request.known}
@@ -307,5 +310,7 @@ def subscription(
     for key in known:
         covered = target == key if isinstance(target, ServiceKey) else target.matches(key)
         if not covered:
-            raise InvalidArgumentError(f"known: {key} is not subscribed to here", field="known")
+            raise InvalidArgumentError(
+                f"known: {key} is not covered by this subscription", field="known"
+            )
     return within(target, reach), known

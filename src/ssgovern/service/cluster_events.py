@@ -1,8 +1,8 @@
-"""Keeps recent decisions about the cluster: the controller's sentence, and the facts.
+"""Recent controller decisions, each as an English sentence and as a structured fact.
 
-The controller gives each decision one English sentence with the reason. The facts are derived from
-the records, for those who word them differently or in another language. This module knows no
-requests. Invariant: all nodes derive the same event from an entry, so that it is shown once.
+The controller supplies the sentence, with its reason. Facts are derived from the records, so that
+clients can reword or translate them. Invariant: all nodes derive the same event from an entry, so
+duplicates can be dropped.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from ssgovern.wire.pb import native_pb2
 from ssgovern.wire.pb.native_pb2 import ClusterFact
 
 _ROW_SENTENCES_MAX = 3
-"""Most sentences kept of one entry that changes rows: a returning node may change all of them."""
+"""Sentences kept per entry that changes shard rows; a returning node may change every row."""
 
 Rows = Mapping[ShardId, ShardRow]
 
@@ -58,8 +58,7 @@ class ClusterEvents:
         self.last_index = 0
 
     def note(self, index: int, time_ms: int, records: Sequence[Record], before: Rows) -> None:
-        """Add the next entry of the metadata log. `before`: the rows that it changed, as they were
-        before."""
+        """Add the next metadata log entry. `before` has the old values of the rows it changed."""
         self.last_index = index
         if decided := tuple(_decided(records, before)):
             self._events.append(ClusterEvent(index, time_ms, decided))
@@ -162,7 +161,7 @@ def _fact_of_rows(rows: Sequence[tuple[ShardId, ShardRow]], before: Rows) -> Clu
 
 
 def _fact_of_row(was: ShardRow, now: ShardRow) -> ClusterFact:
-    """Return the change of a row that matters most to those who use the shard."""
+    """Return the fact for the part of a row's change that matters most to clients."""
 
     def fact(
         kind: native_pb2.ClusterFactKind, nodes: Iterable[NodeId], before: Iterable[NodeId] = ()

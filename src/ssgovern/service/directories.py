@@ -1,6 +1,6 @@
-"""The directory of each capability on a node, kept as the states of its shards are.
+"""One topic directory per capability, kept in step with the node's shard states.
 
-Invariant: a directory has exactly the topics of which there is something to tell.
+Invariant: a directory lists exactly the topics that have documents.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ssgovern.registry.topics import TopicChange
 
 
 class Directories:
-    """All of them, by the names of the capabilities; that of services has none."""
+    """Directories by capability name; the registry's name is the empty string."""
 
     def __init__(self, states: Iterable[ShardState]) -> None:
         self._by_name: dict[str, Directory] = {}
@@ -27,16 +27,16 @@ class Directories:
             self._called(name).fill(keys)
 
     def like(self, group: str) -> Directory:
-        """Return the directory in which the topics of a group are."""
+        """Return the directory of the capability that a group belongs to."""
         return self._called(split_group(group)[0])
 
     def replace(self, before: ShardState, state: ShardState) -> None:
-        """A state takes the place of another."""
+        """Update the directories when a shard's state is replaced."""
         for name in dict.fromkeys(("", *before.parts, *state.parts)):
             self._called(name).replace(_told(before, name), _told(state, name))
 
     def follow(self, changes: Iterable[TopicChange]) -> None:
-        """Add topics that have something to tell since these changes, and remove others."""
+        """Add the topics that became non-empty and remove those that became empty."""
         for change in changes:
             topic = change.topic
             if change.whole != (not topic.documents):

@@ -1,8 +1,8 @@
-"""Ends of sessions that are decided and that their shards cannot take yet. Pure.
+"""Session ends that wait for their shard to accept writes. Pure.
 
-A shard without a lease or with too few in sync takes no entry for a while; the sessions that
-ended meanwhile are forgotten here, so what remains of them is the note that their end is due.
-Bounded by the sessions that owned something: a shard's notes go when the shard does.
+A shard rejects writes while its primary has no lease or too few replicas are in sync. Sessions that
+end meanwhile leave the session table, so their ends are queued here. The queue is bounded by the
+sessions that owned instances, and is dropped when the shard moves away.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from ssgovern.wire.pb import log_pb2
 
 
 class EndsDue:
-    """The notes; also the waiter of ends that are proposed from them."""
+    """The queued ends, by shard. Also the `Waiter` for them once they are proposed."""
 
     def __init__(self) -> None:
         self.by_shard: dict[ShardId, dict[SessionId, log_pb2.SessionEnd]] = {}
-        """Has no shard without any. To be read only: an attribute, because writes look at it."""
+        """Never holds an empty queue. Read-only; a plain attribute because writes check it."""
 
     def __repr__(self) -> str:
         return f"<EndsDue {len(self)} in {len(self.by_shard)} shards>"
@@ -28,7 +28,7 @@ class EndsDue:
         return sum(map(len, self.by_shard.values()))
 
     def add(self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd) -> None:
-        """Note that the session is to end in the shard."""
+        """Queue the end of a session in a shard."""
         self.by_shard.setdefault(shard, {})[session_id] = reason
 
     def shards(self) -> list[ShardId]:
@@ -36,7 +36,7 @@ class EndsDue:
         return list(self.by_shard)
 
     def take(self, shard: ShardId, count: int) -> list[tuple[SessionId, log_pb2.SessionEnd]]:
-        """Remove and return the oldest ends of a shard, at most so many."""
+        """Remove and return up to `count` of a shard's oldest ends."""
         due = self.by_shard[shard]
         taken = list(islice(due.items(), count))
         for session_id, _ in taken:
@@ -54,11 +54,11 @@ class EndsDue:
         return reason
 
     def drop(self, shard: ShardId) -> None:
-        """Forget the ends of a shard that is another node's now."""
+        """Drop the ends of a shard that another node leads now."""
         self.by_shard.pop(shard, None)
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
-        """The log could not take an end after all: it is due again."""
+        """Queue the end again if the log rejected it."""
         if outcome.error is not None:
             record = proposal.record
             assert isinstance(record, log_pb2.Record), f"{proposal!r} ends a session"

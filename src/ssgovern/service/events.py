@@ -1,10 +1,9 @@
-"""What happened lately, for people: pages of a node's recent events, put into words.
+"""Pages of a node's recent events, in readable form.
 
-Says what a reference to a before and an after means only when somebody reads it. Every holder of
-a shard answers for what it applied, replicas too, and whoever asks several nodes drops what was
-said before, by position: so what happened right before a primary failed is not lost with it.
-Knows no connections and no waiting. Invariants: events come oldest first; whoever goes on behind
-`last` misses nothing unless `lost` says so.
+The difference between before and after is computed only when an event is read. Replicas report
+events too, so those from just before a primary failed are not lost; a client that queries several
+nodes deduplicates by position. Invariants: events come oldest first; a client that continues after
+`last` misses nothing unless `lost` is set.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 
 
 class EventReads:
-    """Answers what happened on one node in this life of it."""
+    """Serves the events recorded since this node started."""
 
     def __init__(self, recent: RecentEvents, life: bytes, node_id: NodeId) -> None:
         self._recent = recent
@@ -33,16 +32,16 @@ class EventReads:
     def read(
         self, request: native_pb2.EventsRequest, reach: Reach | None
     ) -> native_pb2.EventsResponse:
-        """Return a page of what happened within a reach.
+        """Return a page of the events within a reach.
 
-        What was decided about the cluster is for who may read everything. Raises
-        InvalidArgumentError for names that cannot be.
+        Cluster events require unrestricted read access. Raises InvalidArgumentError for invalid
+        names.
         """
         for field in ("namespace", "group", "service"):
             if name := getattr(request, field):
                 check_name(field, name)
         if request.service and not request.namespace:
-            raise InvalidArgumentError("a service is in a namespace", field="namespace")
+            raise InvalidArgumentError("a service filter needs a namespace", field="namespace")
         most = min(request.limit or limits.EVENTS_PAGE_MAX, limits.EVENTS_PAGE_MAX)
         response = native_pb2.EventsResponse(node_id=self._node_id, life=self._life)
         request.cluster = request.cluster and reach is None
@@ -55,14 +54,14 @@ class EventReads:
     def goes_on(
         self, request: native_pb2.EventsRequest, answered: native_pb2.EventsResponse
     ) -> None:
-        """Let a request that found nothing ask for what is behind."""
+        """Move a request's cursor to the end of an empty response."""
         request.newest = False
         request.life = self._life
         request.after = answered.last
         request.after_index = answered.last_index
 
     def has_news(self, request: native_pb2.EventsRequest) -> bool:
-        """Whether anything happened behind what a request that goes on has seen."""
+        """Whether there are events after a request's cursor."""
         return self._recent.last > request.after or (
             request.cluster and self.cluster.last_index > request.after_index
         )
@@ -94,7 +93,7 @@ class EventReads:
         response.lost = 0 < after < recent.first - 1
         found = list(islice(_wanted(recent.after(after), request, reach), most))
         response.events.extend(_said(event) for _, event in found)
-        # Behind the last of a full page there may be more; else everything was looked at.
+        # A full page may have more matches after it; otherwise all events were scanned.
         response.last = found[-1][0] if len(found) == most else recent.last
         is_wanted = request.cluster and _wants(request, native_pb2.EVENT_CLUSTER)
         cluster = self.cluster.after(request.after_index, most) if is_wanted else []
@@ -137,24 +136,24 @@ def _wanted(
 def changes_between(
     before: model_pb2.Instance, after: model_pb2.Instance | None
 ) -> list[tuple[str, str, str]]:
-    """Return the fields in which an instance differs from what it was, each with both values.
+    """Return (field, old value, new value) for each changed field of an instance.
 
-    Of one that was removed (None), where it was.
+    For a removed instance (`after` is None), return only its address.
     """
     if after is None:
         return [("address", _address(before), "")]
     return list(_cut_differences(before, after))
 
 
-# --- words --------------------------------------------------------------------------------
+# --- formatting ---------------------------------------------------------------------------
 
 
 def _said(event: InstanceEvent) -> native_pb2.Event:
-    """Return an event as it is told."""
+    """Convert an event to its wire form."""
     before = None if event.before is None else _decoded(event.before.encoded)
     after = None if event.after is None else _decoded(event.after.encoded)
     shown = after or before
-    assert shown is not None, "nothing is no event"
+    assert shown is not None, "an event has a before or an after"
     key: ServiceKey = event.entry.key
     said = native_pb2.Event(
         kind=_kind(event, before, after),
@@ -193,15 +192,15 @@ _CHANGES = frozenset(
         native_pb2.EVENT_IN_SERVICE,
     }
 )
-"""Kinds that only the instance's fields tell apart."""
+"""Event kinds that can be distinguished only by comparing instance fields."""
 _ANY = model_pb2.Instance()
 
 
 def _is_of(event: InstanceEvent, kinds: frozenset[int]) -> bool:
-    """Tell whether an event is of one of these kinds.
+    """Whether an event is of one of these kinds.
 
-    Decodes instances only to tell changes of fields apart: a question for rare events looks at
-    10,000 others, and the node does nothing else meanwhile.
+    Decodes instances only if it must: a query for a rare kind scans 10,000 events and blocks the
+    event loop meanwhile.
     """
     before, after = event.before, event.after
     if before is None or after is None or event.cause == REGISTERED:
@@ -236,9 +235,9 @@ def _kind(
 _NOT_SAID = frozenset(
     {"id", "revision", "registered_at_ms", "metadata", "own", "unhealthy_since_ms"}
 )
-"""Metadata are told by their keys; the others are what nodes note for themselves."""
+"""Fields left out of the comparison: metadata is compared by key, the rest is bookkeeping."""
 _OPPOSITES = {"persistent": "ephemeral", "unhealthy": "healthy", "out_of_service": "enabled"}
-"""On the wire what is usual is absent; people read what the SDK and the open API call it."""
+"""Wire flags are inverted so that the default is absent; events use the SDK's and API's names."""
 _FIELDS = [
     field.name for field in model_pb2.Instance.DESCRIPTOR.fields if field.name not in _NOT_SAID
 ]
@@ -247,7 +246,7 @@ _FIELDS = [
 def _differences(
     before: model_pb2.Instance, after: model_pb2.Instance
 ) -> Iterator[tuple[str, str, str]]:
-    """Yield fields that differ with both values, as people are told them."""
+    """Yield (field, old value, new value) for each difference, formatted for display."""
     for name in _FIELDS:
         was, now = getattr(before, name), getattr(after, name)
         if was != now:

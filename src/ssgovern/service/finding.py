@@ -1,9 +1,8 @@
 """Searches the instances of a node by a part of their id, or by their address.
 
-The search reads every encoded instance and decodes only those that contain the text: people search
-rarely, so an index would cost more than it saves. Invariants: a page takes a bounded time and says
-how far the search has come; instances come in the order of their services, and in each service the
-one whose id is the whole text comes first.
+Scans every encoded instance and decodes only those that contain the text: searches are rare, so an
+index would cost more than it saves. Invariants: a page takes bounded time and returns a cursor;
+results are ordered by service, with an exact id match first within a service.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 
 class Wanted:
-    """The text of a search, in any letter case: a part of an id or a host, or `host:port`."""
+    """A case-insensitive search text: part of an id or host, or `host:port`."""
 
     def __init__(self, text: str) -> None:
         self.typed = text.strip()
@@ -40,7 +39,7 @@ class Wanted:
         self._encoded_part = re.compile(self._part.pattern.encode())
 
     def matches(self, instance: model_pb2.Instance) -> bool:
-        """Tell whether an instance matches."""
+        """Whether an instance matches."""
         id_, host = instance.id.lower(), instance.host.lower()
         is_there = host == self._host if self._is_address else self._host in host
         if is_there and self._port in (0, instance.port):
@@ -48,7 +47,7 @@ class Wanted:
         return self._part.search(id_) is not None
 
     def is_in(self, encoded: bytes) -> bool:
-        """Tell whether an encoded instance matches, or has the text in any other field."""
+        """Whether an encoded instance matches, or has the text in any other field."""
         encoded_lower = encoded.lower()
         if self._encoded_part.search(encoded_lower):
             return True
@@ -77,11 +76,11 @@ def find(
 ) -> native_pb2.FindInstancesResponse:
     """Return a page of the instances that match, within a reach and in the requested shards.
 
-    Raises InvalidArgumentError, and as `check_holds`.
+    Raises InvalidArgumentError and the errors of `check_holds`.
     """
     wanted = Wanted(request.text[: limits.NAME_CHARS_MAX])
     if not wanted.text:
-        raise InvalidArgumentError("say a part of an id, or an address", field="text")
+        raise InvalidArgumentError("give a part of an id, or an address", field="text")
     shards = mask_from_wire(request.shards) or ALL_SHARDS
     check_holds(registry.placement, shards)
     most = min(request.page_size or limits.FIND_PAGE_MAX, limits.FIND_PAGE_MAX)
@@ -89,7 +88,7 @@ def find(
     start = ServiceKey(namespace, "", "")
     if request.HasField("after"):
         after = key_from_wire(request.after)
-        # No name has a "\0" in it: this is the first key behind it.
+        # Names never contain "\0", so appending it gives the smallest key after the cursor.
         start = after._replace(service=after.service + "\0")
     response = native_pb2.FindInstancesResponse()
     looked_at = 0
@@ -117,7 +116,7 @@ def _in_service(service: Service, wanted: Wanted) -> Iterator[model_pb2.Instance
     if named is not None:
         yield model_pb2.Instance.FromString(named.encoded)
     part, entries = wanted.bytes, service.instances.values()
-    # Of most services nothing matches: one look at all of it is ten times as fast as one at each.
+    # Most services have no match, and one search over the joined bytes is ten times faster.
     if part not in b"".join([each.encoded for each in entries]).lower():
         return
     for entry in [each for each in entries if part in each.encoded.lower()]:

@@ -1,8 +1,8 @@
-"""Refuses new instances at hosts that nobody can call, such as 0.0.0.0.
+"""Rejects new instances whose host cannot be connected to, such as 0.0.0.0.
 
-Older versions accepted any host, and their clients register their instances again after a failover
-or a reconnect. Some of these services work all the same, so instances that were there before stay,
-with a warning. Invariant: only new registrations are refused.
+Older versions accepted any host, and their clients re-register after a failover or reconnect. Some
+of those services work anyway, so existing instances stay, with a warning. Invariant: only new
+registrations are rejected.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ class Hosts:
         self._told: dict[tuple[str, str], None] = {}
 
     def look(self, states: Iterable[ShardState]) -> None:
-        """Warn of such instances in the data that a node starts with.
+        """Warn at startup about stored instances with an uncallable host.
 
-        One instance of each service is looked at: the program that names such a host names it
-        everywhere, and a million instances would hold up the start.
+        Checks one instance per service: a program makes this mistake in all its instances, and
+        checking a million would delay startup.
         """
         firsts = (
             next(iter(service.instances.values()), None)
@@ -42,15 +42,15 @@ class Hosts:
         if found:
             first = found[0]
             log.warning(
-                "instances of %d services stay registered at hosts that nobody can call, as %s of"
-                " %s at %s: register them with an address that callers reach",
+                "instances of %d services stay registered at hosts that cannot be called, such as"
+                " %s of %s at %s: register them with an address that callers can reach",
                 *(len(found), first.id, first.key, _host_of(first)),
             )
 
     def check(
         self, registration: native_pb2.Registration, record: InstanceToRegister, state: ShardState
     ) -> None:
-        """Raise InvalidArgumentError if nobody can call a new instance."""
+        """Raise InvalidArgumentError if a new instance has an uncallable host."""
         host = registration.instance.host
         why = why_uncallable(host)
         if not why:
@@ -68,7 +68,7 @@ class Hosts:
 
 
 def _is_there(host: str, record: InstanceToRegister, state: ShardState) -> bool:
-    """Tell whether the instance was at this host before."""
+    """Whether the instance is already registered at this host."""
     service = state.services.get(record.key)
     entry = None if service is None else service.instances.get(record.instance_id)
     if entry is None:
@@ -81,8 +81,7 @@ def _host_of(entry: StoredInstance) -> str:
 
 
 def _is_restored(record: InstanceToRegister) -> bool:
-    """Tell whether a client registers an instance again: only then the SDK sends the condition that
-    no other client has the id, with a session and no lease."""
+    """Whether this is a re-registration: only then does a session send the `none` condition."""
     condition = record.condition
     return (
         condition is not None and condition.none and bool(record.session_id) and not record.lease_ms

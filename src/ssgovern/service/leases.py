@@ -1,13 +1,12 @@
-"""Leases: instances of clients that have no connection, kept alive by one request at a time.
+"""Leases: instances of connectionless clients, kept alive by renewal requests.
 
-A lease is a session of its own, named by the hash of its secret, that owns instances in one
-shard. Here is what asks for one may do: register for it, renew it, act as its owner. That it
-expires, is held back and is taken over by another primary is as with every session. Knows no
-connection; time comes in.
+A lease is a session, identified by the hash of its secret, that owns instances in one shard. This
+module registers under a lease, renews it and verifies its secret. Expiry, protection and failover
+work as for any session. Callers pass the time.
 
-Invariants: a lease is there while it owns something or may come to; of its times to live the
-longest that was promised holds; whoever renews it is heard, also while nobody may act for the
-shard, and is told of success only by who is surely its primary.
+Invariants: a lease exists while it owns instances or has registrations in flight; the longest TTL
+granted applies; a renewal counts even while the shard is unavailable, but only a confirmed primary
+reports success.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class Leases:
-    """The part of a `RegistryService` that is about leases."""
+    """The leases of one node."""
 
     def __init__(self, registry: RegistryService) -> None:
         self._registry = registry
@@ -40,7 +39,7 @@ class Leases:
         return f"<Leases renewals={self.renewals}>"
 
     def __len__(self) -> int:
-        """Return how many there are, counted anew each time."""
+        """Return the number of leases, summed over all shards on each call."""
         return sum(self._table.counts.leases_per_shard)
 
     # --- requests --------------------------------------------------------------------------
@@ -54,7 +53,8 @@ class Leases:
     ) -> list[Proposal]:
         """Propose every registration of the request for its lease, or none.
 
-        `end_waiter` hears of the end of what the lease had before, if that is due.
+        If the lease has ended but its end is not committed, the end is proposed first and
+        `end_waiter` receives that outcome.
         """
         checks.batch(len(request.registrations))
         if checks.is_nobody(request.lease):
@@ -75,11 +75,11 @@ class Leases:
         return proposals
 
     def owner(self, lease: native_pb2.Lease) -> SessionId:
-        """Return as whose owner a request is made. Raises SessionForeignError."""
+        """Verify a lease's secret and return its id. Raises SessionForeignError."""
         return checks.lease_id(lease.session_id, lease.session_secret)
 
     def renew(self, request: native_pb2.RenewRequest, now_ms: float) -> native_pb2.RenewResponse:
-        """Give leases a full time to live; say of each whether it was there."""
+        """Give each lease a full TTL and report whether it exists."""
         checks.renewals(len(request.renewals))
         response = native_pb2.RenewResponse()
         for renewal in request.renewals:
@@ -103,8 +103,8 @@ class Leases:
         ):
             lease = None
         if lease is not None:
-            # Before anything is refused: while nobody may act for the shard nobody could tell,
-            # either, that it is renewed in time.
+            # Renew before the placement check, so that a lease renewed on time survives a period in
+            # which the shard is unavailable.
             self._table.renew(lease, now_ms)
         self._registry.placement.check_read(shard, replica_too=False)
         if lease is None or self._maybe_forget(lease, self._registry.state_at(shard)):
@@ -121,7 +121,7 @@ class Leases:
     ) -> Session:
         lease = self._table.find(lease_id)
         if lease is not None and lease.ended:
-            # Some of what it had may be gone: the rest goes first, then it starts anew.
+            # Some of its instances may be gone already: remove the rest, then start a new lease.
             self._registry.end_session(lease, log_pb2.SESSION_END_EXPIRED, end_waiter)
             lease = None
         if lease is None:
@@ -142,27 +142,27 @@ class Leases:
         self._table.extend(lease, ttl_ms)
         return lease
 
-    # --- what the log decided --------------------------------------------------------------
+    # --- outcomes --------------------------------------------------------------------------
 
     def settled(self, lease: Session, proposal: Proposal, outcome: Outcome) -> None:
-        """A registration for a lease was decided."""
+        """Handle the outcome of a registration under a lease."""
         if isinstance(outcome.error, OutcomeUnknownError):
-            # It may yet be committed, by whoever leads next. So the lease stays as long as the
-            # shard does, or until it expires: its end has to come after that.
+            # The next primary may still commit it. Keep the lease until the shard moves or the
+            # lease expires, so that its end is logged after this registration.
             return
         lease.under_way -= 1
         if outcome.error is not None:
             self._maybe_forget(lease, self._registry.state_at(proposal.shard))
 
     def forget_emptied(self, state: ShardState) -> None:
-        """Forget the leases with nothing left of those that lost something in a shard."""
+        """Drop the leases that lost their last instance in a shard."""
         for session_id in state.emptied:
             session = self._table.find(session_id)
             if session is not None and session.is_lease:
                 self._maybe_forget(session, state)
 
     def _maybe_forget(self, lease: Session, state: ShardState) -> bool:
-        """Forget a lease if nothing is left of it in its shard and nothing can come."""
+        """Drop a lease that has no instances and no registrations in flight."""
         if lease.under_way or lease.id in state.owned or self._table.find(lease.id) is not lease:
             return False
         self._table.unclaim(lease, 1 << state.shard)
@@ -170,7 +170,7 @@ class Leases:
 
 
 class _UnderWay:
-    """The waiter of registrations for a lease, around the one who answers."""
+    """Updates a lease with a registration's outcome, then calls the wrapped waiter."""
 
     __slots__ = ("_lease", "_leases", "_waiter")
 
@@ -192,7 +192,7 @@ def _only_shard(request: native_pb2.RegisterRequest) -> ShardId:
     first, *others = shards
     if others:
         raise InvalidArgumentError(
-            f"a lease keeps instances of one shard, and these are of {len(shards)}",
+            f"a lease keeps instances of one shard, but these span {len(shards)}",
             field="registrations",
         )
     return first

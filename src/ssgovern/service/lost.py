@@ -1,8 +1,8 @@
-"""Removes persistent instances that lost their owner long ago, where the configuration says so.
+"""Removes persistent instances that have had no owner for a configured time.
 
-A persistent instance outlives its process, unhealthy, and would otherwise stay for ever.
-Invariants: an instance is removed only if it has not changed since it was found lost, so that one
-that came back stays; only a shard's primary removes, and only a bounded number in each turn.
+A persistent instance outlives its process, marked unhealthy, and would otherwise stay for ever.
+Invariants: removal is conditional on the revision, so an instance that came back stays; only a
+shard's primary removes, and only a bounded number per pass.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 
 class Keeping(NamedTuple):
-    """How long lost instances of some services are kept."""
+    """How long ownerless instances of the matching services are kept."""
 
     services: Reach
     ms: int
 
 
 class LostInstances:
-    """Finds lost instances whose time is over. The first rule that fits a service applies."""
+    """Finds ownerless instances past their retention time. The first matching rule applies."""
 
     def __init__(self, registry: RegistryService, rules: Sequence[Keeping], now_ms: int) -> None:
         self._registry = registry
         self._rules = tuple(rules)
         self._began_ms = now_ms
-        """Stands for the time of the loss where an older version did not note it."""
+        """Fallback for instances whose `unhealthy_since_ms` an older version did not record."""
 
     def remove(self, states: Sequence[ShardState], now_ms: int) -> int:
-        """Propose to remove the instances whose time is over; return their number."""
+        """Propose removing the instances past their retention time; return their number."""
         count = 0
         for state in states if self._rules else ():
             for entry in list(state.lost.values()):
@@ -48,13 +48,13 @@ class LostInstances:
                     try:
                         self._registry.deregister(None, _removal(entry), self)
                     except SsGovernError:
-                        # Another node has the shard, or it refuses writes: try again next turn.
+                        # The shard has moved or rejects writes: retry in the next pass.
                         break
                     count += 1
         return count
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
-        """Nothing to do: if the instance is still lost, the next turn finds it again."""
+        """Ignore the outcome: if the removal failed, the next pass retries it."""
 
     def _is_over(self, entry: StoredInstance, now_ms: int) -> bool:
         keep_ms = next((rule.ms for rule in self._rules if rule.services.matches(entry.key)), None)

@@ -1,11 +1,11 @@
-"""What a node shows another to be its client: the HTTP port of each asks all of them.
+"""Tokens with which one node connects to another as a client, for its HTTP gateway.
 
-Such a session may do everything, so what is shown is good for one connection: it answers a
-challenge that the node there has just made, and covers both nodes and the session. Without the
-challenge, at another node or later it is worth nothing. Knows keys, and not where they are from.
+Such a session has all rights, so a token is valid for one connection only: it is an HMAC over the
+target's fresh challenge, both node ids and the session id, and cannot be replayed later or at
+another node. The caller supplies the keys.
 
-Nodes of the first version know no challenges: their token is that of a session, for ever. It is
-accepted for as long as `accepts_older` says.
+First-version nodes do not support challenges: their token covers only the session id and never
+expires. It is accepted while `accepts_older` returns true.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 BEGIN = "ssg_node_"
-"""How all these tokens begin."""
+"""Prefix of all node tokens."""
 NONCE_BYTES = 32
 _PURPOSE = b"ss-govern node as client"
 _OLDER_PURPOSE = b"ss-govern session of a node"
 
 
 class ShownNode(NamedTuple):
-    """Which node showed a token, and by which key."""
+    """The node that presented a valid token, and the key that verified it."""
 
     node_id: int
-    """0: a node of the first version, which does not say."""
+    """0 for a first-version node, whose token has no node id."""
     key: bytes
 
     def __repr__(self) -> str:
@@ -33,7 +33,7 @@ class ShownNode(NamedTuple):
 
 
 class NodeTokens:
-    """Of one node: makes what it shows, and checks what others show."""
+    """Creates this node's tokens and verifies those of other nodes."""
 
     def __init__(
         self,
@@ -41,31 +41,30 @@ class NodeTokens:
         keys: Callable[[], Sequence[bytes]],
         random_bytes: Callable[[int], bytes],
     ) -> None:
-        """`keys`: what this node shares with those that it trusts as itself. Several while they
-        are being changed; one in common is enough."""
+        """`keys` returns the cluster's keys: several during a rotation, and one match suffices."""
         self.node_id = node_id
         self._keys = keys
         self._random_bytes = random_bytes
         self.accepts_older: Callable[[], bool] = lambda: False
 
     def challenge(self) -> bytes:
-        """Return what a token has to answer on a connection that was just made."""
+        """Return a fresh nonce for a new connection."""
         return self._random_bytes(NONCE_BYTES)
 
     def answer(self, session_id: bytes, nonce: bytes, node_id: int) -> str:
-        """Return what answers the challenge of another node."""
+        """Return the token that answers another node's challenge."""
         covered = _covered(self.node_id, node_id, nonce, session_id)
         proofs = [hmac.digest(key, covered, "sha256").hex() for key in self._keys()]
         return BEGIN + "_".join([str(self.node_id), *proofs])
 
     def older(self, session_id: bytes) -> str:
-        """Return what a node of the first version takes; empty: there must be none any more."""
+        """Return a token for a first-version node; empty if those are no longer accepted."""
         if not self.accepts_older():
             return ""
         return BEGIN + hmac.digest(self._keys()[0], _OLDER_PURPOSE + session_id, "sha256").hex()
 
     def check(self, token: str, session_id: bytes, nonce: bytes) -> ShownNode | None:
-        """Return which node shows this on a connection with that challenge; None: it is none."""
+        """Verify a token against the connection's challenge; return its node, or None."""
         if not (session_id and token.startswith(BEGIN)):
             return None
         text = token.removeprefix(BEGIN)
@@ -91,11 +90,11 @@ class NodeTokens:
         return None
 
     def holds(self, shown: ShownNode) -> bool:
-        """Tell whether what was shown once is still accepted."""
+        """Whether a previously verified token is still acceptable."""
         return shown.key in self._keys() and (shown.node_id != 0 or self.accepts_older())
 
 
 def _covered(source: int, target: int, nonce: bytes, session_id: bytes) -> bytes:
-    # All parts but the last have a fixed length: no two sets of them read alike.
+    # All parts but the last have a fixed length, so the concatenation is unambiguous.
     ids = (source.to_bytes(8, "big"), target.to_bytes(8, "big"))
     return b"".join((_PURPOSE, *ids, nonce, session_id))

@@ -1,8 +1,7 @@
-"""The sessions of one node, page by page, for people.
+"""Lists a node's sessions in pages, for operators.
 
-Pages follow the order of ids, which is made once for many pages: sorting 100,000 ids for each
-would stop the loop. So a session that came within the last moments may be missing from a listing;
-none is listed twice. Knows a connection only as something with a name and an address.
+Pages are ordered by id. The order is cached, because sorting 100,000 ids per page would stall the
+event loop. So a very new session may be missing from a listing, but none is listed twice.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class Speaker(NamedTuple):
-    """What is shown of the connection that speaks for a session."""
+    """The details of a session's connection that a listing shows."""
 
     client_name: str
     address: str
@@ -31,7 +30,7 @@ class Speaker(NamedTuple):
 
 
 class SessionReads:
-    """Answers which sessions a node knows."""
+    """Serves pages of a node's sessions."""
 
     def __init__(
         self,
@@ -48,7 +47,7 @@ class SessionReads:
     def read(
         self, request: native_pb2.SessionsRequest, now_ms: float
     ) -> native_pb2.SessionsResponse:
-        """Return a page. Raises InvalidArgumentError for what is no prefix of an id."""
+        """Return a page. Raises InvalidArgumentError for an invalid id prefix."""
         prefix = request.id_prefix
         if max(len(prefix), len(request.after)) > SESSION_ID_BYTES:
             raise InvalidArgumentError(

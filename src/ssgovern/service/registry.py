@@ -1,12 +1,12 @@
-"""Register, deregister, update, read, list: what a node does for whoever asks.
+"""The registry's use cases: register, deregister, update, read, list.
 
-Knows shards, sessions and the log by their cores; knows no connection and no message framing,
-and no shard map: a `Placement` says what this node may do for a shard. Writes are proposed to
-the log of their shard and answered through a `Waiter` when they are committed; reads answer at
-once from committed state. Touched by one task's loop only.
+Works on the shard, session and log cores, and knows nothing of sockets, framing or the shard map: a
+`Placement` decides which shards this node may serve. Writes are proposed to their shard's log and
+answered through a `Waiter` on commit; reads are answered immediately from committed state. Use it
+from one event loop only.
 
-Invariants: the directory holds exactly the services with instances of all states here; an end
-of a session that is due in a shard is proposed there before anything else of that session.
+Invariants: the directory lists exactly the local services that have instances; a session's pending
+end in a shard is proposed before any later write of that session there.
 """
 
 from __future__ import annotations
@@ -57,34 +57,34 @@ from ssgovern.wire.pb import log_pb2, native_pb2, raw_pb2
 from ssgovern.wire.records import Record
 
 _PAGE_TOKEN_JOINT = " "
-"""No name has a space in it."""
+"""Names never contain a space."""
 
 
 class Proposer(Protocol):
-    """The way into the log of this node's shards."""
+    """Appends records to the logs of this node's shards."""
 
     def check_room(self, entries: int, size_bytes: int) -> None:
-        """Raise OverloadedError or ShuttingDownError if so much cannot be taken now."""
+        """Raise OverloadedError or ShuttingDownError if the log cannot accept this much now."""
 
     def propose(self, shard: ShardId, record: Record, waiter: Waiter) -> Proposal:
-        """Queue a record for the log; the waiter hears of it exactly once."""
+        """Queue a record for the log; the waiter receives its outcome exactly once."""
 
 
 class Followers(Protocol):
-    """Who follows what changes in shards, and has to know when a state is replaced."""
+    """A consumer of shard changes that must be notified when a shard's state is replaced."""
 
     def suspend(self, state: ShardState, untold: list[TopicChange]) -> None:
-        """A state goes away. Nothing of its shard may be told until it is resumed.
+        """Stop pushing a shard, whose state is being discarded, until `resume`.
 
-        `untold` are its last changes, which were not offered.
+        `untold` holds its last changes, which have not been queued for pushing.
         """
 
     def resume(self, state: ShardState) -> None:
-        """The state of a suspended shard may be told of."""
+        """Resume pushing a suspended shard, from `state`."""
 
 
 class _Ending:
-    """The end of a session in a shard, among all that are under way until the log decided it."""
+    """A waiter that lists a session's end in a shard as in flight until it has an outcome."""
 
     __slots__ = ("_all", "_key", "_waiter")
 
@@ -106,7 +106,7 @@ class _Ending:
 class RegistryService:
     """The registry of one node: all its shards, its sessions and its directory.
 
-    `states` is shared with who gave it: a state that is replaced is replaced there.
+    `states` is shared with the caller, which therefore sees replaced states.
     """
 
     def __init__(
@@ -124,7 +124,7 @@ class RegistryService:
         self._hosts = Hosts()
         self._hosts.look(states)
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
-        """Ends that the log has yet to take: what they remove is still here."""
+        """Session ends that are proposed but not applied: their instances still exist."""
         self.placement: Placement = placement or Standalone()
         self.followers: Followers | None = None
         self.sessions = sessions
@@ -134,8 +134,8 @@ class RegistryService:
             state.events = self.events
         self.directories = Directories(states)
         self.directory = self.directories.like("")
-        """Of services."""
-        # What was taken since the start, whatever became of it.
+        """The directory of services."""
+        # Requests proposed since startup, whatever their outcome.
         self.registrations = self.deregistrations = self.updates = 0
         self.expirations = 0
 
@@ -150,9 +150,9 @@ class RegistryService:
     ) -> list[Proposal]:
         """Propose every registration of the request or none; return the proposals.
 
-        None is proposed, and the error names the first such shard, if this node may not write
-        all of them. Without a session they are of nobody. `lease_ms`: of a session that is a
-        lease; who registers for one asks `leases`.
+        If any shard is not writable here, the error names the first one. Without a session the
+        instances have no owner. `lease_ms` is set by `Leases.register`, which callers use for
+        leases.
         """
         registrations = request.registrations
         checks.batch(len(registrations))
@@ -202,7 +202,7 @@ class RegistryService:
     def deregister(
         self, session: Session | None, request: native_pb2.DeregisterRequest, waiter: Waiter
     ) -> None:
-        """Propose to remove an instance; without a session the node itself asks."""
+        """Propose removing an instance. `session` is None if the node itself removes it."""
         key = checks.service_key(request.service)
         checks.named_instance(request.instance_id)
         shard = shard_of(*key)
@@ -255,7 +255,7 @@ class RegistryService:
         entry: log_pb2.CapabilityEntry,
         waiter: Waiter,
     ) -> None:
-        """Propose an entry of another capability, in a shard that may be written here."""
+        """Propose another capability's entry. The shard must be writable on this node."""
         if entry.name not in self.placement.capabilities:
             raise UnsupportedTypeError(
                 f"not every node of the cluster has {entry.name!r} yet: upgrade all, or install"
@@ -272,7 +272,7 @@ class RegistryService:
         session: Session | None,
         request: native_pb2.DeregisterRequest | native_pb2.UpdateRequest,
     ) -> SessionId:
-        """Return as whom a session asks for a change: as itself, or as a lease it has."""
+        """Return the owner that a request acts as: its lease if it has one, else its session."""
         if request.HasField("lease"):
             return self.leases.owner(request.lease)
         return NO_SESSION if session is None else session.id
@@ -288,17 +288,18 @@ class RegistryService:
     ) -> tuple[Session, Connection | None, bool]:
         """Open or resume a session on a connection.
 
-        Return it, the connection that spoke for it before (to be closed), and whether the
-        session was alive and all that it registered is still there.
+        Returns the session, its previous connection (for the caller to close), and whether it was
+        resumed with all its registrations intact.
         """
         session = self.sessions.find(session_id)
         if session is not None and session.ended:
-            # Some of what it registered may be gone: the rest goes first, then it starts anew.
+            # Some of its instances may be gone already: remove the rest, then start a new session.
             self.end_session(session, log_pb2.SESSION_END_EXPIRED, end_waiter)
             session = None
         if session is not None and session.is_lease:
             raise InvalidArgumentError(
-                "the session is a lease: it is renewed, and has no connection", field="session_id"
+                "this session id belongs to a lease, which cannot have a connection",
+                field="session_id",
             )
         resumed = session is not None and not session.incomplete
         if session is None:
@@ -308,12 +309,11 @@ class RegistryService:
         return session, before, resumed
 
     def end_session(self, session: Session, reason: log_pb2.SessionEnd, waiter: Waiter) -> int:
-        """Propose the end of a session in every shard it may own something in; return how many.
+        """Propose a session's end in each shard it has claimed; return the number proposed.
 
-        From now on the session is unknown: what it asks for after this must not reach the log,
-        or it would outlive its end. One that says hello again starts anew. Shards of which
-        another node is primary by now are left to that node; in those that can take nothing now
-        the end stays due, see `retry_ends`.
+        The session is removed immediately, because a later write would outlive its end; a new hello
+        starts a new session. Shards that have moved are left to their new primary. For shards that
+        reject writes now, the end is queued for `retry_ends`.
         """
         self.sessions.end(session)
         count = 0
@@ -326,10 +326,10 @@ class RegistryService:
         return count
 
     def retry_ends(self) -> int:
-        """Propose ends that were due where the log could take nothing; return how many.
+        """Propose queued session ends in shards that accept writes again; return how many.
 
-        To be called with every tick. At most about `limits.ENDS_RETRIED_MAX` at a time, shared
-        among the shards that take entries, so that none of them waits for another.
+        Call on every tick. The budget of about `limits.ENDS_RETRIED_MAX` per call is split among
+        the shards, so that none is starved.
         """
         shards = self._ends_due.shards()
         count = 0
@@ -349,14 +349,14 @@ class RegistryService:
 
     @property
     def ends_due(self) -> int:
-        """Ends of sessions that wait for a shard to take them."""
+        """Number of session ends that wait for their shard to accept writes."""
         return len(self._ends_due)
 
     def retry_end(self, session_id: SessionId, shard: ShardId, now_ms: float) -> None:
-        """The log could not take a session's end: let it expire again a little later.
+        """Handle a session end that the log rejected: let the session expire again later.
 
-        If its client is back, the end is still due for what it had before: with it the log refused
-        all that was asked for since.
+        If the client has reconnected, the end is queued for its old instances. That is safe because
+        the log also rejected every write proposed after the end.
         """
         session = self.sessions.find(session_id)
         if session is not None and not session.ended:
@@ -368,20 +368,21 @@ class RegistryService:
         self.sessions.claim(session, 1 << shard)
 
     def claim(self, session: Session, request: native_pb2.ClaimRequest) -> native_pb2.ClaimResponse:
-        """Take over what the session registered with another node; return what is not there.
+        """Adopt the instances a session registered at another primary; return the missing ones.
 
-        Not there, or of another session, or about to end: the client registers that again.
+        An instance is missing if it is absent, owned by another session or about to be removed. The
+        client registers those again.
         """
         checks.claimed(request)
         claims = [(checks.service_key(each.service), each) for each in request.claimed]
         for key, each in claims:
             shard = shard_of(*key)
             self.placement.check_write(shard)
-            # What was committed before this node took over must be applied, too.
+            # Entries committed before this node took over must have been applied, too.
             self.placement.check_read(shard, replica_too=False)
             for instance_id in each.instance_ids:
                 checks.named_instance(instance_id)
-        # The end of a session takes all of a shard, so it is asked for once, before any answer.
+        # A pending end removes all of the session's instances in a shard, so propose it first.
         shards = dict.fromkeys(shard_of(*key) for key, _ in claims)
         for shard in shards:
             self._end_first(session.id, shard)
@@ -401,7 +402,7 @@ class RegistryService:
         return response
 
     def _may_end(self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd) -> bool:
-        """Whether an end can be proposed; if not, it is noted as due or left to another node."""
+        """Whether an end can be proposed now. If not, queue it, unless the shard has moved."""
         try:
             self.placement.check_write(shard)
         except ShardMovedError:
@@ -421,21 +422,21 @@ class RegistryService:
         self._proposer.propose(shard, record, ending)
 
     def _end_first(self, session_id: SessionId, shard: ShardId) -> None:
-        """Propose an end that is due before what the session does next.
+        """Propose a session's queued end, so that it precedes the session's next write.
 
-        The shard takes entries now.
+        The shard must be writable.
         """
         reason = self._ends_due.take_one(session_id, shard)
         if reason is not None:
             self._propose_end(session_id, shard, reason, self._ends_due)
 
-    # --- shards come and go ----------------------------------------------------------------
+    # --- gaining and losing shards ---------------------------------------------------------
 
     def claim_shards(self, shards: Iterable[ShardId], now_ms: float) -> int:
-        """This node became primary of these shards: it is now the one to end sessions there.
+        """Take over session expiry in shards of which this node became primary.
 
-        Every session that owns something in them gets a full time to live, connected or not;
-        return how many.
+        Every session that owns instances in them gets a full TTL, connected or not. Returns the
+        number of (session, shard) pairs.
         """
         table = self.sessions
         count = 0
@@ -445,7 +446,7 @@ class RegistryService:
                 lease_ms = state.lease_ms(session_id)
                 session = table.find(session_id)
                 if session is not None and session.ended:
-                    # Its end was for what it had before, not for what comes with this shard.
+                    # The pending end applies to its previous shards, not to this new one.
                     for other in shards_of(session.shards):
                         self._ends_due.add(session_id, other, log_pb2.SESSION_END_EXPIRED)
                     table.end(session)
@@ -455,7 +456,7 @@ class RegistryService:
                 elif session is None:
                     session = table.open(session_id, now_ms)
                 else:
-                    # Also if it is connected: it may have been silent here and heard there.
+                    # Even if connected: it may have sent heartbeats only to the old primary.
                     table.renew(session, now_ms)
                     if session.is_lease:
                         table.extend(session, lease_ms)
@@ -464,7 +465,7 @@ class RegistryService:
         return count
 
     def unclaim_shards(self, shards: Iterable[ShardId]) -> None:
-        """This node is primary of these shards no more: sessions there are another's to end."""
+        """Stop expiring sessions in shards of which this node is no longer primary."""
         leaving = list(shards)
         for shard in leaving:
             self._ends_due.drop(shard)
@@ -473,16 +474,16 @@ class RegistryService:
     def drop_shard(self, shard: ShardId) -> None:
         """Forget the state of a shard that left this node.
 
-        Subscriptions to what is in it stay noted and are told nothing, above all no empty list.
+        Its subscriptions stay but receive nothing, in particular no empty list.
         """
         self.unclaim_shards((shard,))
         self._replace(ShardState(shard))
 
     def adopt_shard(self, shard: ShardId, state: ShardState) -> None:
-        """Let a state take the place of the one that is here, after a snapshot was installed.
+        """Replace a shard's state after a snapshot was installed.
 
-        Subscribers are told what it changes for them, at once if the node holds the shard, else
-        when `resume_shard` is called. Also how a shard that was dropped comes back, empty or not.
+        Subscribers receive the difference immediately if the node holds the shard, else on
+        `resume_shard`. A dropped shard also returns this way, empty or not.
         """
         assert state.shard == shard, f"{state!r} offered as shard {shard}"
         self._replace(state)
@@ -490,7 +491,7 @@ class RegistryService:
             self.resume_shard(shard)
 
     def resume_shard(self, shard: ShardId) -> None:
-        """The shard may be served from here again. Harmless if it was never suspended."""
+        """Resume pushes for a shard. Harmless if it was never suspended."""
         if self.followers is not None:
             self.followers.resume(self._states[shard])
 
@@ -500,7 +501,7 @@ class RegistryService:
         untold = self.take_changes((shard,))
         if self.followers is not None:
             self.followers.suspend(before, untold)
-        # What it saw before it came here was told to nobody, and is in the directory from now.
+        # Discard the new state's pending changes: the directory is updated from its full content.
         state.take_changes()
         state.events = self.events
         self.directories.replace(before, state)
@@ -528,7 +529,7 @@ class RegistryService:
     ) -> native_pb2.ListServicesResponse:
         """Return a page of the services within a reach that have instances.
 
-        Of the shards asked for, each of which must be held here; of all if none is named.
+        Covers the requested shards (all by default), each of which this node must hold.
         """
         checks.listing(request)
         shards = mask_from_wire(request.shards) or ALL_SHARDS
@@ -538,7 +539,7 @@ class RegistryService:
         start = ServiceKey(namespace, group, prefix)
         if request.page_token:
             last_group, _, last_service = request.page_token.partition(_PAGE_TOKEN_JOINT)
-            # No name has a "\0" in it: this is the first key after the last one looked at.
+            # Names never contain "\0", so appending it gives the smallest key after the cursor.
             start = max(start, ServiceKey(namespace, last_group, last_service + "\0"))
         response = native_pb2.ListServicesResponse()
         for looked_at, key in enumerate(self.directories.like(group).part(reach).after(start)):
@@ -565,10 +566,10 @@ class RegistryService:
         """Return the state of the shard that holds a service."""
         return self._states[shard_of(*key)]
 
-    # --- what the log committed ------------------------------------------------------------
+    # --- committed entries -----------------------------------------------------------------
 
     def state_at(self, shard: ShardId) -> ShardState:
-        """Return the state of a shard; another one may take its place later."""
+        """Return a shard's current state. The object may be replaced later."""
         return self._states[shard]
 
     def apply(self, proposal: Proposal) -> Outcome:
@@ -578,7 +579,7 @@ class RegistryService:
         )
 
     def take_changes(self, shards: Iterable[ShardId]) -> list[TopicChange]:
-        """Return what changed in these shards and bring the directory up to date."""
+        """Return and clear the pending changes of these shards, and update the directories."""
         changes: list[TopicChange] = []
         for shard in shards:
             state = self._states[shard]
@@ -593,5 +594,5 @@ class RegistryService:
         return len(self.directory), sum(state.instances for state in self._states)
 
     def position(self, shard: ShardId) -> LogPosition:
-        """Return up to where a shard is applied."""
+        """Return a shard's last applied position."""
         return self._states[shard].position

@@ -1,4 +1,4 @@
-"""Tells a client that another one removed an instance of its.
+"""Notifies a client when another client removes one of its instances.
 
 Otherwise the client would register the instance again as soon as it finds it missing, at the next
 change of primary at the latest. This is best effort: a client without a connection to the primary
@@ -15,7 +15,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class TellOwner:
-    """The waiter of a removal, around the waiter that answers the request."""
+    """Calls the wrapped waiter with a removal's outcome, then notifies the instance's owners."""
 
     __slots__ = ("_request", "_sessions", "_waiter")
 
@@ -40,6 +40,7 @@ class TellOwner:
         for session_id in outcome.owners:
             owner = self._sessions.find(session_id)
             if owner is not None and owner.connection is not None:
-                # After the answers to its registrations, or it would hold the instance again.
+                # Flush first: a later registration response would make the client keep the
+                # instance.
                 owner.connection.flush()
                 owner.connection.take(push)

@@ -1,8 +1,8 @@
-"""Whole shards for those who take backups: consistent, a chunk at a time.
+"""Serves consistent snapshots of shards for backups, one chunk at a time.
 
-A picture of a shard is taken when its first chunk is asked for (references only, so at once), and
-encoded as it is read, while the shard moves on. Knows no connections and no files. Invariants:
-what is in a picture is committed; a reader has one picture, and how many there are is limited.
+The snapshot is captured when its first chunk is requested (cheaply: only references are copied) and
+encoded as it is read, while the shard keeps changing. Invariants: a snapshot holds only committed
+state; each reader has at most one, and their total is limited.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ R = TypeVar("R", bound=Hashable)
 
 
 class _Reading:
-    """A picture of a shard that somebody reads."""
+    """A shard snapshot that a client is reading."""
 
     __slots__ = ("_chunks", "_next", "expires_ms", "instances", "number", "position", "shard")
 
@@ -33,21 +33,21 @@ class _Reading:
         self.instances = state.instances
         self.expires_ms = expires_ms
         self.number = 0
-        """Of the chunk that is read next."""
+        """Index of the next chunk."""
         self._chunks: Iterator[bytes] = encode_chunks(captured)
         self._next: bytes | None = next(self._chunks)
 
     def take(self) -> tuple[bytes, bool]:
         """Return the next chunk, and whether it is the last."""
         chunk = self._next
-        assert chunk is not None, "a picture has at least one chunk, and is dropped after the last"
+        assert chunk is not None, "a snapshot has at least one chunk and is dropped after the last"
         self._next = next(self._chunks, None)
         self.number += 1
         return chunk, self._next is None
 
 
 class ShardReads(Generic[R]):
-    """The pictures that are being read on this node, by reader."""
+    """The snapshots being read from this node, by reader."""
 
     def __init__(self, registry: RegistryService) -> None:
         self._registry = registry
@@ -61,8 +61,8 @@ class ShardReads(Generic[R]):
     ) -> native_pb2.ReadShardResponse:
         """Return one chunk.
 
-        Raises ShardMovedError or ShardUnavailableError if another node is to be asked,
-        NotFoundError if the picture is gone: begin with chunk 0 again.
+        Raises ShardMovedError or ShardUnavailableError if the client must try another node, and
+        NotFoundError if the snapshot was dropped and the client must restart at chunk 0.
         """
         if request.number:
             reading = self._continue(reader, request)
@@ -83,7 +83,7 @@ class ShardReads(Generic[R]):
         )
 
     def forget(self, reader: R) -> None:
-        """Let go what a reader has not read yet."""
+        """Drop a reader's snapshot."""
         self._readings.pop(reader, None)
 
     def _begin(self, reader: R, request: native_pb2.ReadShardRequest) -> _Reading:
@@ -104,8 +104,8 @@ class ShardReads(Generic[R]):
         reading = self._readings.get(reader)
         if reading is None or (reading.shard, reading.number) != (request.shard, request.number):
             raise NotFoundError(
-                f"chunk {request.number} of shard {request.shard} is not what comes next: "
-                "begin with chunk 0 again"
+                f"chunk {request.number} of shard {request.shard} is out of sequence: begin with "
+                "chunk 0 again"
             )
         return reading
 

@@ -1,7 +1,7 @@
-"""How many bytes the instances of one service may have, checked before a write reaches the log.
+"""Enforces the size limit of a service before a write reaches the log.
 
-Pure. Invariant: what is there can be registered and changed as long as it does not grow, also in a
-service that is over the limit already.
+Pure. Invariant: an existing instance can be re-registered or changed as long as it does not grow,
+even in a service that is already over the limit.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ssgovern.wire.records import InstanceToRegister
 def check_registered(state: ShardState, record: InstanceToRegister) -> None:
     """Raise LimitExceededError if there is no room for an instance.
 
-    A process that was restarted may come back while its session before is still there.
+    A second owner is allowed: a restarted process may register before its old session expires.
     """
     service = state.services.get(record.key)
     added_bytes = len(record.instance)
@@ -56,8 +56,8 @@ def check_changed(
 def _too_long(key: ServiceKey, size_bytes: int) -> LimitExceededError:
     most = limits.SERVICE_BYTES_MAX
     return LimitExceededError(
-        f"the instances of {key} have {size_bytes} bytes, and one service may have {most}: "
-        "shorten their metadata, remove some, or make several services",
+        f"the instances of {key} have {size_bytes} bytes, and the limit per service is {most}: "
+        "shorten their metadata, remove some, or split the service",
         field="instance",
         limit=most,
     )

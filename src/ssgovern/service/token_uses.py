@@ -1,7 +1,7 @@
-"""Remembers when each token was last used at one node, for people who want to revoke one.
+"""Records when each token was last used on this node, to help admins decide on revoking it.
 
-Times are in minutes and only in memory, so that noting a use costs one assignment. A node therefore
-knows only the time since its start, and says so. This module knows no connections.
+Times are in minutes and kept only in memory, so recording a use costs one assignment. Responses
+state the period covered, which begins at the node's start.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class TokenUses:
         self._last: dict[str, int] = {}
 
     def note(self, token_id: str) -> None:
-        """Note that a token is used now. Called for every request over HTTP."""
+        """Record a use of a token. Called for every HTTP request."""
         self._last[token_id] = self._wall_ms() // _MINUTE_MS
 
     def forget(self, tokens: Mapping[str, object]) -> None:

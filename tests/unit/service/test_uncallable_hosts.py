@@ -62,5 +62,5 @@ def test_what_a_node_starts_with_stays(rig: Rig, caplog: pytest.LogCaptureFixtur
     with caplog.at_level(logging.WARNING, "ssgovern.service"):
         Hosts().look(rig.states)
     [warning] = caplog.messages[1:]
-    assert "instances of 1 services stay registered at hosts that nobody can call" in warning
+    assert "instances of 1 services stay registered at hosts that cannot be called" in warning
     assert "as a of prod/default/orders at 0.0.0.0" in warning

@@ -1,1 +1,1 @@
-"""The native protocol, as the node speaks it."""
+"""The server side of the native protocol."""

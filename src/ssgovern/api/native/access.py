@@ -1,9 +1,8 @@
-"""What the native protocol asks of access control, and what it asks about it.
+"""Access control for the native protocol, and the requests that administer it.
 
-Says for each type of request which right it takes; `service.access` knows who has it. While
-access is not controlled nothing of this is on the way of a request: the server then answers by
-its plain table of handlers. Invariant: a type that is not named in `GUARDS` takes the right to
-everything, so that a new one is never open by oversight.
+Maps each request type to the right it requires; `service.access` checks the right. While access
+control is off, the server uses its unguarded handlers, at no cost. Invariant: a type missing from
+`GUARDS` requires admin rights, so a new type is never left open by mistake.
 """
 
 from __future__ import annotations
@@ -27,11 +26,11 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import applied_pb2, model_pb2, native_pb2
 
 Guard = Callable[[Access, Principal | None, bytes], None]
-"""Raises PermissionDeniedError or UnauthenticatedError, or what is wrong with the request."""
+"""Raises PermissionDeniedError, UnauthenticatedError, or an error for a malformed request."""
 
 
 def guarded(handlers: Mapping[int, Handler]) -> dict[int, Handler]:
-    """Return handlers that answer who has the right to ask, and refuse others."""
+    """Wrap each handler in the access check for its request type."""
     return {
         type_: _guarded(type_, handler, GUARDS.get(type_, _unnamed))
         for type_, handler in handlers.items()
@@ -52,11 +51,11 @@ def _guarded(type_: int, handler: Handler, guard: Guard) -> Handler:
     return answer
 
 
-# --- what each request takes ------------------------------------------------------------------
+# --- the right that each request requires -----------------------------------------------------
 
 
 def _nothing(_access: Access, _principal: Principal | None, _body: bytes) -> None:
-    """Asked about itself, or makes less of what it has."""
+    """Require no right, for requests that only release the client's own resources."""
 
 
 def _everywhere(action: str) -> Guard:
@@ -74,7 +73,7 @@ def _somewhere(action: str) -> Guard:
 
 
 def _any_right(access: Access, principal: Principal | None, _body: bytes) -> None:
-    """The shard map: whoever may do anything needs it for that."""
+    """Require only a valid principal: every client needs the shard map."""
     if principal is None or principal.refusal:
         access.check_everywhere(principal, "read")
 
@@ -105,7 +104,7 @@ def _update(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _get(access: Access, principal: Principal | None, body: bytes) -> None:
-    # No name of a service has "@@" in it: who may read all of them needs no second look.
+    # Only other capabilities' keys contain "@@". Without it, a global reader needs no decoding.
     if _has_everywhere(principal, "read") and b"@@" not in body:
         return
     if not _reads_everything(principal):
@@ -134,9 +133,9 @@ def _events(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _check_named(access: Access, principal: Principal | None, key: model_pb2.ServiceKey) -> None:
-    """Raise unless somebody may read a service, or anything at all if it names many.
+    """Require read access to the named service, or to any service if the key is a broader filter.
 
-    Of many it is told what it may read: `NativeConnection.reach`.
+    In the second case the handler filters its results by `NativeConnection.reach`.
     """
     if key.group and key.service:
         _check(access, principal, "read", key)
@@ -194,20 +193,20 @@ GUARDS: dict[int, Guard] = {
     MessageType.CLUSTER_COMMAND: _everywhere("admin"),
     MessageType.ACCESS: _everywhere("admin"),
     MessageType.AUDIT: _everywhere("admin"),
-    # Its operations say what they take.
+    # Each capability operation checks its own right.
     MessageType.CAPABILITY: _nothing,
 }
 
 
-# --- who is connected while rights change -------------------------------------------------------
+# --- open connections after a change of rights --------------------------------------------------
 
 
 def look_again(
     access: Access, connections: Iterable[NativeConnection], changed: Sequence[Principal]
 ) -> None:
-    """Send away who is nobody any more, or follows what it may not follow any more.
+    """Close connections whose principal is invalid or may no longer read its subscriptions.
 
-    Who connected while access was not controlled shows now what it showed then.
+    Connections opened while access control was off are authenticated with their hello's token.
     """
     others = dict.fromkeys(changed)
     for connection in connections:
@@ -231,14 +230,14 @@ def look_again(
 
 
 def _check_followed(access: Access, principal: Principal | None, target: Target) -> None:
-    """Raise unless somebody may still follow a service, or of many the same as before."""
+    """Raise if a subscribed service is no longer readable, or a pattern's reach has changed."""
     if isinstance(target, ServiceKey):
         access.check_topic(principal, target)
         return
     pattern = target if isinstance(target, Pattern) else target.pattern
     before = target.reach if isinstance(target, MaskedPattern) else None
     if access.reach_like(principal, pattern.group) != before:
-        raise PermissionDeniedError("what may be read has changed: subscribe again")
+        raise PermissionDeniedError("read permissions have changed: subscribe again")
 
 
 # --- requests about access ----------------------------------------------------------------------
@@ -258,7 +257,8 @@ def _access(connection: NativeConnection, _session: Session, request_id: int, bo
     if request.WhichOneof("command") == "question":
         for_backup = request.question.for_backup
         if for_backup:
-            # A backup without somebody, or with a token that was revoked, is found out late.
+            # A stale backup could lack a user or contain a revoked token, unnoticed until a
+            # restore.
             access.check_up_to_date()
             audit.note(connection, "back_up_access")
         response = native_pb2.AccessResponse(
@@ -277,7 +277,7 @@ def _access(connection: NativeConnection, _session: Session, request_id: int, bo
 
 
 def _connected(sessions: SessionTable) -> dict[str, list[bytes]]:
-    """Return the ids of the sessions that are connected, by the id of the token they showed."""
+    """Return the ids of connected sessions, grouped by token id."""
     found: dict[str, list[bytes]] = {}
     for session_id in sessions.ids():
         session = sessions.find(session_id)

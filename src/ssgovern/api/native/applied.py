@@ -1,7 +1,7 @@
-"""What subscribers say they have applied, and who asks about it.
+"""Handlers that list subscribers and wait for them to apply a position.
 
-Translates and decides nothing: `service.applied` does. Every node answers for those who are
-connected to it, wherever their lists come from; who wants to know of all of them asks all nodes.
+The logic is in `service.applied`. A node answers only for the subscribers connected to it, so a
+client must query every node for a complete result.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ def _await_applied(
     request = decode(applied_pb2.AwaitAppliedRequest, body)
     key = checks.topic(request.service)
     if not request.epoch:
-        raise InvalidArgumentError("a position has an epoch, and it is not 0", field="epoch")
+        raise InvalidArgumentError("the position's epoch must not be 0", field="epoch")
     connection.take_slot()
     timeout_ms = min(request.timeout_ms, limits.AWAIT_APPLIED_MS_MAX)
 

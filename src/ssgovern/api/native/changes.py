@@ -20,14 +20,16 @@ from ssgovern.wire.pb import native_pb2, raw_pb2
 def changes_of(
     registry: RegistryService, request: native_pb2.ChangesRequest, reach: Reach | None
 ) -> raw_pb2.RawChangesResponse:
-    """Return what changed within a reach.
+    """Return the changes within a reach.
 
-    Raises InvalidArgumentError; ShardMovedError for shards elsewhere.
+    Raises InvalidArgumentError, or ShardMovedError for shards that this node does not hold.
     """
     pattern = checks.pattern(request.pattern)
     known = {ShardId(at.shard): LogPosition(at.epoch, at.revision) for at in request.known}
     if len(known) != len(request.known) or any(shard >= SHARDS for shard in known):
-        raise InvalidArgumentError(f"known: each of {SHARDS} shards once", field="known")
+        raise InvalidArgumentError(
+            f"known: shards must be distinct and below {SHARDS}", field="known"
+        )
     for shard in known:
         registry.placement.check_read(shard, replica_too=True)
     found = read_changes(registry, pattern, known, reach)

@@ -1,9 +1,8 @@
-"""One client's connection: handshake, requests in, answers and pushes out.
+"""One client's connection: handshake, requests, responses and pushes.
 
-Translates between frames and use cases and decides nothing about the registry. What is wrong
-with a request is answered as an error on the same connection; what is not the protocol closes
-it. Everything a connection may pile up is limited: requests in flight, subscriptions, bytes
-that wait to be read by the client.
+Translates between frames and use cases, and has no registry logic. An invalid request gets an error
+response; a protocol violation closes the connection. Requests in flight, subscriptions and unsent
+bytes are all bounded.
 """
 
 from __future__ import annotations
@@ -64,7 +63,7 @@ if TYPE_CHECKING:
     from ssgovern.api.native.observing import ActivityRequests
     from ssgovern.api.native.work_queue import WorkQueue
 
-# Plain numbers for what is looked at with every frame: an attribute of an enumeration costs more.
+# Plain ints for values used on every frame: enum attribute access is slower.
 _REQUEST = int(Kind.REQUEST)
 _PUSH = int(Kind.PUSH)
 _RESPONSE = int(Kind.RESPONSE)
@@ -72,72 +71,72 @@ _HEARTBEAT = int(MessageType.HEARTBEAT)
 
 
 class Host(Protocol):
-    """What a connection needs of its node."""
+    """The server, as its connections see it."""
 
     registry: RegistryService
     push: PushService
     services: dict[str, Any]
     """The use cases of capabilities, by their names."""
     long_readers: dict[NativeConnection, None]
-    """Connections that were sent long content; those that have taken it go when room is needed."""
+    """Connections that were sent large content; drained ones are pruned when room is needed."""
     handlers: Mapping[int, Handler]
-    """What answers a request, by its type."""
+    """Request handlers by message type."""
     access: Access
-    """Who may do what; told by `handlers` where it is controlled."""
+    """Access control, which `handlers` consult when it is enforced."""
     audit: Audit
     observing: ActivityRequests
-    """Answers people who look on."""
+    """Serves session listings and events."""
     turns: WorkQueue
-    """Whose turn it is to have a long question answered."""
+    """Spreads expensive requests over event loop iterations."""
     elsewhere: Elsewhere
     stopping: bool
     heartbeat_body: bytes
     """An encoded HeartbeatResponse."""
     heartbeats: int
-    """How many were heard."""
+    """Number of heartbeats received."""
 
     def now_ms(self) -> float:
         """Monotonic time, milliseconds."""
 
     def opened(self, connection: NativeConnection) -> None:
-        """A connection came in. Raises OverloadedError if it cannot stay."""
+        """Admit a new connection, or raise OverloadedError."""
 
     def check_room(self, connection: NativeConnection) -> None:
-        """Raise OverloadedError if there are more clients than there may be."""
+        """Raise OverloadedError if this client exceeds a connection limit."""
 
     def peer_hello(self, connection: NativeConnection, request_id: int, body: bytes) -> None:
-        """A connection is one of another node: hand it over, or raise why not."""
+        """Hand another node's connection over to the peer acceptor, or raise."""
 
     def closed(self, connection: NativeConnection) -> None:
-        """A connection is gone."""
+        """Handle a closed connection."""
 
     def welcomed(self, connection: NativeConnection) -> None:
-        """A connection has a session now."""
+        """Handle a completed handshake."""
 
     def leaving(self, connection: NativeConnection) -> None:
-        """A connection has no session any more: its client is to close it, and soon."""
+        """Start the deadline for the client to close a connection that has lost its session."""
 
     def congested(self, connection: NativeConnection) -> None:
-        """A connection has more waiting to be read by its client than it should."""
+        """Handle a connection whose send buffer is over the limit."""
 
     def describe(self) -> native_pb2.HelloResponse:
-        """What every hello is told of the node."""
+        """Return a hello response with the node's own fields filled in."""
 
     def status(self, request: native_pb2.StatusRequest) -> native_pb2.StatusResponse:
-        """The node's state, for people."""
+        """Return the node's status."""
 
     def shard_map(self, connection: NativeConnection, request: native_pb2.ShardMapRequest) -> bytes:
-        """What a client lacks of the shard map, encoded; it may follow what comes."""
+        """Return the client's encoded shard map update, and subscribe it if requested."""
 
     def cluster_status(
         self, request: native_pb2.ClusterStatusRequest
     ) -> native_pb2.ClusterStatusResponse:
-        """The state of the cluster, as this node sees it. Raises if there is none."""
+        """Return this node's view of the cluster. Raises if it is not part of one."""
 
     def read_shard(
         self, connection: NativeConnection, request: native_pb2.ReadShardRequest
     ) -> native_pb2.ReadShardResponse:
-        """A piece of a whole shard, for a backup."""
+        """Return one chunk of a shard snapshot, for a backup."""
 
     def cluster_command(
         self,
@@ -145,33 +144,33 @@ class Host(Protocol):
         request_id: int,
         request: native_pb2.ClusterCommandRequest,
     ) -> None:
-        """Carry out a command and answer it later. Raises if it is not even tried."""
+        """Start a cluster command and respond later. Raises if it cannot be started."""
 
     def authenticate(
         self, connection: NativeConnection, request: native_pb2.HelloRequest
     ) -> Principal | None:
-        """Return who says hello; None while access is not controlled. Raises if nobody."""
+        """Return a hello's principal, or None while access control is off. Raises if invalid."""
 
     def administer(
         self, connection: NativeConnection, request_id: int, request: native_pb2.AccessRequest
     ) -> None:
-        """Change who may do what and answer later. Raises if it is not even tried."""
+        """Start an access change and respond later. Raises if it cannot be started."""
 
     def writable(self, connection: NativeConnection) -> None:
-        """A connection that was congested takes pushes again."""
+        """Handle a connection that is no longer congested."""
 
     def has_output(self, connection: NativeConnection) -> None:
-        """A connection has answers that leave with the batch."""
+        """Schedule a connection's buffered responses to be sent after the current log batch."""
 
     def wants_catch_up(self, connection: NativeConnection) -> None:
-        """A connection lacks something it could take now."""
+        """Schedule the pushes that a connection has missed."""
 
     def session_end_refused(self) -> replies.RetryEnd:
-        """Who repeats the end of a session."""
+        """Return the waiter that retries rejected session ends."""
 
 
 class NativeConnection(FrameConnection):
-    """See the module."""
+    """The server end of one client connection."""
 
     __slots__ = (
         "_output",
@@ -201,7 +200,7 @@ class NativeConnection(FrameConnection):
         self.principal: Principal | None = None
         self.token = ""
         self.nonce = b""
-        """What the token of a node answers."""
+        """The challenge issued on this connection, for node tokens."""
         self.in_flight = 0
         self.subscriptions: dict[int, Target] = {}
         self._subscription_ids = count(1)
@@ -229,7 +228,7 @@ class NativeConnection(FrameConnection):
     def on_frame(self, frame: Frame) -> None:
         kind, flags, type_, request_id, body = frame
         if flags & FLAG_MORE:
-            raise RemoteProtocolError("what a client says must fit into one frame")
+            raise RemoteProtocolError("a client message must fit into one frame")
         if kind != _REQUEST:
             self._on_push(kind, type_, body)
             return
@@ -259,14 +258,14 @@ class NativeConnection(FrameConnection):
             self.reply_error(type_, request_id, error_to_wire(error))
 
     def _on_push(self, kind: int, type_: int, body: bytes) -> None:
-        """A client that tells something: what it has applied, and nothing else."""
+        """Handle a non-request frame. Clients may push only their applied positions."""
         if kind != _PUSH or type_ != MessageType.APPLIED:
             raise RemoteProtocolError(
                 f"a client sends requests, not frames of kind {kind} and type {type_}"
             )
         session, host = self.session, self.host
         if session is None or session.connection is not self or not self.is_open:
-            # It was sent before its sender could know that its session has ended.
+            # The client sent it before learning that its session had ended.
             return
         host.registry.sessions.hear(session, host.now_ms())
         try:
@@ -288,7 +287,7 @@ class NativeConnection(FrameConnection):
 
     def on_writable(self) -> None:
         self.host.writable(self)
-        # Also if it follows nothing any more: what it was half told has an end.
+        # Even without subscriptions: a partly sent message must be completed.
         self.host.wants_catch_up(self)
 
     def on_closed(self, cause: Exception | None) -> None:
@@ -304,17 +303,17 @@ class NativeConnection(FrameConnection):
             host.registry.sessions.detach(self.session, self, host.now_ms(), by_peer)
 
     def refuse(self, error: SsGovernError) -> None:
-        """Say why and close. The error belongs to no request, so its id is 0."""
+        """Send the error and close. Request id 0 marks a connection-level error."""
         self.flush()
         body = error_to_wire(error).SerializeToString(deterministic=True)
         self.send(encode_frame(Kind.ERROR, 0, 0, body))
         self.close()
         self.host.leaving(self)
 
-    # --- answers ---------------------------------------------------------------------------
+    # --- responses -------------------------------------------------------------------------
 
     def reply(self, type_: int, request_id: int, body: bytes) -> None:
-        """Answer a request; leaves at the end of this read or this batch of the log."""
+        """Buffer a response; it is sent at the end of the current read or log batch."""
         if not self._output and not self._reading:
             self.host.has_output(self)
         if len(body) <= limits.FRAME_CHUNK_BYTES:
@@ -323,19 +322,19 @@ class NativeConnection(FrameConnection):
             self._output += encode_message(Kind.RESPONSE, type_, request_id, body)
         self._output_bytes += len(body)
         if self._output_bytes > limits.OUTBOUND_SOFT_BYTES:
-            # One read can hold thousands of requests for long answers; sending shows whether
-            # the client reads, and if it does not, the rest of them is refused.
+            # One read can hold thousands of requests with large responses. Flushing reveals a
+            # client that is not reading, so that its remaining requests are rejected.
             self.flush()
 
     def reply_error(self, type_: int, request_id: int, error: native_pb2.Error) -> None:
-        """Refuse a request."""
+        """Buffer an error response."""
         if not self._output and not self._reading:
             self.host.has_output(self)
         body = error.SerializeToString(deterministic=True)
         self._output.append(encode_frame(Kind.ERROR, type_, request_id, body))
 
     def flush(self) -> None:
-        """Send the answers collected so far."""
+        """Send buffered responses."""
         output = self._output
         if not output:
             return
@@ -357,28 +356,28 @@ class NativeConnection(FrameConnection):
         self.send(frame)
 
     def lacks(self) -> None:
-        """See to it that it catches up."""
+        """Schedule the pushes that this connection has missed."""
         self.host.wants_catch_up(self)
 
     @property
     def who(self) -> Who:
-        """Whose connection it is. It has had a session."""
-        assert self.session is not None, "who follows something said hello before"
+        """The client's identity. Valid only after the handshake."""
+        assert self.session is not None, "a subscriber has completed the handshake"
         return Who(self.session.id, self.client_name, self.peer)
 
     # --- requests --------------------------------------------------------------------------
 
     def reach(self, asked: Sequence[model_pb2.ServiceKey] = (), *, like: str = "") -> Reach | None:
-        """Return of which services the client may be told now, when it asks for many; None: all.
+        """Return the services that the client may see in a multi-service query; None means all.
 
-        `asked` is what a request says of that. `like`: of which topics, if their group is not one
-        of services. Raises as `Access.reach`.
+        `asked` is the reach sent in the request. `like` is a group that selects another
+        capability's topics. Raises like `Access.reach`.
         """
         return self.host.access.reach_like(self.principal, like, checks.reach(asked))
 
     @property
     def is_node(self) -> bool:
-        """Whether a node is the client, which may ask for somebody else."""
+        """Whether the client is a node, which may send requests on behalf of its own clients."""
         if self.principal is not None:
             return self.principal.credential == INTERNAL
         session = self.session
@@ -388,8 +387,10 @@ class NativeConnection(FrameConnection):
 
     @property
     def asker(self) -> str:
-        """As whom the client is counted where many share something: its user or token; without
-        one, its address. Another node asks for many, and is counted by itself."""
+        """The key for per-client quotas: the user or token, or else the address.
+
+        A node acts for many clients, so each of its sessions has its own quota.
+        """
         principal = self.principal
         if principal is None or self.session is None:
             return counted_as(self.address)
@@ -398,10 +399,10 @@ class NativeConnection(FrameConnection):
         return principal.credential
 
     def _on_stranger(self, type_: int, request_id: int, body: bytes) -> None:
-        """A request from someone who is no session (yet, or any more)."""
+        """Handle a request that arrives before the handshake or after the session ended."""
         if self.session is not None:
             raise SessionUnknownError(
-                "the session has ended; say hello again on a new connection",
+                "the session has ended; send a hello on a new connection",
                 session_id=self.session.id.hex(),
             )
         if type_ == MessageType.HELLO:
@@ -415,13 +416,13 @@ class NativeConnection(FrameConnection):
             self.host.peer_hello(self, request_id, body)
             return
         if type_ == MessageType.HEARTBEAT:
-            raise SessionUnknownError("a heartbeat of no session; say hello first")
+            raise SessionUnknownError("heartbeat without a session; send a hello first")
         raise HelloRequiredError("the first request on a connection must be a hello")
 
     def _challenge(self, request_id: int) -> None:
         nodes = self.host.access.nodes
         if nodes is None:
-            raise HelloRequiredError("no node is a client here; say hello")
+            raise HelloRequiredError("this node does not accept node tokens; send a hello")
         self.nonce = nodes.challenge()
         response = native_pb2.ChallengeResponse(nonce=self.nonce, node_id=nodes.node_id)
         self.reply(MessageType.CHALLENGE, request_id, response.SerializeToString())
@@ -437,7 +438,7 @@ class NativeConnection(FrameConnection):
                 version_max=PROTOCOL_VERSION_MAX,
             )
         if request.role != native_pb2.ROLE_CLIENT:
-            raise InvalidArgumentError("this node takes clients only", field="role")
+            raise InvalidArgumentError("this node accepts only the client role", field="role")
         if (
             len(request.session_id) != SESSION_ID_BYTES
             or len(request.session_secret) != SESSION_SECRET_BYTES
@@ -453,7 +454,7 @@ class NativeConnection(FrameConnection):
         if self.host.stopping:
             raise ShuttingDownError("this node is stopping")
         self.principal = self.host.authenticate(self, request)
-        # Kept, because it may be asked for later.
+        # Kept in case access control is turned on later.
         self.token = request.token[: limits.ACCESS_TOKEN_BYTES_MAX + 1]
         self.client_name = request.client_name
         session, before, resumed = self.host.registry.hello(
@@ -466,7 +467,7 @@ class NativeConnection(FrameConnection):
         self.accept_bodies(limits.FRAME_BODY_BYTES_MAX)
         self.host.welcomed(self)
         if before is not None and before is not self:
-            before.refuse(SessionSupersededError("the session said hello on a new connection"))
+            before.refuse(SessionSupersededError("the session has moved to a new connection"))
         response = self.host.describe()
         response.version = version
         response.resumed = resumed
@@ -477,21 +478,21 @@ class NativeConnection(FrameConnection):
         if type_ in _ALWAYS_ANSWERED:
             return
         if self.host.stopping:
-            raise ShuttingDownError("this node is stopping; ask another or wait for its return")
-        raise OverloadedError("read what was sent to you before you ask for more")
+            raise ShuttingDownError("this node is stopping; try another or wait for it to restart")
+        raise OverloadedError("too many unread responses: read them before sending more requests")
 
     def take_slot(self) -> None:
-        """Raise OverloadedError if too many requests of this connection wait for answers."""
+        """Raise OverloadedError if this connection has too many requests in flight."""
         if self.in_flight >= limits.IN_FLIGHT_PER_CONNECTION_MAX:
             raise OverloadedError(
-                f"{self.in_flight} requests of this connection wait for the log already",
+                f"this connection already has {self.in_flight} requests in flight",
                 limit=limits.IN_FLIGHT_PER_CONNECTION_MAX,
             )
 
     def has_turn(self, type_: int, request_id: int, body: bytes) -> bool:
-        """Tell whether a long question is to be answered now. If not, it comes again when it is.
+        """Whether an expensive request may run now. If not, it is queued and dispatched again.
 
-        Raises OverloadedError if too many requests of this connection wait.
+        Raises OverloadedError if this connection has too many requests in flight.
         """
 
         def again() -> None:
@@ -548,7 +549,7 @@ class NativeConnection(FrameConnection):
 
     def _on_subscribe(self, session: Session, request_id: int, body: bytes) -> None:
         request = decode(native_pb2.SubscribeRequest, body)
-        # A pattern may look at all services there are, even if it covers none.
+        # A pattern may scan every service, even if it matches none.
         if request.HasField("pattern") and not self.has_turn(
             MessageType.SUBSCRIBE, request_id, body
         ):
@@ -573,7 +574,7 @@ class NativeConnection(FrameConnection):
 
 
 Handler = Callable[[NativeConnection, Session, int, bytes], None]
-"""Answers a request, now or later, or raises why it cannot be answered."""
+"""Responds to a request, now or later, or raises the error to send."""
 
 HANDLERS: dict[int, Handler] = {
     MessageType.GOODBYE: NativeConnection._on_goodbye,
@@ -588,7 +589,7 @@ OF_INSTANCES: dict[int, Handler] = {
 }
 
 _CLOSED_BY_PEER = (ConnectionResetError, BrokenPipeError)
-"""Any other error of a socket says that nobody answered, or that this node gave up."""
+"""Any other socket error means a timeout or a local abort."""
 
 _ALWAYS_ANSWERED = frozenset({int(MessageType.GOODBYE), int(MessageType.UNSUBSCRIBE)})
-"""What even a congested client may ask for: it makes less of it, not more."""
+"""Requests accepted even from a congested client, because they reduce its load."""

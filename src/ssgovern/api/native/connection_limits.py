@@ -1,8 +1,8 @@
-"""How many clients may be connected to the native port, in all and from one address.
+"""Connection limits of the native port, in total and per address.
 
-Knows addresses and no connection. Invariant: one address leaves room for others, also where the
-configuration or the descriptors of the process allow fewer connections than one address may have;
-whoever is refused is told the limit, and so is the log, once in `FULL_TOLD_MS`.
+Invariants: one address cannot use up all connections, even if the configured total or the file
+descriptor limit is below the per-address limit; a rejected client receives the limit; rejections
+are logged at most once per `FULL_TOLD_MS`.
 """
 
 from __future__ import annotations
@@ -19,14 +19,17 @@ log = logging.getLogger("ssgovern.native")
 
 
 class Places:
-    """The connections of one port, counted."""
+    """Counts one port's connections by address."""
 
     def __init__(
         self, most: int, most_per_address: int, *, descriptors: int = 0, spare: int = 0
     ) -> None:
-        """`descriptors`: as many as the process may have; 0: not known. They count for clients
-        only: of who has said nothing yet, the oldest goes when they run out. `spare` more
-        connections may be open until they say whose they are: another node's, perhaps."""
+        """`descriptors` is the process's file descriptor limit, or 0 if unknown.
+
+        It limits only clients: when descriptors run out, the server evicts the oldest connection
+        without a hello. `spare` extra connections are admitted until their hello, since they may be
+        other nodes.
+        """
         self._most = most
         self._most_per_address = most_per_address
         self._spare = spare
@@ -39,7 +42,7 @@ class Places:
         return len(self._shares)
 
     def may_open(self, address: str) -> bool:
-        """Tell whether one more from an address may say whose it is."""
+        """Whether another connection from this address may start a handshake."""
         who = counted_as(address)
         return (
             len(self._shares) < self._most + self._spare
@@ -52,11 +55,11 @@ class Places:
         self._shares.take(counted_as(address))
 
     def close(self, address: str) -> None:
-        """Count it no longer."""
+        """Stop counting a connection."""
         self._shares.give_back(counted_as(address))
 
     def check(self, address: str, now_ms: float) -> None:
-        """Raise OverloadedError if there are too many clients with one that is counted."""
+        """Raise OverloadedError if an already counted client exceeds a limit."""
         who = counted_as(address)
         if (
             len(self._shares) > self._most
@@ -66,21 +69,21 @@ class Places:
             raise self.refusal(address, now_ms)
 
     def refusal(self, address: str, now_ms: float) -> OverloadedError:
-        """Return what a client is told that has to go, and tell the log."""
+        """Log a rejection and return the error for the client."""
         who = counted_as(address)
         there = f"{self._shares.of(who)} of them from {who}"
         if now_ms - self._told_ms >= limits.FULL_TOLD_MS:
             self._told_ms = now_ms
             log.error(
-                "The native port turns clients away: it has %d connections, %s. Raise "
-                "limits.connections_max (%d), limits.connections_per_address_max (%d) or the limit"
-                " of file descriptors",
+                "The native port is rejecting clients: it has %d connections, %s. Raise "
+                "limits.connections_max (%d), limits.connections_per_address_max (%d) or the "
+                "limit of file descriptors",
                 len(self._shares),
                 there,
                 self._most,
                 self._most_per_address,
             )
         return OverloadedError(
-            f"this node has as many connections as it may, {there}: ask another node",
+            f"this node is at its limit of connections, {there}: try another node",
             limit=self._most,
         )

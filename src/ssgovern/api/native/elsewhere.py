@@ -1,6 +1,6 @@
-"""Where requests wait that the node's loop cannot answer at once: beside it, or at other nodes.
+"""Runs work that a handler cannot finish inline: in a worker process, or on other nodes.
 
-Knows no request. A node that has all shards asks nobody, and then needs no gateway and no tasks.
+A node that holds all shards queries no other node, and needs neither gateway nor tasks.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from ssgovern.transport.aside import Aside
 
 
 class Elsewhere:
-    """Owned by one node's server."""
+    """The worker, gateway and task group of one native server."""
 
     def __init__(self, runtime: Runtime, gateway: Gateway | None = None) -> None:
         self.aside = Aside(runtime)
         self._gateway = gateway
         self.tasks: TaskGroup | None = None
-        """Those of the server, while it runs."""
+        """The server's task group, while it runs."""
 
     @property
     def gateway(self) -> Gateway:
-        """The way to other nodes. Raises UnavailableError."""
+        """The client for other nodes. Raises UnavailableError."""
         if self._gateway is None:
-            raise UnavailableError("this node knows no other")
+            raise UnavailableError("this node has no gateway to other nodes")
         return self._gateway
 
     def begin(self, asking: Coroutine[Any, Any, None]) -> None:
-        """Run something that asks other nodes. Raises UnavailableError."""
+        """Start a task that queries other nodes. Raises UnavailableError."""
         if self.tasks is None:
             asking.close()
             raise UnavailableError("this node is not ready, or stopping")

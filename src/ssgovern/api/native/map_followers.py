@@ -1,9 +1,8 @@
-"""Who follows the shard map, and telling them what changed.
+"""Pushes shard map updates to the clients that follow the map.
 
-Each follower is told from the version it was told last, so that one that could take nothing for
-a while gets one update for many. Updates are encoded once for all who are told, or ask, from the
-same version: after a failover those are thousands. Refuses to know what is in a map. Bounded by
-the connections there are: per follower one number is kept.
+Each update starts at the version last sent to that client, so a congested client gets one combined
+update. An update is encoded once per starting version, because thousands of clients need the same
+one after a failover. The map's content is opaque here; the state is one number per connection.
 """
 
 from __future__ import annotations
@@ -17,11 +16,11 @@ from ssgovern.wire.frames import Kind, MessageType, encode_message
 
 
 class Follower(Protocol):
-    """The far end of a connection."""
+    """A client connection that receives map updates."""
 
     @property
     def can_take(self) -> bool:
-        """Whether it takes pushes now."""
+        """Whether pushes may be sent now."""
 
     def take(self, frame: bytes) -> None:
         """Send one frame to it."""
@@ -31,13 +30,13 @@ F = TypeVar("F", bound=Follower)
 
 
 class MapFollowers(Generic[F]):
-    """All followers of a node, and the version each was told last."""
+    """The clients that follow the map, and the version last sent to each."""
 
     def __init__(self, placement: Placement) -> None:
         self._placement = placement
         self._told: dict[F, int] = {}
         self._encoded: dict[int, tuple[int, bytes]] = {}
-        """By the version from which it tells: that of an update, and its bytes."""
+        """Cache: starting version -> (resulting version, encoded update)."""
         self._wake = asyncio.Event()
 
     def __len__(self) -> int:
@@ -47,7 +46,7 @@ class MapFollowers(Generic[F]):
         return follower in self._told
 
     def update(self, since: int) -> tuple[int, bytes]:
-        """Return the version of the map and, encoded, what changed in it since another."""
+        """Return the current map version and the encoded changes since version `since`."""
         found = self._encoded.get(since)
         if found is None:
             update = self._placement.map_update(since)
@@ -57,25 +56,25 @@ class MapFollowers(Generic[F]):
         return found
 
     def add(self, follower: F, version: int) -> None:
-        """Tell a follower all that comes after a version, which it has."""
+        """Start sending a follower the updates after `version`."""
         self._told[follower] = version
 
     def remove(self, follower: F) -> None:
-        """Tell it nothing more."""
+        """Stop sending updates to a follower."""
         self._told.pop(follower, None)
 
     def wake(self) -> None:
-        """The map has changed."""
+        """Schedule updates after the map has changed."""
         self._encoded.clear()
         self._wake.set()
 
     def wake_for(self, follower: F) -> None:
-        """A follower takes pushes again."""
+        """Schedule an update for a follower that is no longer congested."""
         if follower in self._told:
             self._wake.set()
 
     async def run(self) -> None:
-        """Tell, for ever."""
+        """Send updates until cancelled."""
         while True:
             await self._wake.wait()
             self._wake.clear()

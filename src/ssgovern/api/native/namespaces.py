@@ -20,8 +20,10 @@ from ssgovern.wire.pb import native_pb2
 def page_of_namespaces(
     directory: Directory, request: native_pb2.NamespacesRequest, reach: Reach | None
 ) -> native_pb2.NamespacesResponse:
-    """Return a page of the namespaces with services within a reach. Raises
-    InvalidArgumentError."""
+    """Return a page of the namespaces that have services within a reach.
+
+    Raises InvalidArgumentError.
+    """
     check_prefix("prefix", request.prefix)
     check_prefix("after", request.after)
     size = min(request.page_size or limits.LIST_PAGE_MAX, limits.LIST_PAGE_MAX)

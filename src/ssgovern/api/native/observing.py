@@ -1,8 +1,8 @@
-"""Questions of people who look on: which sessions there are, and what happened lately.
+"""Handlers for session listings and recent events.
 
-Translates and decides nothing; who waits for an event is looked after a few times a second, by a
-timer that runs only while somebody waits. Invariants: every request that waits is answered once,
-at its time at the latest, unless its connection is gone; it is told what may be read then.
+Long polls for events are checked a few times a second, by a timer that runs only while there are
+any. Invariants: each long poll is answered once, by its deadline, unless its connection closes; the
+response is filtered by the client's rights at that time.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class _Waiting:
-    """A request that found nothing so far."""
+    """A long poll that has found no event yet."""
 
     __slots__ = ("asker", "connection", "request", "request_id", "until_ms")
 
@@ -44,7 +44,7 @@ class _Waiting:
 
 
 class ActivityRequests:
-    """What one node tells of its sessions and its recent past. Owned by the native server."""
+    """Serves a node's session listings and recent events. Owned by the native server."""
 
     def __init__(self, registry: RegistryService, life: bytes, node_id: NodeId) -> None:
         self.events = EventReads(registry.events, life, node_id)
@@ -62,7 +62,7 @@ class ActivityRequests:
     def read_events(
         self, connection: NativeConnection, request_id: int, request: native_pb2.EventsRequest
     ) -> None:
-        """Answer now, or when there is something, or when the time is over."""
+        """Respond immediately, or wait for a matching event or the timeout."""
         response = self.events.read(request, connection.reach(request.reach))
         if response.events or response.lost or not request.wait_ms:
             _answer(connection, request_id, response)
@@ -85,7 +85,7 @@ class ActivityRequests:
             )
 
     def _look(self, left: deque[_Waiting]) -> None:
-        """See to those that are left. After a long answer the others wait for the next turn."""
+        """Check the remaining long polls, yielding to the event loop after each scan of events."""
         now_ms = self._loop.time() * 1000.0
         while left:
             waiting = left.popleft()
@@ -105,7 +105,7 @@ class ActivityRequests:
         self._shares.give_back(waiting.asker)
 
     def _may_answer(self, waiting: _Waiting, *, over: bool) -> bool:
-        """Answer a request if there is something for it, or its time is over; whether it was."""
+        """Respond if a long poll has events or has timed out; return whether it was answered."""
         connection, request = waiting.connection, waiting.request
         try:
             response = self.events.read(request, connection.reach(request.reach))
@@ -128,7 +128,7 @@ def _answer(
 
 
 def _speaker_of(connection: Connection) -> Speaker:
-    assert isinstance(connection, NativeConnection), "no other speaks for sessions of a node"
+    assert isinstance(connection, NativeConnection), "sessions have only native connections"
     return Speaker(connection.client_name, str(connection.peer), len(connection.subscriptions))
 
 

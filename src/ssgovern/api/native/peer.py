@@ -1,10 +1,9 @@
-"""The accepting ends of links: what other nodes tell this one, and what they ask.
+"""The accepting side of links between nodes.
 
-A link begins as a connection like any client's, on the same port; its first request makes it
-one of a node. Knows handshakes, limits and who said what; the meaning of messages is the
-handler's. Invariants: nothing reaches the handler before the far end has proved itself; a newer
-link of a node ends the one before, so that what is told comes in one order; whatever a node
-sends, it ends its own link at most.
+A link starts as an ordinary connection on the client port and becomes a peer connection with its
+first request. This module handles handshakes and limits; a `PeerHandler` interprets the messages.
+Invariants: nothing reaches the handler before the peer has authenticated; a node's new link closes
+its previous one, which keeps messages in order; a bad message closes at most its own link.
 """
 
 from __future__ import annotations
@@ -52,32 +51,32 @@ _HELLO_TICKS_MAX = limits.HELLO_TIMEOUT_MS // _TICK_MS
 
 
 class PeerHandler(Protocol):
-    """What a node makes of what others say."""
+    """Handles messages from other nodes."""
 
     def on_peer_push(self, source: NodeId, type_: int, body: bytes) -> None:
-        """A node tells something. An SsGovernError ends its link and nothing more."""
+        """Handle a one-way message. Raising SsGovernError closes only that link."""
 
     async def on_peer_request(self, source: NodeId, type_: int, body: bytes) -> bytes:
-        """A node asks; return the answer. An SsGovernError becomes its error.
+        """Return the response to a request. A raised SsGovernError is sent as its error.
 
         Runs as a task of its own, which the loss of the link does not cancel.
         """
 
     def on_peer_read(self) -> None:
-        """All that one read of a socket brought was handed over: time to send what collected."""
+        """Flush buffered output: all messages of one socket read have been delivered."""
 
     def on_peer_lost(self, source: NodeId) -> None:
-        """The link of a node to this one is gone: what it had begun to tell is not ended."""
+        """Handle the loss of an incoming link. Transfers in progress on it will not complete."""
 
     def said_hello(self, said: PeerSaid, address: str) -> None:
-        """A node passed the handshake, for a link or a question; it is dialled at `address`.
+        """Handle a completed handshake. `address` is the peer's advertised address.
 
-        PeerRefusedError: it is not wanted all the same.
+        Raise PeerRefusedError to reject the peer anyway.
         """
 
 
 class PeerConnection(FrameConnection):
-    """One link of another node, or one question of it."""
+    """An incoming connection from another node: a link, or a one-off request."""
 
     __slots__ = (
         "_acceptor",
@@ -112,10 +111,10 @@ class PeerConnection(FrameConnection):
         self._handed_over = False
         self._written = 0
         self.said = said
-        """To be believed once it `is_proven`."""
+        """The peer's hello. Untrusted until `is_proven`."""
         self.address_told = address_told
         self.is_link = is_link
-        """Dialled for this node, not for whoever listens."""
+        """Whether the peer dialled this node by id, rather than any node at this address."""
         self.proven: Proven | None = None
         self.in_flight = 0
         self.is_heard = True
@@ -125,7 +124,7 @@ class PeerConnection(FrameConnection):
 
     @property
     def is_proven(self) -> bool:
-        """The far end knows the cluster secret."""
+        """Whether the peer has proved that it knows the cluster secret."""
         return self.proven is not None
 
     def __repr__(self) -> str:
@@ -145,7 +144,7 @@ class PeerConnection(FrameConnection):
         if self.transport is None or self.transport.is_closing():
             return
         if frame[1] and not self.is_proven:
-            raise RemoteProtocolError("a stranger's message in several frames")
+            raise RemoteProtocolError("message in several frames before authentication")
         message = self._assembler.add(frame)
         if message is None:
             return
@@ -155,7 +154,7 @@ class PeerConnection(FrameConnection):
             try:
                 self._acceptor.handler.on_peer_push(self.said.node_id, type_, body)
             except SsGovernError as error:
-                log.error("what node %d told is refused: %s", self.said.node_id, error)
+                log.error("rejected a message from node %d: %s", self.said.node_id, error)
                 self.refuse(error)
         elif kind == _REQUEST:
             try:
@@ -165,7 +164,7 @@ class PeerConnection(FrameConnection):
             except SsGovernError as error:
                 self.reply_error(type_, request_id, error)
         else:
-            raise RemoteProtocolError(f"{self.peer} sent a frame of kind {kind} out of turn")
+            raise RemoteProtocolError(f"{self.peer} sent an unexpected frame of kind {kind}")
 
     def on_protocol_error(self, error: RemoteProtocolError) -> None:
         log.warning("closing %s: %s", self, error)
@@ -182,14 +181,14 @@ class PeerConnection(FrameConnection):
         elif type_ == _PING:
             self.reply(type_, request_id, b"")
         elif type_ in (MessageType.PEER_HELLO, MessageType.PEER_PROOF):
-            raise RemoteProtocolError("a handshake on a link that is open")
+            raise RemoteProtocolError("handshake on an established link")
         else:
             self._handed_over = True
             self._acceptor.on_request(self, type_, request_id, body)
 
     def _on_proof(self, type_: int, request_id: int, body: bytes) -> None:
         if type_ != MessageType.PEER_PROOF:
-            raise HelloRequiredError("after its hello a node has to prove itself")
+            raise HelloRequiredError("a node must send its proof after its hello")
         proof = decode(peer_pb2.PeerProofRequest, body)
         try:
             proven, answer = handshake.answer_proof(
@@ -215,7 +214,7 @@ class PeerConnection(FrameConnection):
         self._write(encode_checked_frame(Kind.ERROR, type_, request_id, body))
 
     def refuse(self, error: SsGovernError) -> None:
-        """Say why and close. The error belongs to no request, so its id is 0."""
+        """Send the error and close. Request id 0 marks a connection-level error."""
         self.reply_error(0, 0, error)
         self.close()
 
@@ -223,20 +222,21 @@ class PeerConnection(FrameConnection):
         self._written += len(frame)
         self.send(frame)
         if self.outbound_bytes > limits.PEER_OUTBOUND_BYTES_MAX:
-            log.warning("closing %s: it reads nothing of its answers", self)
+            log.warning("closing %s: it is not reading its responses", self)
             self.abort()
 
-    # --- silence ---------------------------------------------------------------------------
+    # --- timeouts --------------------------------------------------------------------------
 
     def tick(self) -> str:
-        """Return what is wrong with the far end, "" if nothing is.
+        """Return a reason to close the connection, or "" if it is healthy.
 
-        Counted in ticks, not in seconds: while this process stood still nobody could be heard.
+        Timeouts count ticks, not seconds, so that a stall of this process is not blamed on the
+        peer.
         """
         if self.proven is None:
-            # Bytes are no proof: whoever sends some now and then is as silent as the others.
+            # Received bytes do not extend the handshake deadline.
             self.silent_ticks += 1
-            return "it proved nothing" if self.silent_ticks > _HELLO_TICKS_MAX else ""
+            return "handshake timed out" if self.silent_ticks > _HELLO_TICKS_MAX else ""
         if not self.proven.holds(self._acceptor.me):
             return "the cluster secret was changed since the link was made"
         self.silent_ticks = 0 if self.is_heard else self.silent_ticks + 1
@@ -247,11 +247,11 @@ class PeerConnection(FrameConnection):
         taken = self._written - waiting
         self.stalled_ticks = self.stalled_ticks + 1 if waiting and taken == self.taken else 0
         self.taken = taken
-        return "it reads nothing" if self.stalled_ticks >= _STALLED_TICKS_MAX else ""
+        return "it is not reading" if self.stalled_ticks >= _STALLED_TICKS_MAX else ""
 
 
 class PeerAcceptor:
-    """All that other nodes have opened to this one. `run` owns its tasks."""
+    """All incoming connections from other nodes. `run` owns their tasks."""
 
     def __init__(
         self,
@@ -269,7 +269,7 @@ class PeerAcceptor:
         self._links: dict[NodeId, PeerConnection] = {}
         self._in_flight = 0
         self._refusals: dict[NodeId, str] = {}
-        """Of nodes that come again and again, the last ones: told once."""
+        """The last rejection of each node, so that repeats are logged only once."""
         self._group: TaskGroup | None = None
         self._stopping = False
 
@@ -280,7 +280,7 @@ class PeerAcceptor:
         return len(self._connections)
 
     async def run(self) -> None:
-        """Answer what is asked and close who is silent, until cancelled; then close all."""
+        """Serve requests and close timed-out connections until cancelled; then close all."""
         try:
             async with TaskGroup() as group:
                 self._group = group
@@ -295,11 +295,11 @@ class PeerAcceptor:
             self.close_all()
 
     def hears(self, node: NodeId) -> bool:
-        """Tell whether a node has a link to this one."""
+        """Whether a node has a link to this one."""
         return node in self._links
 
     def close_all(self) -> None:
-        """Close all, and take no more."""
+        """Close all connections and accept no more."""
         self._stopping = True
         for connection in list(self._connections):
             connection.abort()
@@ -307,9 +307,9 @@ class PeerAcceptor:
     # --- for connections -------------------------------------------------------------------
 
     def take_over(self, stranger: FrameConnection, request_id: int, body: bytes) -> None:
-        """Make a connection that said a node's hello one of a node.
+        """Turn a connection that sent a peer hello into a `PeerConnection`.
 
-        Raises the refusal, which `stranger` is to be told; it has its connection still then.
+        If this raises, `stranger` keeps its transport and must send the error.
         """
         if self._stopping:
             raise UnavailableError("this node is stopping")
@@ -332,16 +332,16 @@ class PeerAcceptor:
         )
         stranger.hand_over(connection)
         self._connections[connection] = None
-        # The last frame without a checksum: until it is there, the far end speaks as a client.
+        # The last frame without a checksum: the peer uses client framing until it arrives.
         connection.send(
             encode_frame(Kind.RESPONSE, MessageType.PEER_HELLO, request_id, encode(response))
         )
         connection.expect_checksums()
 
     def proven(self, connection: PeerConnection) -> None:
-        """A connection passed the handshake. Raises PeerRefusedError if it is refused all the same.
+        """Admit an authenticated connection. Raises PeerRefusedError if the handler rejects it.
 
-        It is asked for before the link that was there goes: a stranger must not end that.
+        The handler runs first, so that a rejected peer cannot close an existing link.
         """
         said = connection.said
         self.handler.said_hello(said, connection.address_told)
@@ -350,12 +350,13 @@ class PeerAcceptor:
             before = self._links.get(said.node_id)
             self._links[said.node_id] = connection
             if before is not None:
-                # Its dialler has given it up; what still comes over it would come too late.
+                # The peer has abandoned the old link; messages still on it would arrive out of
+                # order.
                 before.abort()
                 self.handler.on_peer_lost(said.node_id)
 
     def refused(self, connection: PeerConnection, error: PeerRefusedError) -> None:
-        """A connection did not pass the handshake."""
+        """Log a failed handshake, unless it repeats that node's last failure."""
         node = connection.said.node_id
         if self._refusals.get(node) != error.message:
             log.warning("%s is refused: %s", connection, error)
@@ -364,7 +365,7 @@ class PeerAcceptor:
             del self._refusals[next(iter(self._refusals))]
 
     def closed(self, connection: PeerConnection) -> None:
-        """A connection is gone."""
+        """Handle a closed connection."""
         self._connections.pop(connection, None)
         if self._links.get(connection.said.node_id) is connection:
             del self._links[connection.said.node_id]
@@ -381,7 +382,7 @@ class PeerAcceptor:
             or self._in_flight >= limits.PEER_REQUESTS_MAX
         ):
             raise OverloadedError(
-                f"node {self.me.node_id} is at {self._in_flight} requests of other nodes already"
+                f"node {self.me.node_id} already has {self._in_flight} peer requests in flight"
             )
         connection.in_flight += 1
         self._in_flight += 1
@@ -406,12 +407,12 @@ class PeerAcceptor:
         if len(self._connections) < self._connections_max:
             return
         for connection in self._connections:
-            # A node proves itself at once. Whoever takes its time is none, or tries again.
+            # Evict an unauthenticated connection: a real node authenticates quickly, or retries.
             if not connection.is_proven:
                 connection.abort()
                 self.closed(connection)
                 return
-        raise OverloadedError("this node has as many connections of other nodes as it may")
+        raise OverloadedError("this node is at its limit of peer connections")
 
     def _sweep(self) -> None:
         for connection in list(self._connections):

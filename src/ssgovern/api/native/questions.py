@@ -1,7 +1,7 @@
-"""What a client may ask that has nothing to do with its own registrations and subscriptions.
+"""Handlers for node and cluster requests: status, shard map, backups and commands.
 
-Translates and decides nothing, as connections do. Whoever adds a request that needs no state of
-the connection adds it in a module of this shape and names its handlers to the server.
+They only translate to use cases. A new request that needs no connection state goes in a module like
+this one, with its `HANDLERS` added to the server.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Answers to requests that wait for the log.
+"""Responses to requests that wait for a log commit.
 
-Each is the `Waiter` of its proposals and answers once, when the last of them is decided. An
-answer is put together for its connection and leaves with others of the same batch.
+Each class is the `Waiter` of a request's proposals and responds once, when all have an outcome. The
+response is buffered on its connection and sent with the rest of the log batch.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class _Reply:
 
 
 class _TellingReply(_Reply):
-    """An answer that also tells what was there before, if that was asked for."""
+    """A response that includes the previous instance if the client requested it."""
 
     __slots__ = ("_tell_before",)
 
@@ -66,7 +66,7 @@ class RegisterReply(_TellingReply):
 
 
 class RegisterBatchReply(_TellingReply):
-    """Answers a batch. Results leave in the order of the request, whatever commits first."""
+    """Answers a batch. Results are in request order, regardless of commit order."""
 
     __slots__ = ("_outcomes", "_proposals")
 
@@ -76,7 +76,7 @@ class RegisterBatchReply(_TellingReply):
         self._proposals: list[Proposal] = []
 
     def expect(self, proposals: list[Proposal]) -> None:
-        """Say which proposals make up the batch, in order; none is decided before."""
+        """Set the batch's proposals, in order. Must be called before any outcome arrives."""
         self._proposals = proposals
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
@@ -92,9 +92,9 @@ class RegisterBatchReply(_TellingReply):
 def encode_result(
     proposal: Proposal, outcome: Outcome, before: model_pb2.Instance | None = None
 ) -> bytes:
-    """Return a `RegisterResponse` with what became of one registration.
+    """Encode the outcome of one registration as a `RegisterResponse`.
 
-    Joined, such responses are the response of a batch: protobuf merges what is concatenated.
+    Concatenating these gives a batch response, because protobuf merges concatenated messages.
     """
     record = proposal.record
     assert isinstance(record, InstanceToRegister), f"{proposal!r} answers a registration"
@@ -138,9 +138,9 @@ class DeregisterReply(_TellingReply):
 
 
 class UpdateReply(_TellingReply):
-    """Answers a change of an instance with the instance as it became.
+    """Answers an update with the resulting instance.
 
-    `may_read`: else it is told id, revision and lease alone.
+    Without `may_read`, the response has only the id, revision and lease TTL.
     """
 
     __slots__ = ("_may_read",)
@@ -190,7 +190,7 @@ class GoodbyeReply(_Reply):
         self._retry = retry
 
     def expect(self, proposals: int) -> None:
-        """Say how many proposals there are; with none it answers at once."""
+        """Set the number of proposals; with none, respond immediately."""
         self._open += proposals
         if not self._open:
             self._finish()
@@ -213,7 +213,7 @@ class GoodbyeReply(_Reply):
 
 
 class RetryEnd(Protocol):
-    """Who sees to it that a session's end that the log refused is proposed again."""
+    """A waiter that retries a session end that the log rejected."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         """As in `Waiter`."""

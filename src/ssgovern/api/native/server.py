@@ -1,11 +1,10 @@
-"""All native connections of a node: accepting, limits, and sweeping out the dead.
+"""The native port of a node: accepts connections, enforces limits, closes dead ones.
 
-Owns the listening socket and the set of connections. Connections that never say hello, never
-read, or come in too many are closed; each limit says so to the client where it can still hear.
+Owns the listening socket and all connections. It closes those that send no hello, stop reading or
+exceed a limit, and sends the reason if the client can still receive it.
 
-What takes longer than a turn of the loop is done by tasks of `run`: telling those who follow the
-shard map, each of them from what it was told last, commands to the cluster, and what other nodes
-have to be asked first.
+Work that outlasts one event loop iteration runs in tasks of `run`: shard map pushes, cluster
+commands, and requests that need other nodes.
 """
 
 from __future__ import annotations
@@ -65,7 +64,7 @@ ClusterCommand = Callable[
 
 
 Administer = Callable[[NativeConnection, int, native_pb2.AccessRequest], None]
-"""Changes who may do what, and answers later. Raises if it is not even tried."""
+"""Starts an access change and responds later. Raises if it cannot be started."""
 
 
 class NativeServer:
@@ -134,9 +133,9 @@ class NativeServer:
         self._server: Listening | None = None
         self._tls: TlsListener | None = None
         self.address = ("", 0)
-        """Where it accepts, once it does."""
+        """The bound address, set by `listen`."""
         self._connections: dict[NativeConnection, None] = {}
-        # However many clients there are, another node still gets far enough to say what it is.
+        # Spare slots let other nodes reach the handshake even when clients fill the port.
         self._places = Places(
             connections_max,
             connections_per_address_max,
@@ -149,7 +148,7 @@ class NativeServer:
         self.long_readers: dict[NativeConnection, None] = {}
         self.heartbeats = 0
         self.lacking: dict[NativeConnection, None] = {}
-        """Connections that lack pushes they could take; emptied by the push driver."""
+        """Connections with missed pushes to catch up on; drained by the push driver."""
 
     def __len__(self) -> int:
         return len(self._connections)
@@ -169,9 +168,9 @@ class NativeServer:
         return self.address
 
     async def run(self) -> None:
-        """Tell followers of the shard map and carry out commands, for ever.
+        """Push shard map updates and run commands until cancelled.
 
-        Only a node of a cluster has either.
+        Both occur only in a cluster.
         """
         async with TaskGroup() as tasks:
             self._commands = self.elsewhere.tasks = tasks
@@ -181,21 +180,21 @@ class NativeServer:
                 self._commands = self.elsewhere.tasks = None
 
     def push_map(self) -> None:
-        """The placement has a newer shard map: say so in heartbeats and to all who follow it."""
+        """Announce a new shard map in heartbeat responses and push it to its followers."""
         self.set_map_version(self.registry.placement.map_version)
         self._map_followers.wake()
 
     def set_cluster_id(self, cluster_id: bytes) -> None:
-        """Let answers to hellos name the cluster this node belongs to, as soon as it does."""
+        """Set the cluster id sent in hello responses."""
         self._hello.cluster_id = cluster_id
 
     def set_map_version(self, version: int) -> None:
-        """Let answers to hellos and heartbeats name this version of the shard map."""
+        """Set the shard map version sent in hello and heartbeat responses."""
         self._hello.map_version = version
         self.heartbeat_body = native_pb2.HeartbeatResponse(map_version=version).SerializeToString()
 
     def stop_accepting(self) -> None:
-        """Take no new connection and no new request."""
+        """Reject new connections and new requests."""
         self.stopping = True
         if self._server is not None:
             self._server.close()
@@ -207,8 +206,7 @@ class NativeServer:
             connection.close()
 
     def send_away(self, error: SsGovernError) -> int:
-        """Send away who wants to be told of changes, of services or of the shard map, and who
-        waits for what others have to take; return how many those were."""
+        """Close connections that expect pushes or have requests in flight; return how many."""
         followers = self._map_followers
         told = [
             each
@@ -220,13 +218,13 @@ class NativeServer:
         return len(told)
 
     def flush(self) -> None:
-        """Send what a batch of the log answered."""
+        """Send the responses buffered during a log batch."""
         waiting, self._with_output = self._with_output, []
         for connection in waiting:
             connection.flush()
 
     def sweep(self) -> None:
-        """Close who said no hello and who takes nothing. To be called about once a second."""
+        """Close connections that sent no hello or stopped reading. Call about once a second."""
         now_ms = self.now_ms()
         self.access.look()
         if self._rights_due:
@@ -247,7 +245,9 @@ class NativeServer:
             elif waiting < before:
                 self._congested[connection] = (now_ms, waiting)
             elif now_ms - since_ms > limits.OUTBOUND_STALL_MS:
-                log.warning("closing %s: it reads nothing, %d bytes wait", connection, waiting)
+                log.warning(
+                    "closing %s: it is not reading, %d bytes are queued", connection, waiting
+                )
                 connection.abort()
 
     def _guard(self) -> None:
@@ -255,8 +255,11 @@ class NativeServer:
             self.handlers = rights.guarded(type(self).handlers)
 
     def _on_access(self, changed: Sequence[Principal]) -> None:
-        """Requests are judged anew from now on; who is to go goes with the next sweep, so that
-        whoever asked for the change hears of it first."""
+        """Apply changed rights to new requests immediately.
+
+        Connections are closed only in the next sweep, so that the client that made the change gets
+        its response first.
+        """
         self._guard()
         self._rights_changed.update(dict.fromkeys(changed))
         self._rights_due = True
@@ -269,14 +272,14 @@ class NativeServer:
     def opened(self, connection: NativeConnection) -> None:
         address = connection.address
         if self.stopping:
-            raise OverloadedError("this node is stopping: ask another")
+            raise OverloadedError("this node is stopping: try another")
         if not self._places.may_open(address):
             raise self._places.refusal(address, self.now_ms())
         self._connections[connection] = None
         self._places.open(address)
         if self._strangers and self._descriptors.are_short(connection.transport):
-            # Who has said nothing for longest goes, so that there is one for who has something to
-            # say: another node, or a health check by HTTP.
+            # Evict the oldest connection without a session, to free a descriptor for another node
+            # or an HTTP health check.
             self._descriptors.on_turned_away("the native port")
             stranger = next(iter(self._strangers))
             del self._strangers[stranger]
@@ -299,8 +302,8 @@ class NativeServer:
         tls = self._tls
         if tls is not None and tls.peers_show_certificates and not connection.certificate:
             raise PeerRefusedError(
-                "it wants to see a certificate of other nodes (tls.client_auth), and this one"
-                " showed none: set tls.cert and tls.key here"
+                "it requires a certificate from other nodes (tls.client_auth), and this node sent"
+                " none: set tls.cert and tls.key here"
             )
         self._peers.take_over(connection, request_id, body)
 
@@ -315,7 +318,7 @@ class NativeServer:
         del self._connections[connection]
         principal = connection.principal
         if principal is not None and principal.credential.startswith(TOKEN):
-            # Up to now, however long ago it was shown.
+            # A token is in use until its connection closes.
             self.access.uses.note(principal.credential.removeprefix(TOKEN))
         self._places.close(connection.address)
 
@@ -323,7 +326,7 @@ class NativeServer:
         self._strangers.pop(connection, None)
 
     def leaving(self, connection: NativeConnection) -> None:
-        # To the end: deadlines rise in the order of the dict.
+        # Reinsert at the end, to keep the dict ordered by deadline.
         self._strangers.pop(connection, None)
         self._strangers[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
 
@@ -439,7 +442,7 @@ _NO_TLS = encode_frame(
         RemoteProtocolError("this port speaks TLS: connect with it (tls=, --tls-ca)")
     ).SerializeToString(),
 )
-"""What a client without TLS can read."""
+"""The plaintext error sent to a client that connects without TLS."""
 
 
 def _no_cluster() -> InvalidArgumentError:

@@ -1,7 +1,7 @@
-"""Long work takes turns: a little of it is done in each turn of the loop.
+"""Spreads expensive requests over event loop iterations.
 
-One read of a socket can bring thousands of long questions, and while they are answered nobody else
-is heard. Knows no question. Who waits is limited by what a connection may have in flight.
+One socket read can deliver thousands of them, and running them back to back would starve other
+clients. The queue is bounded by each connection's limit on requests in flight.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from collections.abc import Callable
 
 
 class WorkQueue:
-    """Owned by one loop."""
+    """A FIFO queue with a fixed number of slots per event loop iteration."""
 
     def __init__(self, at_once: int = 1) -> None:
-        """`at_once` may do something in the same turn of the loop."""
+        """`at_once` is the number of slots per iteration."""
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[Callable[[], None]] = deque()
         self._at_once = at_once
@@ -23,12 +23,12 @@ class WorkQueue:
         self._is_given = False
 
     def __repr__(self) -> str:
-        return f"<Turns waiting={len(self._waiting)}>"
+        return f"<WorkQueue waiting={len(self._waiting)}>"
 
     def take(self, later: Callable[[], None]) -> bool:
-        """Tell whether this turn is the caller's; if not, `later` is called when it has one.
+        """Take a slot in this iteration, or return False and call `later` when one is free.
 
-        Then it may ask again, and is told that it is.
+        A `take` from within `later` succeeds.
         """
         if self._is_given:
             self._is_given = False
@@ -42,7 +42,7 @@ class WorkQueue:
         return True
 
     async def wait(self) -> None:
-        """Return when it is the caller's turn."""
+        """Wait for a slot."""
         turn: asyncio.Future[None] = self._loop.create_future()
 
         def begin() -> None:

@@ -1,4 +1,4 @@
-"""The registry: services, their instances, and who keeps them alive."""
+"""The registry capability: services, instances, sessions and leases."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ CAPABILITY = Capability(
         ),
         "run": (
             "ssgovern.cli.run.command:run",
-            "Run a program, registered while it can take calls.",
+            "Run a program and keep it registered while it is ready.",
         ),
         "deregister": ("ssgovern.cli.services.instances:deregister", "Remove an instance."),
         "update": (
@@ -31,13 +31,13 @@ CAPABILITY = Capability(
         ),
         "drain": (
             "ssgovern.cli.services.drain:drain",
-            "Take an instance out of traffic; return when everybody knows.",
+            "Take an instance out of traffic and wait for all subscribers.",
         ),
         "services": ("ssgovern.cli.services.listing:services", "List services."),
         "get": ("ssgovern.cli.services.listing:get", "Show the instances of a service."),
         "subscribers": (
             "ssgovern.cli.services.drain:subscribers",
-            "Show who follows a service, and what each has.",
+            "Show a service's subscribers and their applied revisions.",
         ),
         "watch": (
             "ssgovern.cli.services.watch:watch",

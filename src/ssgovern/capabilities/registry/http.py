@@ -1,4 +1,4 @@
-"""The operations of the open API that are about services and their instances."""
+"""The HTTP API operations on services and instances."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ OPERATIONS = (
     Operation(
         "followServices",
         f"{PREFIX}/namespaces/{{namespace}}/changes",
-        "What changed in the services of a group since `after`, those with a prefix or all. With "
-        "`wait`, when something does; as text/event-stream, all that does",
+        "Changes since `after` to a group's services, optionally filtered by prefix. Long-polls "
+        "with `wait`; streams as text/event-stream",
         bodies.Changes,
         following.services,
         parameters.ChangesQuery,
@@ -62,8 +62,8 @@ OPERATIONS = (
     Operation(
         "getService",
         SERVICE,
-        "The instances of a service, in pages; none if it is not known. With `wait`, when it "
-        "changes; as text/event-stream, all its changes",
+        "The instances of a service, in pages; empty for an unknown service. Long-polls with "
+        "`wait`; streams changes as text/event-stream",
         bodies.InstancePage,
         watching.service,
         parameters.InstancesQuery,
@@ -85,7 +85,7 @@ OPERATIONS = (
     Operation(
         "registerInstance",
         f"{INSTANCES}/{{id}}",
-        "Register an instance, or put it in place of the one with this id",
+        "Register an instance, or replace the one with this id",
         bodies.Registered,
         writes.register,
         errors=(*CHANGING, ErrorCode.SESSION_FOREIGN, ErrorCode.REVISION_CONFLICT),
@@ -99,7 +99,7 @@ OPERATIONS = (
     Operation(
         "registerNewInstance",
         INSTANCES,
-        "Register an instance under an id that it brings, or that is made of host and port",
+        "Register an instance; its id defaults to host and port",
         bodies.Registered,
         writes.register_new,
         errors=(*CHANGING, ErrorCode.SESSION_FOREIGN, ErrorCode.REVISION_CONFLICT),
@@ -113,7 +113,7 @@ OPERATIONS = (
     Operation(
         "updateInstance",
         f"{INSTANCES}/{{id}}",
-        "Change fields of an instance; with its lease as its owner, else as an operator",
+        "Change fields of an instance: as its owner if a lease is sent, else as an operator",
         bodies.Updated,
         writes.update,
         errors=CHANGING_ONE,
@@ -127,7 +127,7 @@ OPERATIONS = (
     Operation(
         "deregisterInstance",
         f"{INSTANCES}/{{id}}",
-        "Remove an instance; with its lease as its owner, else as an operator",
+        "Remove an instance: as its owner if a lease is sent, else as an operator",
         bodies.Deregistered,
         writes.deregister,
         errors=CHANGING_ONE,
@@ -139,8 +139,8 @@ OPERATIONS = (
     Operation(
         "drainInstance",
         f"{INSTANCES}/{{id}}/drain",
-        "Take an instance out of service, wait until every live subscriber knows, and say who "
-        "does not",
+        "Take an instance out of service, wait until every live subscriber has applied that, and "
+        "list those that have not",
         bodies.Drained,
         draining.drain,
         errors=CHANGING_ONE,
@@ -166,7 +166,7 @@ OPERATIONS = (
         "Renew leases of any services with one request",
         bodies.Renewals,
         leases.renew_many,
-        # The lease's own secret says for what.
+        # Each lease's secret authorizes its renewal.
         anywhere=True,
         method="POST",
         action="register",
@@ -175,7 +175,7 @@ OPERATIONS = (
     Operation(
         "listSubscribers",
         f"{SERVICE}/subscribers",
-        "Who follows a service, and up to which revision each has applied it",
+        "The subscribers of a service, with the revision each has applied",
         bodies.Subscribers,
         draining.subscribers,
         parameters.SubscribersQuery,

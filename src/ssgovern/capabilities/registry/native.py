@@ -1,7 +1,7 @@
-"""What clients ask of the registry.
+"""The registry's handlers for the native protocol.
 
-Each has a type of message of its own, and what answers a registration is written by hand: this is
-the path of every instance, and older clients speak it. Other capabilities have one type for all
+Each request has its own message type, and registration responses use a specialized encoder: this is
+the hot path, and older clients depend on these types. Other capabilities share one message type
 (`api.native.capabilities`).
 """
 
