@@ -18,9 +18,9 @@ from ssgovern.api.native import replies
 from ssgovern.api.native.changes import changes_of
 from ssgovern.api.native.namespaces import page_of_namespaces
 from ssgovern.api.remote_changes import RemoteChanges
-from ssgovern.capabilities.configuration.looks import look_at
-from ssgovern.capabilities.configuration.native import add_changes, published, step_taken
+from ssgovern.capabilities.configuration.native import encoded_changes, published, step_taken
 from ssgovern.capabilities.configuration.service import Configuration
+from ssgovern.capabilities.configuration.validation import validate
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.connecting.retries import Tries
 from ssgovern.client.following.watch import Reader, Target, Watch
@@ -37,7 +37,7 @@ from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.capability import request_to
-from ssgovern.wire.codec import error_from_message, key_to_wire
+from ssgovern.wire.codec import error_from_message, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2, native_pb2
 
@@ -173,9 +173,9 @@ class FarNodes:
                 return self._publish(configuration_pb2.PublishConfigRequest.FromString(body))
             case "check":
                 wanted = configuration_pb2.PublishConfigRequest.FromString(body)
-                found = configuration.wanted(wanted, "", 0.0)
-                if found.look is not None:
-                    look_at(found.look)
+                found = configuration.draft(wanted, "", 0.0)
+                if found.validation is not None:
+                    validate(found.validation)
                 return configuration_pb2.PublishConfigResponse()
             case "proposals":
                 waiting = configuration_pb2.ConfigProposalsRequest.FromString(body)
@@ -204,9 +204,7 @@ class FarNodes:
                 configuration.releases.begin(configuration_pb2.ConfigBegun.FromString(body), heard)
             case "prepare_release":
                 prepared = configuration_pb2.PrepareConfigRequest.FromString(body)
-                wanted = configuration.wanted(
-                    prepared.publish, prepared.publish.version.author, 0.0
-                )
+                wanted = configuration.draft(prepared.publish, prepared.publish.version.author, 0.0)
                 configuration.prepare(prepared, wanted, heard)
             case "decide_release":
                 decided = configuration_pb2.ConfigReleaseDecided.FromString(body)
@@ -226,17 +224,21 @@ class FarNodes:
     ) -> configuration_pb2.PublishConfigResponse:
         heard = Answer()
         configuration = self._rig.configuration
-        wanted = configuration.wanted(request, request.version.author, 0.0)
-        if wanted.look is not None:
-            look_at(wanted.look)
+        wanted = configuration.draft(request, request.version.author, 0.0)
+        if wanted.validation is not None:
+            validate(wanted.validation)
         configuration.publish(request, wanted, heard)
         self._rig.commit()
         [(proposal, outcome)] = heard.outcomes
         if outcome.error is not None:
             raise outcome.error
-        response = published(proposal, outcome)
+        response = configuration_pb2.PublishConfigResponse.FromString(published(proposal, outcome))
         if not response.unchanged:
-            add_changes(response, self._rig.configuration.changes_of(request.item, outcome))
+            response.MergeFromString(
+                encoded_changes(
+                    self._rig.configuration.changes_of(key_from_wire(request.item), outcome)
+                )
+            )
         return response
 
     def _decide(
@@ -248,9 +250,13 @@ class FarNodes:
         [(proposal, outcome)] = heard.outcomes
         if outcome.error is not None:
             raise outcome.error
-        response = published(proposal, outcome)
+        response = configuration_pb2.PublishConfigResponse.FromString(published(proposal, outcome))
         if not request.refused:
-            add_changes(response, self._rig.configuration.changes_of(request.item, outcome))
+            response.MergeFromString(
+                encoded_changes(
+                    self._rig.configuration.changes_of(key_from_wire(request.item), outcome)
+                )
+            )
         return response
 
     def _change(
@@ -381,7 +387,7 @@ class Site:
         request = configuration_pb2.PublishConfigRequest(item=key_to_wire(key), version=version)
         here, self.rig.registry.placement = self.rig.registry.placement, Standalone()
         configuration = self.rig.configuration
-        configuration.publish(request, configuration.wanted(request, "", 0.0), Answer())
+        configuration.publish(request, configuration.draft(request, "", 0.0), Answer())
         self.rig.registry.placement = here
         self.rig.commit()
 

@@ -13,8 +13,8 @@ from lite import Lites, simulate_lites
 from nodes import config_of, run_world, serving
 
 import ssgovern
-from ssgovern.capabilities.configuration.looks import Look, Text, look_at
 from ssgovern.capabilities.configuration.places import place_of
+from ssgovern.capabilities.configuration.validation import Text, Validation, validate
 from ssgovern.errors import (
     DeadlineExceededError,
     InvalidArgumentError,
@@ -52,9 +52,9 @@ def schema(said: Any = SETTINGS, name: str = "orders.yaml") -> Text:
     return Text(f"{name}.schema.json", "json", json.dumps(said).encode())
 
 
-def refusal(look: Look) -> InvalidArgumentError:
+def refusal(look: Validation) -> InvalidArgumentError:
     with pytest.raises(InvalidArgumentError) as caught:
-        look_at(look)
+        validate(look)
     return caught.value
 
 
@@ -72,18 +72,18 @@ def refusal(look: Look) -> InvalidArgumentError:
     ],
 )
 def test_what_does_not_fit_is_named_with_its_place(type_: str, text: str, wrong: str) -> None:
-    error = refusal(Look(Text("orders.yaml", type_, text.encode()), schema()))
+    error = refusal(Validation(Text("orders.yaml", type_, text.encode()), schema()))
     assert error.message.startswith(f"orders.yaml does not fit orders.yaml.schema.json: {wrong}")
 
 
 def test_what_fits_passes() -> None:
     """Names and dates count as the texts that JSON would have."""
     text = b"pool: {size: 3}\nsince: 2024-05-01\nports: {80: web}\n"
-    look_at(Look(Text("orders.yaml", "yaml", text), schema()))
+    validate(Validation(Text("orders.yaml", "yaml", text), schema()))
 
 
 def test_a_text_has_no_values_to_compare() -> None:
-    error = refusal(Look(Text("a.txt", "text", b"x"), schema(name="a.txt")))
+    error = refusal(Validation(Text("a.txt", "text", b"x"), schema(name="a.txt")))
     assert error.message.startswith("a.txt is of the type text, which has no values")
 
 
@@ -121,13 +121,13 @@ def test_the_place_of_what_is_merged_in_is_where_that_is_said() -> None:
     ],
 )
 def test_a_schema_that_is_not_valid_is_refused(said: Any, wrong: str) -> None:
-    assert wrong in refusal(Look(schema(said))).message
+    assert wrong in refusal(Validation(schema(said))).message
 
 
 def test_no_reference_is_fetched(tmp_path: Path) -> None:
     """Not even from this machine, where it would be found."""
     (tmp_path / "a.json").write_text("{}")
-    error = refusal(Look(schema({"$ref": f"file://{tmp_path}/a.json"})))
+    error = refusal(Validation(schema({"$ref": f"file://{tmp_path}/a.json"})))
     assert "nothing is fetched from elsewhere: copy that schema into $defs" in error.message
 
 
@@ -143,19 +143,19 @@ def test_schemas_of_all_drafts_are_known() -> None:
         },
         {"$id": "urn:a", "$defs": {"b": {"$id": "urn:b"}}, "properties": {"c": {"$ref": "urn:b"}}},
     ):
-        look_at(Look(schema(said)))
+        validate(Validation(schema(said)))
 
 
 def test_a_schema_that_takes_too_long_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     """A pattern that is tried in more ways than there is time for; the loop goes on meanwhile."""
     monkeypatch.setattr(ssgovern.limits, "BESIDE_CPU_S", 1)
     bad = schema({"items": {"pattern": "^(a+)+$"}})
-    look = Look(Text("orders.yaml", "yaml", b"[" + b"a" * 100 + b"b]"), bad)
+    look = Validation(Text("orders.yaml", "yaml", b"[" + b"a" * 100 + b"b]"), bad)
 
     async def main() -> None:
         runtime = RealRuntime()
-        await runtime.beside(look_at, Look(bad))
-        looking, turns = runtime.beside(look_at, look), 0
+        await runtime.beside(validate, Validation(bad))
+        looking, turns = runtime.beside(validate, look), 0
         while not looking.done():
             await asyncio.sleep(0.01)
             turns += 1

@@ -6,7 +6,7 @@ import hashlib
 
 import pytest
 
-from ssgovern.capabilities.configuration.log import Item
+from ssgovern.capabilities.configuration.item import Item
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import LogPosition, Outcome, ServiceKey, ShardId, shard_of
 from ssgovern.model.topics import topic_of
@@ -70,7 +70,7 @@ class Log:
 
     @property
     def contents(self) -> list[tuple[int, str]]:
-        versions = (pb.ConfigVersion.FromString(each.encoded) for each in self.item.versions)
+        versions = (pb.ConfigVersion.FromString(each) for each in self.item.versions)
         return [(each.version, each.content.decode()) for each in versions]
 
 

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from ssgovern.capabilities.configuration.log import Item, Items
+from ssgovern.capabilities.configuration.item import Item
+from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.preparing import Preparing
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -83,7 +84,7 @@ class Log:
         item = self.state.topic(topic)
         assert item is None or isinstance(item, Item)
         versions = () if item is None else item.versions
-        return [pb.ConfigVersion.FromString(each.encoded).content.decode() for each in versions]
+        return [pb.ConfigVersion.FromString(each).content.decode() for each in versions]
 
 
 def release_key(name: str) -> model_pb2.ServiceKey:

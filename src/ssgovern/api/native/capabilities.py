@@ -58,7 +58,16 @@ class NativeOperation(Generic[R]):
 class NativeRequest(Generic[R]):
     """A request to a capability, until it is answered."""
 
-    __slots__ = ("_body", "_connection", "_request_id", "capability", "operation", "request")
+    __slots__ = (
+        "_body",
+        "_connection",
+        "_request_id",
+        "capability",
+        "is_node",
+        "operation",
+        "request",
+        "service",
+    )
 
     def __init__(
         self,
@@ -73,16 +82,10 @@ class NativeRequest(Generic[R]):
         self._body = body
         self.capability, self.operation = names
         self.request = request
-
-    @property
-    def service(self) -> Any:
+        self.service: Any = connection.host.services.get(self.capability)
         """The capability's use cases on this node."""
-        return self._connection.host.services[self.capability]
-
-    @property
-    def is_node(self) -> bool:
-        """Whether a node asks, for somebody whom it knows."""
-        return self._connection.is_node
+        self.is_node = connection.is_node
+        """Whether the client is a node that forwards the request of an authenticated caller."""
 
     @property
     def name(self) -> str:
@@ -122,7 +125,7 @@ class NativeRequest(Generic[R]):
     def propose(
         self,
         propose: Callable[[Waiter], None],
-        answer: Callable[[Proposal, Outcome], Message],
+        answer: Callable[[Proposal, Outcome], Message | bytes],
         target: str,
         *,
         action: str = "",
@@ -136,7 +139,7 @@ class NativeRequest(Generic[R]):
         propose(_Reply(self, answer, target, action or self.operation))
         self._connection.in_flight += 1
 
-    def look(
+    def compute(
         self, function: Callable[[*Ts], T], *args: *Ts, then: Callable[[T], None], long: bool
     ) -> None:
         """Call a function that reads what was asked, and `then` with what it returns.
@@ -154,7 +157,7 @@ class NativeRequest(Generic[R]):
         looking.add_done_callback(partial(self._go_on, then))
 
     def wait(self, ask: Callable[[], Awaitable[T]], *, then: Callable[[T], None]) -> None:
-        """Ask other nodes first, and call `then` with what they answer, as `look` does."""
+        """Ask other nodes first, and call `then` with what they answer, as `compute` does."""
         connection = self._connection
 
         async def asking() -> None:
@@ -203,38 +206,35 @@ class NativeRequest(Generic[R]):
             raise OverloadedError(f"{len(readers)} clients are being sent long content: ask again")
         readers[self._connection] = None
 
-    def _finish(self, response: Message | SsGovernError) -> None:
-        self._connection.in_flight -= 1
-        if isinstance(response, SsGovernError):
-            error = error_to_wire(response)
-            self._connection.reply_error(_CAPABILITY, self._request_id, error)
-        else:
-            self.reply(response)
-
 
 class _Reply:
     """Answers with what was decided."""
 
-    __slots__ = ("_action", "_answer", "_asked", "_target")
+    __slots__ = ("_action", "_answer", "_call", "_target")
 
     def __init__(
         self,
-        asked: NativeRequest[Any],
-        answer: Callable[[Proposal, Outcome], Message],
+        call: NativeRequest[Any],
+        answer: Callable[[Proposal, Outcome], Message | bytes],
         target: str,
         action: str,
     ) -> None:
-        self._asked = asked
+        self._call = call
         self._answer = answer
         self._target = target
         self._action = action
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
+        call = self._call
+        connection = call._connection
+        connection.in_flight -= 1
         if outcome.error is not None:
-            self._asked.note(self._target, action=self._action, error=outcome.error)
-            self._asked._finish(outcome.error)
-        else:
-            self._asked._finish(self._answer(proposal, outcome))
+            call.note(self._target, action=self._action, error=outcome.error)
+            connection.reply_error(_CAPABILITY, call._request_id, error_to_wire(outcome.error))
+            return
+        response = self._answer(proposal, outcome)
+        body = response if isinstance(response, bytes) else response.SerializeToString()
+        connection.reply(_CAPABILITY, call._request_id, body)
 
 
 def services(registry: RegistryService) -> dict[str, Any]:
@@ -261,15 +261,16 @@ def answer(connection: NativeConnection, _session: Session, request_id: int, bod
             f"this node has no {names[1][:50]!r} of a capability {names[0][:50]!r}: is it installed"
             " there?"
         )
-    asked = NativeRequest(
+    call = NativeRequest(
         connection, request_id, body, names, decode(operation.request, wanted.body)
     )
     try:
-        _check(connection, operation, asked.request)
+        if connection.host.access.enforced:
+            _check(connection, operation, call.request)
     except (PermissionDeniedError, UnauthenticatedError) as error:
-        asked.note("", error=error)
+        call.note("", error=error)
         raise
-    operation.answer(asked)
+    operation.answer(call)
 
 
 def _check(connection: NativeConnection, operation: NativeOperation[Any], request: Message) -> None:

@@ -8,8 +8,8 @@ While nobody answers, what was known last goes on to hold.
 from __future__ import annotations
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.log import Item
-from ssgovern.capabilities.configuration.looks import Text
+from ssgovern.capabilities.configuration.item import Item
+from ssgovern.capabilities.configuration.validation import Text
 from ssgovern.errors import UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import SCHEMA

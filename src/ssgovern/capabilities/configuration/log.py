@@ -1,23 +1,12 @@
-"""The configuration centre's part of a shard: items and their versions.
+"""The configuration centre's state machine: applies log entries to the items of one shard.
 
-Pure. An item is a topic; what followers are told of it is its present version, with the content
-if that is short, and beside it one that is on trial with some of them. The next version for all
-ends a trial: that of the trial if it is promoted, the present one if it is abandoned.
-
-An item may have a version prepared for a release (`preparing`). Followers hear that there is one,
-and nobody uses it; until the release is settled here the item takes no other version.
-
-Invariants: versions are numbered from 1 on without gaps, and are never changed; a deletion is a
-version too, so that numbers go on behind it; the oldest versions go when there are more than the
-entry that brought the last one wants to be kept, but not the present one; a secret item stays one
-until an entry says otherwise, and its content comes here encrypted and is told to nobody.
+Pure. Conditions, schema versions and approvals are decided here, when an entry is applied. An item
+with a version prepared for a release (`preparing`) accepts no other version until it is settled.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from functools import lru_cache
-from itertools import takewhile
+from collections.abc import Iterator
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -27,8 +16,20 @@ from ssgovern.capabilities.configuration.comparing import (
     proposes_the_same,
     says_the_same,
 )
-from ssgovern.capabilities.configuration.preparing import (
+from ssgovern.capabilities.configuration.item import (
+    CONFIG,
     PREPARED,
+    PRESENT,
+    TRIAL,
+    Item,
+    PushedVersion,
+    clear_content,
+    pushed_version,
+    restore_from,
+    topics_of,
+    without_content,
+)
+from ssgovern.capabilities.configuration.preparing import (
     FrozenReleases,
     Preparing,
     described_release,
@@ -42,121 +43,11 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.model import DONE, LogPosition, Outcome, ServiceKey
-from ssgovern.model.topics import SCHEMA, split_group, topic_of
+from ssgovern.model.topics import split_group, topic_of
 from ssgovern.registry.parts import Described, Part
-from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
-
-CONFIG = "config"
-"""Name of the capability."""
-PRESENT = ""
-"""Id of the document that holds for all."""
-TRIAL = "trial"
-"""Id of the document that is on trial with some."""
-
-
-class Version(NamedTuple):
-    """A version as it is kept."""
-
-    number: int
-    encoded: bytes
-    """A whole ConfigVersion."""
-    key_id: str = ""
-    """Of the key that its content is encrypted with."""
-
-
-class Told(NamedTuple):
-    """What followers are told of a version."""
-
-    number: int
-    encoded: bytes
-
-
-class Item(Topic[Told]):
-    """An item with the versions that are kept of it, oldest first.
-
-    Without any it is only prepared for a release, or was.
-    """
-
-    __slots__ = ("is_secret", "versions")
-
-    def __init__(self, key: ServiceKey) -> None:
-        super().__init__(key)
-        self.versions: list[Version] = []
-        self.is_secret = False
-        """Whether its next version is to be secret, if nobody says otherwise."""
-
-    def __repr__(self) -> str:
-        return f"<Item {self.key} versions={len(self.versions)} revision={self.revision}>"
-
-    @property
-    def is_needed(self) -> bool:
-        return bool(self.versions or self.documents or self.history)
-
-    def add(self, version: pb.ConfigVersion, encoded: bytes) -> None:
-        """Keep one more version."""
-        self.versions.append(Version(version.version, encoded, version.key_id))
-        self.is_secret = version.secret
-
-    def forget_old(self, kept: int, kept_after_ms: int) -> None:
-        """Let go of the oldest versions, but not of so many, of later ones, and of the present."""
-        present = self.number_of(PRESENT)
-        oldest = self.last - kept + 1
-        oldest = min(oldest, present) if present else oldest
-        count = max(0, oldest - self.versions[0].number)
-        if count and kept_after_ms:
-            older = takewhile(
-                lambda each: _published_at_ms(each) <= kept_after_ms, self.versions[:count]
-            )
-            count = sum(1 for _ in older)
-        del self.versions[: max(count, len(self.versions) - limits.CONFIG_VERSIONS_MAX)]
-
-    @property
-    def last(self) -> int:
-        """Number of the newest version; 0: there is none."""
-        return self.versions[-1].number if self.versions else 0
-
-    @property
-    def present(self) -> pb.ConfigVersion | None:
-        """The version that holds for all; None: the item is deleted."""
-        return self._told(PRESENT)
-
-    @property
-    def newest(self) -> int:
-        """Number of the version that a change has to name: on trial, or present; 0: deleted."""
-        return self.number_of(TRIAL) or self.number_of(PRESENT)
-
-    def number_of(self, document_id: str) -> int:
-        """Return the number of the version that is told under an id; 0: none is."""
-        told = self.documents.get(document_id)
-        return 0 if told is None else told.number
-
-    def _told(self, document_id: str) -> pb.ConfigVersion | None:
-        told = self.documents.get(document_id)
-        return None if told is None else self.decoded(told.number)
-
-    def forget_overtaken(self, document_id: str) -> None:
-        """Let go of content in the history that a change which comes now takes the place of.
-
-        Whoever lacks the older change is told the newer one.
-        """
-        for index in range(len(self.history) - 1, -1, -1):
-            revision, changed, before = self.history[index]
-            if changed == document_id:
-                self.history[index] = revision, changed, None if before is None else b""
-                return
-
-    def encoded(self, number: int) -> bytes:
-        """Return a version; empty: it is not kept, or there never was one."""
-        index = number - self.versions[0].number if self.versions else -1
-        return self.versions[index].encoded if 0 <= index < len(self.versions) else b""
-
-    def decoded(self, number: int) -> pb.ConfigVersion | None:
-        """Return a version; None: it is not kept, or there never was one."""
-        encoded = self.encoded(number)
-        return pb.ConfigVersion.FromString(encoded) if encoded else None
 
 
 class Items(Part):
@@ -167,7 +58,7 @@ class Items(Part):
     def __init__(self) -> None:
         super().__init__()
         self.proposals = Proposals()
-        self.preparing = Preparing(self, beside)
+        self.preparing = Preparing(self)
 
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         entry = pb.ConfigEntry.FromString(body)
@@ -206,27 +97,46 @@ class Items(Part):
                 return Described(key_from_wire(published.item), f"{verb}{by}")
 
     def _published(self, revision: int, time_ms: int, wanted: pb.ConfigPublished) -> Outcome:
-        """Make a version, if nothing speaks against it."""
-        settled = self._settled(wanted)
-        if settled is not None:
-            return settled
-        return self.put(revision, time_ms, wanted)
+        """Add a version, unless it is rejected or changes nothing."""
+        name, version = wanted.item, wanted.version
+        key, counterpart = topics_of(name.namespace, name.group, name.service)
+        return self._early_outcome(key, counterpart, wanted, version) or self.put(
+            key, revision, time_ms, wanted
+        )
 
-    def put(self, revision: int, time_ms: int, wanted: pb.ConfigPublished) -> Outcome:
-        """Make a version against which nothing speaks, and let go of those that are too old."""
-        item = self.made(topic_of(CONFIG, key_from_wire(wanted.item)))
-        version = wanted.version
-        version.id = TRIAL if version.HasField("audience") else PRESENT
+    def put(
+        self, key: ServiceKey, revision: int, time_ms: int, wanted: pb.ConfigPublished
+    ) -> Outcome:
+        """Add a version that passed `refusal`, and trim old ones. Consumes `wanted`."""
+        item = self.topics.get(key) or self.made(key)
+        documents, version = item.documents, wanted.version
+        document_id = version.id = TRIAL if version.HasField("audience") else PRESENT
         version.version = item.last + 1
         version.published_at_ms = time_ms
         version.revision = revision
-        was = item.encoded(item.number_of(PRESENT))
-        self._add(item, version, revision)
-        item.forget_old(max(1, wanted.versions_kept), wanted.kept_after_ms)
-        return Outcome(encoded=encode(without_content(version)), before=was)
+        encoded = encode(version)
+        present = documents.get(PRESENT)
+        was = b"" if present is None else item.encoded(present.number)
+
+        pushed = None if version.deleted else pushed_version(version, encoded)
+        if pushed is not None:
+            item.forget_superseded(document_id)
+            self.note(item, revision, document_id, pushed.encoded)
+            documents[document_id] = pushed
+        if pushed is None or (document_id == PRESENT and len(documents) > 1):
+            # A version for all programs ends a trial or a release; a deletion ends all documents.
+            for ended in [each for each in documents if each != PRESENT or pushed is None]:
+                item.forget_superseded(ended)
+                self.note(item, revision, ended, None)
+                del documents[ended]
+
+        item.append(version, encoded)
+        item.trim(wanted.versions_kept or 1, wanted.kept_after_ms)
+        clear_content(version)
+        return Outcome(encoded=version.SerializeToString(), before=was)
 
     def made(self, key: ServiceKey) -> Item:
-        """Return an item, also one that has not been published."""
+        """Return an item, creating it if necessary."""
         item = self.topics.get(key)
         if item is None:
             item = self.topics[key] = Item(key)
@@ -237,50 +147,52 @@ class Items(Part):
         item = self.topics.get(key)
         return item if item is not None and item.versions else None
 
-    def _settled(self, wanted: pb.ConfigPublished) -> Outcome | None:
-        """Return why there is to be no such version, or the one there is that says the same.
-
-        None: there is to be one, and `wanted` has all that it says.
-        """
-        key = topic_of(CONFIG, key_from_wire(wanted.item))
-        item = self._item(key)
-        version = wanted.version
-        present = 0 if item is None else item.number_of(PRESENT)
-        on_trial = 0 if item is None else item.number_of(TRIAL)
-        number = on_trial if version.HasField("audience") or on_trial else present
-        there = None if item is None or not number else item.decoded(number)
-        if there is not None and says_the_same(version, there):
-            # Also a request that was sent again, and named the version before its own.
-            told = encode(without_content(there))
-            return Outcome(encoded=told, instance_revision=there.revision)
-        if version.deleted and not present and item is not None:
-            return Outcome(encoded=item.versions[-1].encoded, instance_revision=item.revision)
-        # Also for what it is compared with.
-        waits = self.preparing.waiting(key, beside(key))
-        if waits is not None:
+    def _early_outcome(
+        self,
+        key: ServiceKey,
+        counterpart: ServiceKey,
+        wanted: pb.ConfigPublished,
+        version: pb.ConfigVersion,
+    ) -> Outcome | None:
+        """Return the outcome of a publish that is rejected or changes nothing, else None."""
+        item = self.topics.get(key)
+        if item is not None and item.versions:
+            last = item.versions[-1]
+            # Searching for the checksum is cheaper than decoding, and usually settles it.
+            if (version.restores or version.checksum in last) and item.newest:
+                there = pb.ConfigVersion.FromString(last)
+                if says_the_same(version, there):
+                    # Also a retry, whose condition names the version before its own.
+                    encoded = encode(without_content(there))
+                    return Outcome(encoded=encoded, instance_revision=there.revision)
+            if PRESENT not in item.documents and version.deleted:
+                return Outcome(encoded=last, instance_revision=item.revision)
+        if self.preparing.prepared and (waits := self.preparing.waiting(key, counterpart)):
             return Outcome(error=OverloadedError(f"{waits}: publish again in a moment"))
-        return self.refusal(wanted)
+        return self.refusal(key, counterpart, wanted)
 
-    def refusal(self, wanted: pb.ConfigPublished) -> Outcome | None:
-        """Return why there is to be no such version; None: `wanted` has all that it says."""
-        key = topic_of(CONFIG, key_from_wire(wanted.item))
+    def refusal(
+        self, key: ServiceKey, counterpart: ServiceKey, wanted: pb.ConfigPublished
+    ) -> Outcome | None:
+        """Return why a version is rejected, or None. Fills in the content that it restores."""
         item = self._item(key)
         version = wanted.version
-        newest = 0 if item is None else item.newest
-        if wanted.HasField("if_version") and wanted.if_version != newest:
-            there = None if item is None else item.decoded(newest)
-            return Outcome(error=conflict(wanted.item.service, wanted.if_version, there))
-        compared_with = self._beside(key)
-        if not version.deleted and wanted.compared_with != compared_with:
-            last = 0 if item is None else item.last
-            return Outcome(error=changed_beside(wanted.item.service, last))
-        if version.deleted and item is None:
+        if wanted.HasField("if_version"):
+            newest = 0 if item is None else item.newest
+            if wanted.if_version != newest:
+                there = None if item is None else item.decoded(newest)
+                return Outcome(error=conflict(key.service, wanted.if_version, there))
+        other = self.topics.get(counterpart)
+        compared_with = 0 if other is None else other.number_of(PRESENT)
+        if wanted.compared_with != compared_with and not version.deleted:
+            return Outcome(error=changed_beside(key.service, 0 if item is None else item.last))
+        if item is None and version.deleted:
             name = wanted.item.service
             return Outcome(error=NotFoundError(f"there is no {name}", name=name))
         if version.restores:
             before = None if item is None else item.decoded(version.restores)
             if before is None or before.deleted:
-                kept = "" if item is None else f": {item.versions[0].number} is the oldest kept"
+                kept = "" if item is None else f": {item.oldest} is the oldest kept"
                 return Outcome(
                     error=NotFoundError(
                         f"{wanted.item.service} has no version {version.restores}{kept}",
@@ -298,7 +210,7 @@ class Items(Part):
                         f"{name} was made secret at this moment: publish again", version=item.last
                     )
                 )
-        if version.HasField("audience") and (item is None or not item.number_of(PRESENT)):
+        if (item is None or PRESENT not in item.documents) and version.HasField("audience"):
             name = wanted.item.service
             return Outcome(
                 error=NotFoundError(
@@ -311,12 +223,12 @@ class Items(Part):
 
     def _proposed(self, revision: int, time_ms: int, wanted: pb.ConfigPublished) -> Outcome:
         """Keep a version until somebody else decides."""
-        settled = self._settled(wanted)
-        if settled is not None:
-            return settled
-        key = topic_of(CONFIG, key_from_wire(wanted.item))
+        name, version = wanted.item, wanted.version
+        key, counterpart = topics_of(name.namespace, name.group, name.service)
+        early = self._early_outcome(key, counterpart, wanted, version)
+        if early is not None:
+            return early
         item = self._item(key)
-        version = wanted.version
         was = b"" if item is None else item.encoded(item.number_of(PRESENT))
         # What is approved is the difference that was looked at.
         wanted.if_version = 0 if item is None else item.newest
@@ -351,12 +263,7 @@ class Items(Part):
         if told is None:
             del item.documents[PREPARED]
         else:
-            item.documents[PREPARED] = Told(0, told)
-
-    def _beside(self, key: ServiceKey) -> int:
-        """Return the version of what an item is compared with, as `beside` names it; 0: none."""
-        other = self.topics.get(beside(key))
-        return 0 if other is None else other.number_of(PRESENT)
+            item.documents[PREPARED] = PushedVersion(0, told)
 
     def _decided(self, revision: int, time_ms: int, decided: pb.ConfigDecided) -> Outcome:
         """Publish or forget a proposal."""
@@ -402,18 +309,6 @@ class Items(Part):
             self.proposals.remove(key, number)
         return outcome
 
-    def _add(self, item: Item, version: pb.ConfigVersion, revision: int) -> None:
-        encoded = encode(version)
-        after = _documents_after(item.documents, version, encoded)
-        for document_id in dict.fromkeys((*item.documents, *after)):
-            told = after.get(document_id)
-            if told is not item.documents.get(document_id):
-                item.forget_overtaken(document_id)
-                self.note(item, revision, document_id, None if told is None else told.encoded)
-        item.add(version, encoded)
-        item.documents.clear()
-        item.documents.update(after)
-
     def _resealed(self, resealed: pb.ConfigResealed) -> Outcome:
         """Take versions encrypted anew. Followers are told nothing: it is not theirs to see."""
         key = topic_of(CONFIG, key_from_wire(resealed.item))
@@ -424,8 +319,7 @@ class Items(Part):
                 # There were newer ones meanwhile, and it is not kept any more.
                 continue
             _reseal(version, new)
-            index = new.version - item.versions[0].number
-            item.versions[index] = Version(new.version, encode(version), new.key_id)
+            item.replace(version)
         for new in resealed.proposals:
             found = self.proposals.get(key, new.proposal)
             if found is not None:
@@ -449,21 +343,13 @@ class Items(Part):
         if saved.HasField("prepared") or saved.HasField("release"):
             self.preparing.restore(saved)
             return
-        key = topic_of(CONFIG, key_from_wire(saved.item))
+        name = saved.item
+        key, _ = topics_of(name.namespace, name.group, name.service)
         for encoded in saved.proposals:
             self.proposals.put(key, proposal_of(pb.ConfigPublished.FromString(encoded)))
-        if not saved.versions:
-            return
-        item = self.topics.get(key)
-        if item is None:
-            item = self.topics[key] = Item(key)
-        for encoded in saved.versions:
-            version = pb.ConfigVersion.FromString(encoded)
-            item.add(version, encoded)
-            after = _documents_after(item.documents, version, encoded)
-            item.documents.clear()
-            item.documents.update(after)
-            item.revision = max(version.revision, saved.revision)
+        if saved.versions:
+            item = self.made(key)
+            item.revision = max(item.restore(saved.versions[:]), saved.revision)
 
     def validate(self, now: int) -> None:
         super().validate(now)
@@ -471,10 +357,10 @@ class Items(Part):
         for item in self.topics.values():
             if not item.versions:
                 continue
-            numbers = [each.number for each in item.versions]
-            assert numbers == list(range(numbers[0], numbers[0] + len(numbers))), item
-            version = item.decoded(item.last)
-            assert version is not None, "the last is kept"
+            kept = [pb.ConfigVersion.FromString(each) for each in item.versions]
+            assert [each.version for each in kept] == list(range(item.oldest, item.last + 1)), item
+            assert item.key_ids == {each.version: each.key_id for each in kept if each.key_id}, item
+            version = kept[-1]
             assert version.deleted == (not item.documents.keys() - {PREPARED}), item
             assert version.revision <= item.revision, item
 
@@ -482,7 +368,7 @@ class Items(Part):
 class FrozenItems(NamedTuple):
     """All items as they were."""
 
-    items: tuple[tuple[ServiceKey, tuple[Version, ...], int], ...]
+    items: tuple[tuple[ServiceKey, tuple[bytes, ...], int], ...]
     """Each with the revision of its last change."""
     proposals: Frozen
     releases: FrozenReleases
@@ -493,12 +379,12 @@ class FrozenItems(NamedTuple):
             piece = pb.SnapshotConfigItem(item=_name_of(key), revision=revision)
             filled_bytes = 0
             for version in versions:
-                if filled_bytes and filled_bytes + len(version.encoded) > _PIECE_BYTES:
+                if filled_bytes and filled_bytes + len(version) > _PIECE_BYTES:
                     yield encode(piece)
                     del piece.versions[:]
                     filled_bytes = 0
-                piece.versions.append(version.encoded)
-                filled_bytes += len(version.encoded)
+                piece.versions.append(version)
+                filled_bytes += len(version)
             yield encode(piece)
         for key, proposals in self.proposals:
             for each in proposals:
@@ -523,61 +409,3 @@ def _name_of(key: ServiceKey) -> model_pb2.ServiceKey:
 def _reseal(version: pb.ConfigVersion, new: pb.ConfigVersion) -> None:
     version.key_id, version.content = new.key_id, new.content
     version.checksum = new.checksum
-
-
-def _published_at_ms(version: Version) -> int:
-    return pb.ConfigVersion.FromString(version.encoded).published_at_ms
-
-
-def _documents_after(
-    before: Mapping[str, Told], version: pb.ConfigVersion, encoded: bytes
-) -> dict[str, Told]:
-    """Return what followers are told once there is one more version."""
-    if version.deleted:
-        return {}
-    told = told_of(version, encoded)
-    return {**before, TRIAL: told} if version.HasField("audience") else {PRESENT: told}
-
-
-@lru_cache(maxsize=16_384)
-def beside(key: ServiceKey) -> ServiceKey:
-    """Return the topic of an item's schema; of a schema, that of the item that it is for."""
-    name = key.service
-    is_schema = name.endswith(SCHEMA)
-    return key._replace(service=name.removesuffix(SCHEMA) if is_schema else name + SCHEMA)
-
-
-def told_of(version: pb.ConfigVersion, encoded: bytes) -> Told:
-    """Return what followers are told of a version."""
-    if version.size_bytes <= limits.CONFIG_TOLD_BYTES_MAX and not version.secret:
-        return Told(version.version, encoded)
-    told = without_content(version)
-    told.content_elsewhere = True
-    return Told(version.version, encode(told))
-
-
-def without_content(version: pb.ConfigVersion) -> pb.ConfigVersion:
-    """Return what is said of a version."""
-    described = pb.ConfigVersion()
-    described.CopyFrom(version)
-    described.ClearField("content")
-    if version.secret:
-        # A checksum would tell whether a guess is right.
-        described.ClearField("checksum")
-        described.ClearField("key_id")
-    return described
-
-
-def restore_from(version: pb.ConfigVersion, before: pb.ConfigVersion) -> None:
-    """Let a version have the content of another, unless it brings that encrypted."""
-    if version.key_id:
-        return
-    version.type = before.type
-    version.content = before.content
-    version.size_bytes = before.size_bytes
-    version.checksum = before.checksum
-    version.secret = before.secret
-    version.key_id = before.key_id
-    version.description = before.description
-    version.labels.clear()
-    version.labels.update(before.labels)

@@ -13,9 +13,9 @@ from typing import Any
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, NotKnownError
-from ssgovern.capabilities.configuration.log import CONFIG, without_content
-from ssgovern.capabilities.configuration.looks import look_at
-from ssgovern.capabilities.configuration.service import Wanted
+from ssgovern.capabilities.configuration.item import CONFIG, without_content
+from ssgovern.capabilities.configuration.service import VersionDraft
+from ssgovern.capabilities.configuration.validation import validate
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
@@ -24,102 +24,97 @@ from ssgovern.service.audit import Changed
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
+from ssgovern.wire.handmade import varint
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 
 
-def published(proposal: Proposal, outcome: Outcome) -> pb.PublishConfigResponse:
-    """Return the answer to a publish that was not refused."""
-    return pb.PublishConfigResponse(
-        epoch=proposal.epoch,
-        revision=proposal.revision,
-        version=pb.ConfigVersion.FromString(outcome.encoded),
-        unchanged=outcome.instance_revision > 0,
+def published(proposal: Proposal, outcome: Outcome) -> bytes:
+    """Return the PublishConfigResponse for an accepted publish, without decoding its version."""
+    version = outcome.encoded
+    return b"\x08%b\x10%b\x1a%b%b%b" % (
+        varint(proposal.epoch),
+        varint(proposal.revision),
+        varint(len(version)),
+        version,
+        b"\x20\x01" if outcome.instance_revision else b"",
     )
 
 
-def add_changes(response: pb.PublishConfigResponse, changes: Iterable[Changed]) -> None:
-    """Tell a node what to write down of whom it asked for."""
+def encoded_changes(changes: Iterable[Changed]) -> bytes:
+    """Return `changes`, to be appended to a PublishConfigResponse for a forwarding node's audit."""
+    response, most = pb.PublishConfigResponse(), limits.AUDIT_TEXT_CHARS_MAX
     for name, before, after in changes:
-        most = limits.AUDIT_TEXT_CHARS_MAX
         response.changes.add(name=name, before=before[:most], after=after[:most])
+    return response.SerializeToString()
 
 
-def _publish(asked: NativeRequest[pb.PublishConfigRequest]) -> None:
-    request = asked.request
-    item = request.item
-    target = f"{item.namespace}/{item.group}/{item.service}"
+def _publish(call: NativeRequest[pb.PublishConfigRequest]) -> None:
+    _validated(call, call.request, _propose)
+
+
+def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) -> None:
+    request, service = call.request, call.service
+    name = draft.location.name
+    target = "/".join(name)
     action = "delete" if request.version.deleted else "publish"
+    accepted_as = "propose" if service.is_protected(name) else action
 
-    def answer(proposal: Proposal, outcome: Outcome) -> pb.PublishConfigResponse:
+    def answer(proposal: Proposal, outcome: Outcome) -> bytes:
         response = published(proposal, outcome)
-        if not response.unchanged:
-            is_proposal = not response.version.version
-            changes = partial(asked.service.changes_of, item, outcome)
-            asked.note(target, action="propose" if is_proposal else action, changes=changes)
-            if asked.is_node:
-                add_changes(response, changes())
+        if not outcome.instance_revision:
+            call.note(target, action=accepted_as, changes=lambda: service.changes_of(name, outcome))
+            if call.is_node:
+                response += encoded_changes(service.changes_of(name, outcome))
         return response
 
-    def propose(wanted: Wanted) -> None:
-        asked.propose(
-            lambda waiter: asked.service.publish(request, wanted, waiter),
-            answer,
-            target,
-            action=action,
-        )
-
-    _look(asked, request, propose)
+    call.propose(partial(service.publish, request, draft), answer, target, action=action)
 
 
-def _check(asked: NativeRequest[pb.PublishConfigRequest]) -> None:
-    """Say whether something could be published."""
-
-    def answer(_wanted: Wanted) -> None:
-        asked.reply(pb.PublishConfigResponse(unchanged=True))
-
-    _look(asked, asked.request, answer, is_publish=False)
+def _check(call: NativeRequest[pb.PublishConfigRequest]) -> None:
+    """Validate a version without publishing it."""
+    response = pb.PublishConfigResponse(unchanged=True)
+    _validated(call, call.request, lambda _call, _draft: call.reply(response), is_publish=False)
 
 
-def _look(
-    asked: NativeRequest[Any],
+def _validated(
+    call: NativeRequest[Any],
     request: pb.PublishConfigRequest,
-    then: Callable[[Wanted], None],
+    then: Callable[[NativeRequest[Any], VersionDraft], None],
     *,
     is_publish: bool = True,
 ) -> None:
-    """Go on with what is wanted, once it was looked at."""
-    author = request.version.author if asked.is_node else asked.name
-    if not asked.is_node:
-        # Or a publisher who has an old backup could have it decrypted.
-        request.version.ClearField("key_id")
+    """Build the draft of a request, validate it, and pass it to `then`."""
+    version = request.version
+    if not call.is_node:
+        # Otherwise a publisher could have ciphertext from an old backup decrypted.
+        version.key_id = ""
+    author = version.author if call.is_node else call.name
     try:
-        wanted: Wanted = asked.service.wanted(request, author, asked.now_ms)
+        draft: VersionDraft = call.service.draft(request, author, call.now_ms)
     except NotKnownError as error:
-        topic = error.topic
-
-        def again() -> None:
-            _look(asked, request, then, is_publish=is_publish)
-
-        asked.wait(lambda: _learn(asked, topic), then=lambda _learned: again())
+        call.wait(
+            partial(_learn, call, error.topic),
+            then=lambda _: _validated(call, request, then, is_publish=is_publish),
+        )
         return
-    look = wanted.look
-    if look is not None and look.secret and not is_publish:
-        # A schema would tell, and nobody would notice, whether a guess at a secret is right.
-        look = look._replace(present=None)
-    if look is None:
-        then(wanted)
-    else:
-        asked.look(look_at, look, then=lambda _looked: then(wanted), long=look.is_long)
+    validation = draft.validation
+    if validation is None:
+        then(call, draft)
+        return
+    if validation.secret and not is_publish:
+        # Otherwise trial schemas could confirm guesses at a secret and leave no audit entry.
+        validation = validation._replace(present=None)
+    call.compute(validate, validation, then=lambda _: then(call, draft), long=validation.is_long)
 
 
-async def _learn(asked: NativeRequest[Any], topic: ServiceKey) -> None:
+async def _learn(call: NativeRequest[Any], topic: ServiceKey) -> None:
     """Ask for the schema of a group, which another node holds."""
-    schemas: GroupSchemas = asked.service.group_schemas
+    schemas: GroupSchemas = call.service.group_schemas
     plain = topic._replace(group=split_group(topic.group)[1])
     request = pb.ReadConfigRequest(item=key_to_wire(plain))
     try:
-        response = await asked.gateway.call(
+        response = await call.gateway.call(
             MessageType.CAPABILITY,
             request_to(CONFIG, "read", request),
             pb.ReadConfigResponse,
@@ -128,73 +123,73 @@ async def _learn(asked: NativeRequest[Any], topic: ServiceKey) -> None:
             timeout_ms=limits.CONFIG_GROUP_SCHEMA_ASK_MS,
         )
     except NotFoundError:
-        schemas.learn(topic, None, asked.now_ms)
+        schemas.learn(topic, None, call.now_ms)
     except SsGovernError as error:
-        if not schemas.keep(topic, asked.now_ms):
+        if not schemas.keep(topic, call.now_ms):
             raise UnavailableError(
                 f"{SCHEMA} of the group cannot be read now: try again ({error.message})"
             ) from error
     else:
-        schemas.learn(topic, response.versions[0], asked.now_ms)
+        schemas.learn(topic, response.versions[0], call.now_ms)
 
 
-def _decide(asked: NativeRequest[pb.DecideConfigRequest]) -> None:
+def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
     """Let somebody publish or refuse what another one proposed, or take back their own."""
-    request = asked.request
+    request = call.request
     item = request.item
     target = f"{item.namespace}/{item.group}/{item.service}"
     action = "refuse" if request.refused else "approve"
 
-    def answer(proposal: Proposal, outcome: Outcome) -> pb.PublishConfigResponse:
+    def answer(proposal: Proposal, outcome: Outcome) -> bytes:
         response = published(proposal, outcome)
-        if not response.unchanged:
+        if not outcome.instance_revision:
             changes = [("proposal", str(request.proposal), ""), ("comment", "", request.comment)]
             if not request.refused:
-                changes = [*changes[:1], *asked.service.changes_of(item, outcome)]
-            asked.note(target, action=action, changes=changes)
-            if asked.is_node:
-                add_changes(response, changes)
+                changes = [*changes[:1], *call.service.changes_of(key_from_wire(item), outcome)]
+            call.note(target, action=action, changes=changes)
+            if call.is_node:
+                response += encoded_changes(changes)
         return response
 
-    author = request.author if asked.is_node else asked.name
-    if not (request.refused and asked.service.has_proposed(request, author)):
+    author = request.author if call.is_node else call.name
+    if not (request.refused and call.service.has_proposed(request, author)):
         try:
-            asked.check("config-approve", key_from_wire(item))
+            call.check("config-approve", key_from_wire(item))
         except PermissionDeniedError as error:
-            asked.note(target, action=action, error=error)
+            call.note(target, action=action, error=error)
             raise
-    asked.propose(
-        lambda waiter: asked.service.decide(request, author, waiter), answer, target, action=action
+    call.propose(
+        lambda waiter: call.service.decide(request, author, waiter), answer, target, action=action
     )
 
 
-def _proposals(asked: NativeRequest[pb.ConfigProposalsRequest]) -> None:
-    if asked.has_turn():
-        request = asked.request
-        reach = asked.reach(list(request.reach), request.group)
-        asked.reply(asked.service.proposals(request, reach))
+def _proposals(call: NativeRequest[pb.ConfigProposalsRequest]) -> None:
+    if call.has_turn():
+        request = call.request
+        reach = call.reach(list(request.reach), request.group)
+        call.reply(call.service.proposals(request, reach))
 
 
-def _proposal(asked: NativeRequest[pb.ReadConfigProposalRequest]) -> None:
-    request = asked.request
-    found = asked.service.proposal(request)
-    if not asked.is_node:
-        _show_secret(asked, request.item, found.version, wanted=request.secret)
-    asked.reply(found, long=len(found.version.content) > limits.CONFIG_TOLD_BYTES_MAX)
+def _proposal(call: NativeRequest[pb.ReadConfigProposalRequest]) -> None:
+    request = call.request
+    found = call.service.proposal(request)
+    if not call.is_node:
+        _show_secret(call, request.item, found.version, wanted=request.secret)
+    call.reply(found, long=len(found.version.content) > limits.CONFIG_TOLD_BYTES_MAX)
 
 
-def _read(asked: NativeRequest[pb.ReadConfigRequest]) -> None:
-    request = asked.request
-    response = asked.service.read(request)
-    if not asked.is_node:
+def _read(call: NativeRequest[pb.ReadConfigRequest]) -> None:
+    request = call.request
+    response = call.service.read(request)
+    if not call.is_node:
         for version in response.versions:
-            _show_secret(asked, request.item, version, wanted=request.secret)
+            _show_secret(call, request.item, version, wanted=request.secret)
     size = sum(len(each.content) for each in response.versions)
-    asked.reply(response, long=size > limits.CONFIG_TOLD_BYTES_MAX)
+    call.reply(response, long=size > limits.CONFIG_TOLD_BYTES_MAX)
 
 
 def _show_secret(
-    asked: NativeRequest[Any],
+    call: NativeRequest[Any],
     item: model_pb2.ServiceKey,
     version: pb.ConfigVersion,
     *,
@@ -205,42 +200,42 @@ def _show_secret(
         return
     if wanted:
         key = key_from_wire(item)
-        asked.check("config-read-secret", key)
-        asked.service.keys.open(topic_of(CONFIG, key), version)
+        call.check("config-read-secret", key)
+        call.service.keys.open(topic_of(CONFIG, key), version)
     else:
         version.CopyFrom(without_content(version))
 
 
-def _rotate(asked: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
+def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
     """Encrypt some versions anew, and answer when that is in the log."""
-    if not asked.has_turn():
+    if not call.has_turn():
         return
-    found = asked.service.encrypted_before(asked.request)
+    found = call.service.encrypted_before(call.request)
     if found is None:
-        asked.note("")
-        asked.reply(pb.RotateConfigKeyResponse())
+        call.note("")
+        call.reply(pb.RotateConfigKeyResponse())
         return
     answer = pb.RotateConfigKeyResponse(
         item=found.resealed.item,
         versions=len(found.resealed.versions) + len(found.resealed.proposals),
         next_page_token=str(found.shard),
     )
-    asked.propose(
-        lambda waiter: asked.service.reseal(found, waiter), lambda _proposal, _outcome: answer, ""
+    call.propose(
+        lambda waiter: call.service.reseal(found, waiter), lambda _proposal, _outcome: answer, ""
     )
 
 
-def _list(asked: NativeRequest[pb.ListConfigRequest]) -> None:
-    if asked.has_turn():
-        request = asked.request
-        reach = asked.reach(list(request.reach), request.group)
-        asked.reply(asked.service.list_items(request, reach))
+def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
+    if call.has_turn():
+        request = call.request
+        reach = call.reach(list(request.reach), request.group)
+        call.reply(call.service.list_items(request, reach))
 
 
-def _groups(asked: NativeRequest[pb.ListConfigGroupsRequest]) -> None:
-    reach = asked.reach(list(asked.request.reach), "")
-    found = asked.service.groups(asked.request.namespace, reach)
-    asked.reply(pb.ListConfigGroupsResponse(groups=found))
+def _groups(call: NativeRequest[pb.ListConfigGroupsRequest]) -> None:
+    reach = call.reach(list(call.request.reach), "")
+    found = call.service.groups(call.request.namespace, reach)
+    call.reply(pb.ListConfigGroupsResponse(groups=found))
 
 
 def _item(
@@ -265,58 +260,58 @@ def step_taken(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse
     )
 
 
-def _begin(asked: NativeRequest[pb.ConfigBegun]) -> None:
-    request = asked.request
-    asked.propose(
-        lambda waiter: asked.service.releases.begin(request, waiter),
+def _begin(call: NativeRequest[pb.ConfigBegun]) -> None:
+    request = call.request
+    call.propose(
+        lambda waiter: call.service.releases.begin(request, waiter),
         step_taken,
         _named(request.release),
     )
 
 
-def _prepare(asked: NativeRequest[pb.PrepareConfigRequest]) -> None:
-    request = asked.request
+def _prepare(call: NativeRequest[pb.PrepareConfigRequest]) -> None:
+    request = call.request
 
-    def propose(wanted: Wanted) -> None:
-        asked.propose(
-            lambda waiter: asked.service.prepare(request, wanted, waiter),
+    def propose(_call: NativeRequest[Any], draft: VersionDraft) -> None:
+        call.propose(
+            lambda waiter: call.service.prepare(request, draft, waiter),
             step_taken,
             _named(request.publish.item),
         )
 
-    _look(asked, request.publish, propose)
+    _validated(call, request.publish, propose)
 
 
-def _decide_release(asked: NativeRequest[pb.ConfigReleaseDecided]) -> None:
-    request = asked.request
+def _decide_release(call: NativeRequest[pb.ConfigReleaseDecided]) -> None:
+    request = call.request
     target = _named(request.release)
-    author = request.author if asked.is_node else asked.name
+    author = request.author if call.is_node else call.name
 
     def answer(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse:
         if request.members:
             items = ", ".join(f"{each.item} version {each.version}" for each in request.members)
-            asked.note(target, action="release", detail=items)
+            call.note(target, action="release", detail=items)
         return step_taken(proposal, outcome)
 
-    asked.propose(
-        lambda waiter: asked.service.releases.decide(request, author, waiter),
+    call.propose(
+        lambda waiter: call.service.releases.decide(request, author, waiter),
         answer,
         target,
         action="release",
     )
 
 
-def _settle(asked: NativeRequest[pb.ConfigSettled]) -> None:
-    request = asked.request
-    asked.propose(
-        lambda waiter: asked.service.releases.settle(request, waiter),
+def _settle(call: NativeRequest[pb.ConfigSettled]) -> None:
+    request = call.request
+    call.propose(
+        lambda waiter: call.service.releases.settle(request, waiter),
         step_taken,
         _named(request.item),
     )
 
 
-def _read_release(asked: NativeRequest[pb.ReadConfigReleaseRequest]) -> None:
-    asked.reply(asked.service.releases.read(asked.request))
+def _read_release(call: NativeRequest[pb.ReadConfigReleaseRequest]) -> None:
+    call.reply(call.service.releases.read(call.request))
 
 
 def _release(

@@ -7,9 +7,10 @@ waits. Everything may be asked for again: what is done already is not done twice
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Iterator
+from typing import NamedTuple, Protocol
 
+from ssgovern.capabilities.configuration.item import CONFIG, PREPARED, PRESENT, Item, topics_of
 from ssgovern.capabilities.configuration.releases import (
     Attempt,
     Release,
@@ -24,13 +25,23 @@ from ssgovern.registry.parts import Described
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 
-if TYPE_CHECKING:
-    from ssgovern.capabilities.configuration.log import Items
 
-PREPARED = "prepared"
-"""Id of the document that says that an item waits for a release."""
-_CONFIG = "config"
-_PRESENT = ""
+class _Items(Protocol):
+    """The part of `log.Items` that releases use."""
+
+    topics: dict[ServiceKey, Item]
+
+    def made(self, key: ServiceKey) -> Item: ...
+
+    def refusal(
+        self, key: ServiceKey, counterpart: ServiceKey, wanted: pb.ConfigPublished
+    ) -> Outcome | None: ...
+
+    def put(
+        self, key: ServiceKey, revision: int, time_ms: int, wanted: pb.ConfigPublished
+    ) -> Outcome: ...
+
+    def tell_prepared(self, key: ServiceKey, revision: int, told: bytes | None) -> None: ...
 
 
 class Prepared(NamedTuple):
@@ -47,10 +58,8 @@ class Prepared(NamedTuple):
 class Preparing:
     """All releases and items that wait for one."""
 
-    def __init__(self, items: Items, beside: Callable[[ServiceKey], ServiceKey]) -> None:
-        """`beside` returns what an item is compared with."""
+    def __init__(self, items: _Items) -> None:
         self._items = items
-        self._beside = beside
         self.releases = Releases()
         self.prepared: dict[ServiceKey, Prepared] = {}
         """By the topics of the items."""
@@ -78,8 +87,8 @@ class Preparing:
 
     def _prepare(self, at: LogPosition, entry: pb.ConfigPrepared) -> Outcome:
         wanted, attempt = entry.published, attempt_from_wire(entry.attempt)
-        key = topic_of(_CONFIG, key_from_wire(wanted.item))
-        there = self.waiting(key, self._beside(key))
+        key, counterpart = topics_of(*key_from_wire(wanted.item))
+        there = self.waiting(key, counterpart)
         if there is not None and there.attempt != attempt:
             return Outcome(error=RevisionConflictError(str(there), release=there.attempt.release))
         if there is not None and key in self.prepared:
@@ -94,11 +103,11 @@ class Preparing:
                 )
             )
         item = self._items.topics.get(key)
-        present = 0 if item is None else item.number_of(_PRESENT)
+        present = 0 if item is None else item.number_of(PRESENT)
         if wanted.version.deleted and not present:
             error = NotFoundError(f"there is no {key.service}", name=key.service)
             return Outcome(error=error)
-        refused = self._items.refusal(wanted)
+        refused = self._items.refusal(key, counterpart, wanted)
         if refused is not None:
             return refused
         member = pb.ConfigMember(
@@ -118,7 +127,7 @@ class Preparing:
         self._items.tell_prepared(key, revision, encode(told))
 
     def _settle(self, revision: int, time_ms: int, entry: pb.ConfigSettled) -> Outcome:
-        key = topic_of(_CONFIG, key_from_wire(entry.item))
+        key = topic_of(CONFIG, key_from_wire(entry.item))
         there = self.prepared.get(key)
         if there is None or there.attempt != attempt_from_wire(entry.attempt):
             # Somebody else was faster.
@@ -130,7 +139,7 @@ class Preparing:
         wanted = pb.ConfigPublished()
         wanted.CopyFrom(there.published)
         wanted.version.release.CopyFrom(entry.release)
-        return self._items.put(revision, time_ms, wanted)
+        return self._items.put(key, revision, time_ms, wanted)
 
     # --- snapshots -------------------------------------------------------------------------
 
@@ -146,7 +155,7 @@ class Preparing:
             self.releases.restore(saved.release)
             return
         said = saved.prepared
-        key = topic_of(_CONFIG, key_from_wire(saved.item))
+        key = topic_of(CONFIG, key_from_wire(saved.item))
         prepared = Prepared(attempt_from_wire(said.attempt), said.member, said.published)
         self._items.made(key).revision = saved.revision
         self._put(key, prepared, 0)

@@ -9,7 +9,8 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.log import CONFIG, Items
+from ssgovern.capabilities.configuration.item import CONFIG
+from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.preparing import Preparing
 from ssgovern.capabilities.configuration.releases import attempt_to_wire
 from ssgovern.errors import LimitExceededError, SsGovernError

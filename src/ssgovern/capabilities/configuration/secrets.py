@@ -25,10 +25,6 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
-    from ssgovern.capabilities.configuration.service import Configuration
-    from ssgovern.node.config.keys import ServerConfig
-    from ssgovern.runtime import Runtime
-    from ssgovern.service.access import Access
 
 _logger = logging.getLogger("ssgovern.config")
 
@@ -143,9 +139,6 @@ class Keys:
         return found.st_mtime_ns, found.st_size
 
 
-_DAY_MS = 86_400_000
-
-
 def _parsed(text: str) -> dict[str, _Key]:
     secrets = [bytes.fromhex(each) for each in text.split()]
     return {id_of(secret): _Key(secret) for secret in secrets}
@@ -156,31 +149,12 @@ def _name(item: ServiceKey) -> bytes:
     return "\0".join((*item, "")).encode()
 
 
-def configure(
-    service: Configuration, config: ServerConfig, runtime: Runtime, access: Access
-) -> None:
-    """Give a node's service its keys and the rules of access; say which keys it lacks."""
-    service.is_protected = lambda key: access.is_granted("config-approve", key)
-    said = config.config
-    service.versions_kept = said.versions_kept
-    if said.days_kept:
-        service.kept_after_ms = lambda: runtime.wall_ms() - said.days_kept * _DAY_MS
-    service.keys = Keys(said.keys, said.keys_file, runtime.random_bytes)
-    for key_id, count in service.lacking_keys().items():
-        _logger.error(
-            "%d secret versions cannot be read here: they are encrypted with the key %s, which "
-            "this node does not have: add it to config.keys_file",
-            count,
-            key_id,
-        )
-
-
 def used_keys(parts: Iterable[Items]) -> Counter[str]:
     """Count the versions that are encrypted, by the ids of their keys."""
     found: Counter[str] = Counter()
     for part in parts:
         for item in part.topics.values():
-            found.update(each.key_id for each in item.versions if each.key_id)
+            found.update(item.key_ids.values())
         for _, proposals in part.proposals:
             found.update(each.key_id for each in proposals if each.key_id)
     return found

@@ -5,33 +5,32 @@ Knows the shards by `RegistryService`, whose log and placement it shares; knows 
 
 from __future__ import annotations
 
-import hashlib
-from collections.abc import Callable
+import logging
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import searching
 from ssgovern.capabilities.configuration.changes import changes_between
 from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, text_of
-from ssgovern.capabilities.configuration.log import (
+from ssgovern.capabilities.configuration.item import (
     CONFIG,
+    PREPARED,
     PRESENT,
     TRIAL,
     Item,
-    Items,
-    beside,
+    Location,
+    locate,
     restore_from,
     without_content,
 )
-from ssgovern.capabilities.configuration.looks import WITH_SCHEMA, Look, Text
-from ssgovern.capabilities.configuration.preparing import PREPARED
+from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.release_steps import ReleaseSteps
-from ssgovern.capabilities.configuration.sdk.content import check_size
-from ssgovern.capabilities.configuration.sdk.syntax import TYPES
+from ssgovern.capabilities.configuration.requests import check_search, copy_checked
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
+from ssgovern.capabilities.configuration.validation import WITH_SCHEMA, Text, Validation
 from ssgovern.errors import (
     InvalidArgumentError,
-    LimitExceededError,
     NotFoundError,
     PermissionDeniedError,
 )
@@ -47,30 +46,35 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
+from ssgovern.node.config.keys import ServerConfig
 from ssgovern.replication.primary import Waiter
+from ssgovern.runtime import Runtime
 from ssgovern.service import checks
-from ssgovern.service.access import person_of
+from ssgovern.service.access import Access, person_of
 from ssgovern.service.audit import Changed
 from ssgovern.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
-from ssgovern.wire.pb import log_pb2, model_pb2
+from ssgovern.wire.pb import log_pb2
 
 if TYPE_CHECKING:
     from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
 
+_logger = logging.getLogger("ssgovern.config")
+
+_DAY_MS = 86_400_000
 _ANY_GROUP = topic_of(CONFIG, ServiceKey("", "", "")).group
 
 
-class Wanted(NamedTuple):
-    """A version that is to be published."""
+class VersionDraft(NamedTuple):
+    """A version on its way to the log."""
 
-    version: pb.ConfigVersion
-    look: Look | None
-    """What is to be looked at before; None: nothing is."""
-    compared_with: int
-    """As in the entry of the log."""
+    location: Location
+    entry: pb.ConfigEntry
+    """Its `published` has the version."""
+    validation: Validation | None
+    """To be run before the version is proposed, if any."""
 
 
 class Resealing(NamedTuple):
@@ -102,20 +106,49 @@ class Configuration:
         """How many items are in shards that are held here."""
         return len(self._registry.directories.like(_ANY_GROUP))
 
-    def wanted(self, request: pb.PublishConfigRequest, author: str, now_ms: float) -> Wanted:
-        """Return what a request wants, if it may be asked for here.
+    def draft(self, request: pb.PublishConfigRequest, author: str, now_ms: float) -> VersionDraft:
+        """Check a request and build its log entry.
 
-        What it holds is to be looked at before it is published: that may take long. Raises
-        NotKnownError if another node has to be asked for a schema first.
+        The caller runs the draft's validation, which may take long. Raises NotKnownError if the
+        group's schema has to be fetched from another node first.
         """
-        key = topic_of(CONFIG, checks.service_key(request.item))
-        self.keys.open(key, request.version)
-        version = _checked(request.version)
+        name, sent = request.item, request.version
+        location = locate(name.namespace, name.group, name.service)
+        key, counterpart, shard, _ = location
+        if sent.key_id:
+            self.keys.open(key, sent)
+        # Filled in place: each nested constructor would copy the content once more.
+        entry = pb.ConfigEntry()
+        published = entry.published
+        published.item.CopyFrom(name)
+        version = published.version
+        copy_checked(sent, version)
         version.author = author
-        self._registry.placement.check_write(shard_of(*key))
-        item, other = self._item(key), self._item(beside(key))
+        published.versions_kept = self.versions_kept
+        published.kept_after_ms = self.kept_after_ms()
+        if request.HasField("if_version"):
+            published.if_version = request.if_version
+        self._registry.placement.check_write(shard)
+        items = self._items(shard)
+        other = items.get(counterpart)
+        if other is None and version.type == "text" and not key.service.endswith(SCHEMA):
+            return VersionDraft(location, entry, None)
         compared_with = None if other is None else other.present
-        number = 0 if compared_with is None else compared_with.version
+        if compared_with is not None:
+            published.compared_with = compared_with.version
+        validation = self._validation(request, location, version, compared_with, now_ms)
+        return VersionDraft(location, entry, validation)
+
+    def _validation(
+        self,
+        request: pb.PublishConfigRequest,
+        location: Location,
+        version: pb.ConfigVersion,
+        compared_with: pb.ConfigVersion | None,
+        now_ms: float,
+    ) -> Validation | None:
+        key, counterpart, shard, _ = location
+        item = self._items(shard).get(key)
         is_secret = _is_secret(item, request)
         if is_secret and key.service.endswith(SCHEMA):
             raise InvalidArgumentError(
@@ -123,15 +156,14 @@ class Configuration:
             )
         text = self._text_of(key, item, version)
         if text is None:
-            return Wanted(version, None, number)
-        compared = self._opened(beside(key), compared_with)
+            return None
+        compared = self._opened(counterpart, compared_with)
         if key.service.endswith(SCHEMA):
             is_secret = compared_with is not None and compared_with.secret
-            present = None if request.force else compared
-            return Wanted(version, Look(text, present=present, secret=is_secret), number)
+            return Validation(text, present=None if request.force else compared, secret=is_secret)
         if compared is None and text.type in WITH_SCHEMA:
             compared = self.group_schemas.of(key, now_ms)
-        return Wanted(version, Look(text, schema=compared, secret=is_secret), number)
+        return Validation(text, schema=compared, secret=is_secret)
 
     def _opened(self, key: ServiceKey, version: pb.ConfigVersion | None) -> Text | None:
         if version is not None:
@@ -149,23 +181,24 @@ class Configuration:
             return None
         return self._opened(key, item.decoded(version.restores))
 
-    def publish(self, request: pb.PublishConfigRequest, wanted: Wanted, waiter: Waiter) -> None:
-        """Have what is wanted made, once it was looked at; in a protected place propose it.
-
-        What is secret is encrypted before.
-        """
-        shard, entry = self._published(request, wanted)
-        if self.is_protected(key_from_wire(request.item)):
-            entry.person = person_of(wanted.version.author)
-            self._propose(shard, pb.ConfigEntry(proposed=entry), waiter)
-        else:
-            self._propose(shard, pb.ConfigEntry(published=entry), waiter)
+    def publish(
+        self, request: pb.PublishConfigRequest, draft: VersionDraft, waiter: Waiter
+    ) -> None:
+        """Propose a validated draft to the log; for a protected item, as awaiting approval."""
+        self._finish(request, draft)
+        location, entry, _ = draft
+        if self.is_protected(location.name):
+            entry.published.person = person_of(entry.published.version.author)
+            entry = pb.ConfigEntry(proposed=entry.published)
+        self._propose(location.shard, entry, waiter)
         self.publishes += 1
 
-    def prepare(self, request: pb.PrepareConfigRequest, wanted: Wanted, waiter: Waiter) -> None:
-        """Have what is wanted prepared for a release, once it was looked at."""
-        item = request.publish.item
-        if wanted.version.HasField("audience"):
+    def prepare(
+        self, request: pb.PrepareConfigRequest, draft: VersionDraft, waiter: Waiter
+    ) -> None:
+        """Propose a validated draft as part of a release."""
+        item, published = request.publish.item, draft.entry.published
+        if published.version.HasField("audience"):
             raise InvalidArgumentError("a release is for all programs", field="audience")
         if self.is_protected(key_from_wire(item)):
             raise PermissionDeniedError(
@@ -174,32 +207,22 @@ class Configuration:
                 action="config-approve",
             )
         check_name("release", request.attempt.release)
-        shard, published = self._published(request.publish, wanted)
+        self._finish(request.publish, draft)
         prepared = pb.ConfigPrepared(published=published, attempt=request.attempt)
         release = pb.ConfigReleaseEntry(prepared=prepared)
-        self._propose(shard, pb.ConfigEntry(release=release), waiter)
+        self._propose(draft.location.shard, pb.ConfigEntry(release=release), waiter)
         self.publishes += 1
 
-    def _published(
-        self, request: pb.PublishConfigRequest, wanted: Wanted
-    ) -> tuple[ShardId, pb.ConfigPublished]:
-        """Return what the log is to have, and where."""
-        key = topic_of(CONFIG, checks.service_key(request.item))
-        shard = shard_of(*key)
-        # It may have moved meanwhile.
+    def _finish(self, request: pb.PublishConfigRequest, draft: VersionDraft) -> None:
+        """Encrypt a draft if it is secret."""
+        key, _, shard, _ = draft.location
+        # The shard may have moved during validation.
         self._registry.placement.check_write(shard)
-        item = self._item(key)
+        item = self._items(shard).get(key)
         if _is_secret(item, request):
-            self._seal(key, item, wanted.version)
-        return shard, pb.ConfigPublished(
-            item=request.item,
-            version=wanted.version,
-            if_version=request.if_version if request.HasField("if_version") else None,
-            versions_kept=self.versions_kept,
-            kept_after_ms=self.kept_after_ms(),
-            compared_with=wanted.compared_with,
-            open=request.HasField("secret") and not request.secret,
-        )
+            self._seal(key, item, draft.entry.published.version)
+        elif request.HasField("secret"):
+            draft.entry.published.open = True
 
     def _seal(self, key: ServiceKey, item: Item | None, version: pb.ConfigVersion) -> None:
         """Encrypt the content of what is to be published."""
@@ -215,9 +238,9 @@ class Configuration:
         # By the same key as before, or what is the same would make another version.
         self.keys.seal(key, version, "" if newest is None else newest.key_id)
 
-    def changes_of(self, item: model_pb2.ServiceKey, outcome: Outcome) -> list[Changed]:
+    def changes_of(self, name: ServiceKey, outcome: Outcome) -> list[Changed]:
         """Return for the audit what a publish that was just applied changed."""
-        key = topic_of(CONFIG, key_from_wire(item))
+        key = topic_of(CONFIG, name)
         told = pb.ConfigVersion.FromString(outcome.encoded)
         there = self._item(key)
         version = None if there is None or not told.version else there.decoded(told.version)
@@ -231,18 +254,18 @@ class Configuration:
     def read(self, request: pb.ReadConfigRequest) -> pb.ReadConfigResponse:
         """Return one version with its content, a secret one encrypted, or what is said of many."""
         self.reads += 1
-        key = topic_of(CONFIG, checks.service_key(request.item))
-        shard = shard_of(*key)
+        named = request.item
+        key, _, shard, _ = locate(named.namespace, named.group, named.service)
         self._registry.placement.check_read(shard, replica_too=False)
-        item = self._item(key)
-        name = request.item.service
+        item = self._items(shard).get(key)
+        name = key.service
         if item is None or not item.versions:
             raise NotFoundError(f"there is no {name}", name=name)
         state = self._registry.state_at(shard)
         response = pb.ReadConfigResponse(
             epoch=state.position.epoch,
             revision=state.position.revision,
-            oldest=item.versions[0].number,
+            oldest=item.oldest,
             present=item.number_of(PRESENT),
             trial=item.number_of(TRIAL),
             prepared=PREPARED in item.documents,
@@ -279,7 +302,7 @@ class Configuration:
         check_name("namespace", request.namespace)
         check_name("group", request.group)
         check_prefix("prefix", request.prefix)
-        _check_search(request.search)
+        check_search(request.search)
         shards = mask_from_wire(request.shards) or ALL_SHARDS
         check_holds(self._registry.placement, shards)
         size = min(request.page_size or limits.LIST_PAGE_MAX, limits.LIST_PAGE_MAX)
@@ -414,7 +437,7 @@ class Configuration:
             if part is None:
                 continue
             for key, item in part.topics.items():
-                if any(each.key_id not in ("", first) for each in item.versions):
+                if any(key_id != first for key_id in item.key_ids.values()):
                     return Resealing(ShardId(shard), self._resealed(key, item, first))
             for key, proposals in part.proposals:
                 for each in proposals:
@@ -428,13 +451,14 @@ class Configuration:
         plain = key._replace(group=split_group(key.group)[1])
         resealed = pb.ConfigResealed(item=key_to_wire(plain))
         filled_bytes = 0
-        for each in item.versions:
-            if each.key_id in ("", first):
+        for number, key_id in item.key_ids.items():
+            if key_id == first:
                 continue
-            filled_bytes += len(each.encoded)
+            encoded = item.encoded(number)
+            filled_bytes += len(encoded)
             if resealed.versions and filled_bytes > limits.CONFIG_CONTENT_BYTES_MAX:
                 break
-            self._reseal(key, pb.ConfigVersion.FromString(each.encoded), resealed.versions)
+            self._reseal(key, pb.ConfigVersion.FromString(encoded), resealed.versions)
         return resealed
 
     def _reseal(
@@ -468,10 +492,31 @@ class Configuration:
         assert part is None or isinstance(part, Items), f"{part!r} is not ours"
         return part
 
+    def _items(self, shard: ShardId) -> Mapping[ServiceKey, Item]:
+        part = self._registry.state_at(shard).parts.get(CONFIG)
+        return part.topics if isinstance(part, Items) else {}
+
     def _item(self, key: ServiceKey) -> Item | None:
-        topic = self._registry.state_of(key).topic(key)
-        assert topic is None or isinstance(topic, Item), f"{topic!r} is no item"
-        return topic
+        return self._items(shard_of(*key)).get(key)
+
+
+def configure(
+    service: Configuration, config: ServerConfig, runtime: Runtime, access: Access
+) -> None:
+    """Give a node's service its keys and the rules of access; say which keys it lacks."""
+    service.is_protected = lambda key: access.is_granted("config-approve", key)
+    said = config.config
+    service.versions_kept = said.versions_kept
+    if said.days_kept:
+        service.kept_after_ms = lambda: runtime.wall_ms() - said.days_kept * _DAY_MS
+    service.keys = Keys(said.keys, said.keys_file, runtime.random_bytes)
+    for key_id, count in service.lacking_keys().items():
+        _logger.error(
+            "%d secret versions cannot be read here: they are encrypted with the key %s, which "
+            "this node does not have: add it to config.keys_file",
+            count,
+            key_id,
+        )
 
 
 def _is_secret(item: Item | None, request: pb.PublishConfigRequest) -> bool:
@@ -484,7 +529,7 @@ def _is_secret(item: Item | None, request: pb.PublishConfigRequest) -> bool:
 def _add_before(response: pb.ReadConfigResponse, item: Item, before: int) -> None:
     """Put what is said of versions before a number into an answer, the newest first."""
     newest = min(before - 1, item.last)
-    oldest = max(item.versions[0].number, newest - limits.CONFIG_VERSIONS_PAGE_MAX + 1)
+    oldest = max(item.oldest, newest - limits.CONFIG_VERSIONS_PAGE_MAX + 1)
     filled_bytes = 0
     for number in range(newest, oldest - 1, -1):
         version = item.decoded(number)
@@ -493,77 +538,3 @@ def _add_before(response: pb.ReadConfigResponse, item: Item, before: int) -> Non
         filled_bytes += response.versions[-1].ByteSize()
         if filled_bytes > limits.CONFIG_PAGE_BYTES_MAX:
             return
-
-
-def _check_search(text: str) -> None:
-    if len(text) > limits.CONFIG_SEARCH_CHARS_MAX:
-        raise LimitExceededError(
-            f"a text to search for has at most {limits.CONFIG_SEARCH_CHARS_MAX} characters",
-            field="search",
-            limit=limits.CONFIG_SEARCH_CHARS_MAX,
-        )
-
-
-def _checked(version: pb.ConfigVersion) -> pb.ConfigVersion:
-    """Return what is to be published, with what the node says of it."""
-    check_text("comment", version.comment.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
-    checked = pb.ConfigVersion(comment=version.comment)
-    if version.HasField("audience"):
-        checked.audience.CopyFrom(_checked_audience(version.audience))
-    if version.deleted:
-        checked.deleted = True
-        checked.ClearField("audience")
-        return checked
-    if version.restores:
-        checked.restores = version.restores
-        return checked
-    check_size(version.content)
-    if version.type not in TYPES:
-        raise InvalidArgumentError(
-            f"type {version.type!r}: allowed are {', '.join(TYPES)}", field="type"
-        )
-    check_text(
-        "description", version.description.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX
-    )
-    if len(version.labels) > limits.CONFIG_LABELS_MAX:
-        raise LimitExceededError(
-            f"{len(version.labels)} labels: at most {limits.CONFIG_LABELS_MAX} are allowed",
-            field="labels",
-            limit=limits.CONFIG_LABELS_MAX,
-        )
-    for name, value in version.labels.items():
-        check_text("label", name, limits.METADATA_KEY_BYTES_MAX)
-        check_text("label", value, limits.METADATA_VALUE_BYTES_MAX)
-    checked.type = version.type
-    checked.content = version.content
-    checked.size_bytes = len(version.content)
-    checked.checksum = hashlib.sha256(version.content).digest()
-    checked.description = version.description
-    checked.labels.update(version.labels)
-    return checked
-
-
-def _checked_audience(audience: pb.ConfigAudience) -> pb.ConfigAudience:
-    most = limits.CONFIG_AUDIENCE_MAX
-    if len(audience.names) + len(audience.zones) + len(audience.labels) > most:
-        raise LimitExceededError(
-            f"an audience has at most {most} names, zones and labels", field="audience", limit=most
-        )
-    if audience.percent > 100:
-        raise InvalidArgumentError(
-            f"{audience.percent} %: an audience is 1 to 100 in a hundred", field="audience"
-        )
-    for said in (*audience.names, *audience.zones, *audience.labels, *audience.labels.values()):
-        check_text("audience", said, limits.METADATA_KEY_BYTES_MAX)
-    checked = pb.ConfigAudience()
-    checked.CopyFrom(audience)
-    if audience.percent == 100:
-        # All of these: there is one way to write it, so that what says the same is the same.
-        checked.percent = 0
-    if not checked.ByteSize():
-        raise InvalidArgumentError(
-            "an audience without names, zones, labels or a share below 100 % is everybody: "
-            "publish without one",
-            field="audience",
-        )
-    return checked

@@ -11,8 +11,8 @@ import click
 
 from ssgovern.capabilities.configuration.commands.changes import Changing, Wanted
 from ssgovern.capabilities.configuration.commands.text import checked_text
-from ssgovern.capabilities.configuration.looks import WITH_SCHEMA, Look, Text, look_at
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
+from ssgovern.capabilities.configuration.validation import WITH_SCHEMA, Text, Validation, validate
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED
 from ssgovern.cli.options import Target, client_command
@@ -75,7 +75,7 @@ def _check_schemas(files: Mapping[str, str]) -> None:
             own = SCHEMA
         schema = Text(own, "json", files[own].encode()) if own in files else None
         if schema is not None or name.endswith(SCHEMA):
-            look_at(Look(item, schema))
+            validate(Validation(item, schema))
 
 
 def wanted_of(files: Mapping[str, str]) -> dict[str, Wanted]:

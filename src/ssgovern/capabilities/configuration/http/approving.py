@@ -16,7 +16,7 @@ from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.http import asks, bodies
 from ssgovern.capabilities.configuration.http.items import item_of, text_of, version_body
-from ssgovern.capabilities.configuration.log import CONFIG, without_content
+from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.topics import topic_of
 from ssgovern.service.access import Principal

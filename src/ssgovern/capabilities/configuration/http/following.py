@@ -21,7 +21,7 @@ from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.api.http.sse import event_bytes, failure
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.configuration.http import asks, bodies, items
-from ssgovern.capabilities.configuration.log import CONFIG, PRESENT
+from ssgovern.capabilities.configuration.item import CONFIG, PRESENT
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,

@@ -21,7 +21,7 @@ from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed, wanted_revision, wants_absent
 from ssgovern.capabilities.configuration.http import asks, bodies
-from ssgovern.capabilities.configuration.log import CONFIG, without_content
+from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError

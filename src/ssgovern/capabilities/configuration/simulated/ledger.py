@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.log import Item, Items
+from ssgovern.capabilities.configuration.item import Item
+from ssgovern.capabilities.configuration.log import Items
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import topic_of
 from ssgovern.registry.parts import Part
@@ -169,7 +170,7 @@ class ItemsLedger:
             found = [] if item is None else item.versions
             contents = [
                 None if version.deleted else version.content
-                for version in (pb.ConfigVersion.FromString(each.encoded) for each in found)
+                for version in (pb.ConfigVersion.FromString(each) for each in found)
             ]
             if contents != [each.content for each in right[len(right) - len(found) :]] or (
                 right and not found

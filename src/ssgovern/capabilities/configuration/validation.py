@@ -28,10 +28,10 @@ class Text(NamedTuple):
     content: bytes
 
 
-class Look(NamedTuple):
+class Validation(NamedTuple):
     """What is to be looked at."""
 
-    wanted: Text
+    text: Text
     schema: Text | None = None
     """What it has to fit."""
     present: Text | None = None
@@ -42,24 +42,24 @@ class Look(NamedTuple):
     @property
     def is_long(self) -> bool:
         """Whether it is to be done beside the loop."""
-        if self.schema is not None or self.wanted.name.endswith(SCHEMA):
+        if self.schema is not None or self.text.name.endswith(SCHEMA):
             return True
-        return len(self.wanted.content) > limits.CONFIG_READ_AT_ONCE_BYTES_MAX
+        return len(self.text.content) > limits.CONFIG_READ_AT_ONCE_BYTES_MAX
 
 
-def look_at(look: Look) -> None:
+def validate(validation: Validation) -> None:
     """Raise InvalidArgumentError unless a version may be published."""
-    name = look.wanted.name
+    name = validation.text.name
     try:
-        _look_at(look.wanted, look.schema, look.present)
+        _validate(validation.text, validation.schema, validation.present)
     except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError) as error:
         # Of libraries, which expect no such text.
-        why = "" if look.secret else f" ({error!r:.200})"
+        why = "" if validation.secret else f" ({error!r:.200})"
         raise InvalidArgumentError(
             f"{name} cannot be checked{why}: make it simpler", field="content"
         ) from None
     except InvalidArgumentError:
-        if not look.secret:
+        if not validation.secret:
             raise
         raise InvalidArgumentError(
             f"{name} is not valid, or does not fit its schema. As this is about a secret, no more "
@@ -68,17 +68,17 @@ def look_at(look: Look) -> None:
         ) from None
 
 
-def _look_at(wanted: Text, schema: Text | None, present: Text | None) -> None:
-    check_syntax(wanted.content, wanted.type)
-    if wanted.name.endswith(SCHEMA):
-        if wanted.type != "json":
+def _validate(text: Text, schema: Text | None, present: Text | None) -> None:
+    check_syntax(text.content, text.type)
+    if text.name.endswith(SCHEMA):
+        if text.type != "json":
             raise InvalidArgumentError(
-                f"{wanted.name} is a JSON Schema: its type is json, not {wanted.type}", field="type"
+                f"{text.name} is a JSON Schema: its type is json, not {text.type}", field="type"
             )
-        _schemas().check_schema(wanted.name, wanted.content.decode())
+        _schemas().check_schema(text.name, text.content.decode())
         if present is not None:
             try:
-                _check_fits(present, wanted)
+                _check_fits(present, text)
             except InvalidArgumentError as error:
                 raise InvalidArgumentError(
                     f"the present version of {error.message}. Change that first, or publish the"
@@ -86,7 +86,7 @@ def _look_at(wanted: Text, schema: Text | None, present: Text | None) -> None:
                     **error.fields,
                 ) from None
     if schema is not None:
-        _check_fits(wanted, schema)
+        _check_fits(text, schema)
 
 
 def _check_fits(item: Text, schema: Text) -> None:

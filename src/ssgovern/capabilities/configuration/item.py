@@ -1,0 +1,227 @@
+"""A configuration item: its kept versions, and the documents that its followers receive.
+
+Pure. Followers receive the present version and, during a trial, the trial version beside it. The
+next version for all programs ends a trial.
+
+Invariants: versions are numbered from 1 without gaps; a deletion is a version too; the present
+version is never trimmed for its age; secret content is stored encrypted and is never pushed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+from types import MappingProxyType
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.model import ServiceKey, ShardId, shard_of, valid_key
+from ssgovern.model.topics import SCHEMA, topic_of
+from ssgovern.registry.topics import Topic
+from ssgovern.wire.codec import encode
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+CONFIG = "config"
+"""Name of the capability."""
+PRESENT = ""
+"""Document id of the version for all programs."""
+TRIAL = "trial"
+"""Document id of the version on trial."""
+PREPARED = "prepared"
+"""Document id of the marker that an item waits for a release."""
+
+_UNENCRYPTED: Mapping[int, str] = MappingProxyType({})
+
+
+class Location(NamedTuple):
+    """Where an item is stored."""
+
+    topic: ServiceKey
+    counterpart: ServiceKey
+    """The topic of the item's schema; for a schema, the topic of the item that it describes."""
+    shard: ShardId
+    name: ServiceKey
+    """As clients and access rules name the item."""
+
+
+@lru_cache(maxsize=16_384)
+def locate(namespace: str, group: str, name: str) -> Location:
+    """Return the location of an item that a request names. Raises if a name is invalid."""
+    key = valid_key(namespace, group, name)
+    topic, counterpart = topics_of(namespace, group, name)
+    return Location(topic, counterpart, shard_of(*topic), key)
+
+
+@lru_cache(maxsize=16_384)
+def topics_of(namespace: str, group: str, name: str) -> tuple[ServiceKey, ServiceKey]:
+    """Return the topic of an item and that of its counterpart, without validating the names."""
+    namespace, group, _ = _group_topic(namespace, group)
+    other = name.removesuffix(SCHEMA) if name.endswith(SCHEMA) else name + SCHEMA
+    return ServiceKey(namespace, group, name), ServiceKey(namespace, group, other)
+
+
+@lru_cache(maxsize=1_024)
+def _group_topic(namespace: str, group: str) -> ServiceKey:
+    # Cached so that all items of a group share these two strings.
+    return topic_of(CONFIG, ServiceKey(namespace, group, ""))
+
+
+class PushedVersion(NamedTuple):
+    """A version as followers receive it."""
+
+    number: int
+    encoded: bytes
+
+
+class Item(Topic[PushedVersion]):
+    """An item. It has no versions if it was only ever prepared for a release."""
+
+    __slots__ = ("is_secret", "key_ids", "last", "versions")
+
+    def __init__(self, key: ServiceKey) -> None:
+        super().__init__(key)
+        self.versions: list[bytes] = []
+        """Encoded ConfigVersions, oldest first. Bare bytes, because a node holds millions."""
+        self.last = 0
+        """Number of the newest version, or 0."""
+        self.key_ids = _UNENCRYPTED
+        """The key id of each encrypted version, by version number."""
+        self.is_secret = False
+        """Whether the next version is secret by default."""
+
+    def __repr__(self) -> str:
+        return f"<Item {self.key} versions={len(self.versions)} revision={self.revision}>"
+
+    @property
+    def is_needed(self) -> bool:
+        return bool(self.versions or self.documents or self.history)
+
+    @property
+    def oldest(self) -> int:
+        """Number of the oldest kept version."""
+        return self.last - len(self.versions) + 1
+
+    @property
+    def present(self) -> pb.ConfigVersion | None:
+        """The version for all programs; None if the item is deleted."""
+        return self.decoded(self.number_of(PRESENT))
+
+    @property
+    def newest(self) -> int:
+        """The version that a conditional publish must name; 0 if the item is deleted."""
+        return self.last if PRESENT in self.documents or TRIAL in self.documents else 0
+
+    def number_of(self, document_id: str) -> int:
+        """Return the version number of a document, or 0."""
+        pushed = self.documents.get(document_id)
+        return 0 if pushed is None else pushed.number
+
+    def encoded(self, number: int) -> bytes:
+        """Return a version, or empty bytes if it is not kept."""
+        age = self.last - number
+        return self.versions[-1 - age] if 0 <= age < len(self.versions) else b""
+
+    def decoded(self, number: int) -> pb.ConfigVersion | None:
+        """Return a version, or None if it is not kept."""
+        encoded = self.encoded(number)
+        return pb.ConfigVersion.FromString(encoded) if encoded else None
+
+    def append(self, version: pb.ConfigVersion, encoded: bytes) -> None:
+        """Store the next version. The caller updates the documents."""
+        self.versions.append(encoded)
+        self.last = version.version
+        self.is_secret = version.secret
+        if self.is_secret and version.key_id:
+            self.key_ids = {**self.key_ids, self.last: version.key_id}
+
+    def replace(self, version: pb.ConfigVersion) -> None:
+        """Store a kept version again, encrypted with another key."""
+        self.versions[version.version - self.oldest] = encode(version)
+        self.key_ids = {**self.key_ids, version.version: version.key_id}
+
+    def restore(self, versions: Sequence[bytes]) -> int:
+        """Append at least one version from a snapshot; return the revision of the last."""
+        for_all = None
+        for encoded in versions:
+            version = pb.ConfigVersion.FromString(encoded)
+            self.append(version, encoded)
+            if not version.HasField("audience"):
+                for_all = version, encoded
+        if for_all is not None:
+            self.documents.clear()
+            if not for_all[0].deleted:
+                self.documents[PRESENT] = pushed_version(*for_all)
+        if version.HasField("audience"):
+            self.documents[TRIAL] = pushed_version(version, encoded)
+        return version.revision
+
+    def trim(self, kept: int, kept_after_ms: int) -> None:
+        """Drop old versions, except the last `kept`, those after a time, and the present one."""
+        versions = self.versions
+        if TRIAL in self.documents and PRESENT in self.documents:
+            kept = max(kept, self.last - self.number_of(PRESENT) + 1)
+        count = len(versions) - kept
+        if kept_after_ms:
+            for index in range(count):
+                if pb.ConfigVersion.FromString(versions[index]).published_at_ms > kept_after_ms:
+                    count = index
+                    break
+        del versions[: max(0, count, len(versions) - limits.CONFIG_VERSIONS_MAX)]
+        if self.key_ids:
+            oldest = self.oldest
+            self.key_ids = {n: key_id for n, key_id in self.key_ids.items() if n >= oldest}
+
+    def forget_superseded(self, document_id: str) -> None:
+        """Free the content of a document's last change in the history, before its next change.
+
+        A follower that missed the older change only receives the newer one.
+        """
+        history = self.history
+        index = len(history)
+        while index:
+            index -= 1
+            revision, changed, before = history[index]
+            if changed == document_id:
+                history[index] = revision, changed, None if before is None else b""
+                return
+
+
+def pushed_version(version: pb.ConfigVersion, encoded: bytes) -> PushedVersion:
+    """Return a version as followers receive it: without its content if that is long or secret."""
+    if version.size_bytes <= limits.CONFIG_TOLD_BYTES_MAX and not version.secret:
+        return PushedVersion(version.version, encoded)
+    pushed = without_content(version)
+    pushed.content_elsewhere = True
+    return PushedVersion(version.version, encode(pushed))
+
+
+def without_content(version: pb.ConfigVersion) -> pb.ConfigVersion:
+    """Return a copy of a version without its content."""
+    described = pb.ConfigVersion()
+    described.CopyFrom(version)
+    clear_content(described)
+    return described
+
+
+def clear_content(version: pb.ConfigVersion) -> None:
+    """Remove the content of a version."""
+    version.content = b""
+    if version.secret:
+        # A checksum would confirm a guess at the secret.
+        version.checksum = b""
+        version.key_id = ""
+
+
+def restore_from(version: pb.ConfigVersion, before: pb.ConfigVersion) -> None:
+    """Give a version the content of an earlier one, unless it already carries it encrypted."""
+    if version.key_id:
+        return
+    version.type = before.type
+    version.content = before.content
+    version.size_bytes = before.size_bytes
+    version.checksum = before.checksum
+    version.secret = before.secret
+    version.key_id = before.key_id
+    version.description = before.description
+    version.labels.clear()
+    version.labels.update(before.labels)

@@ -1,0 +1,90 @@
+"""Checks the fields of configuration requests against their limits. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+
+from ssgovern import limits
+from ssgovern.capabilities.configuration.sdk.content import check_size
+from ssgovern.capabilities.configuration.sdk.syntax import TYPES
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model import check_text
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+
+def check_search(text: str) -> None:
+    if len(text) > limits.CONFIG_SEARCH_CHARS_MAX:
+        raise LimitExceededError(
+            f"a text to search for has at most {limits.CONFIG_SEARCH_CHARS_MAX} characters",
+            field="search",
+            limit=limits.CONFIG_SEARCH_CHARS_MAX,
+        )
+
+
+def copy_checked(sent: pb.ConfigVersion, version: pb.ConfigVersion) -> None:
+    """Copy the fields that a client may set into an empty version; add size and checksum."""
+    if comment := sent.comment:
+        check_text("comment", comment.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
+        version.comment = comment
+    if sent.HasField("audience"):
+        version.audience.CopyFrom(_checked_audience(sent.audience))
+    if sent.deleted:
+        version.deleted = True
+        version.ClearField("audience")
+        return
+    if sent.restores:
+        version.restores = sent.restores
+        return
+    content, type_ = sent.content, sent.type
+    check_size(content)
+    if type_ not in TYPES:
+        raise InvalidArgumentError(f"type {type_!r}: allowed are {', '.join(TYPES)}", field="type")
+    if description := sent.description:
+        check_text("description", description.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
+        version.description = description
+    if labels := sent.labels:
+        _check_labels(labels)
+        version.labels.update(labels)
+    version.type = type_
+    version.content = content
+    version.size_bytes = len(content)
+    version.checksum = hashlib.sha256(content).digest()
+
+
+def _check_labels(labels: Mapping[str, str]) -> None:
+    if len(labels) > limits.CONFIG_LABELS_MAX:
+        raise LimitExceededError(
+            f"{len(labels)} labels: at most {limits.CONFIG_LABELS_MAX} are allowed",
+            field="labels",
+            limit=limits.CONFIG_LABELS_MAX,
+        )
+    for name, value in labels.items():
+        check_text("label", name, limits.METADATA_KEY_BYTES_MAX)
+        check_text("label", value, limits.METADATA_VALUE_BYTES_MAX)
+
+
+def _checked_audience(audience: pb.ConfigAudience) -> pb.ConfigAudience:
+    most = limits.CONFIG_AUDIENCE_MAX
+    if len(audience.names) + len(audience.zones) + len(audience.labels) > most:
+        raise LimitExceededError(
+            f"an audience has at most {most} names, zones and labels", field="audience", limit=most
+        )
+    if audience.percent > 100:
+        raise InvalidArgumentError(
+            f"{audience.percent} %: an audience is 1 to 100 in a hundred", field="audience"
+        )
+    for text in (*audience.names, *audience.zones, *audience.labels, *audience.labels.values()):
+        check_text("audience", text, limits.METADATA_KEY_BYTES_MAX)
+    checked = pb.ConfigAudience()
+    checked.CopyFrom(audience)
+    if audience.percent == 100:
+        # All of these: there is one way to write it, so that what says the same is the same.
+        checked.percent = 0
+    if not checked.ByteSize():
+        raise InvalidArgumentError(
+            "an audience without names, zones, labels or a share below 100 % is everybody: "
+            "publish without one",
+            field="audience",
+        )
+    return checked
