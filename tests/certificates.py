@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Sequence
 from pathlib import Path
 
-from ssgovern.node.tls.certificates import Made, issue, make_ca, write_made
+from ssgovern.node.tls.certificates import CertifiedKey, issue, make_ca, write_pem
 from ssgovern.transport.tls import Trust
 from ssgovern.transport.tls_context import OwnCertificate, dialling_context, listening_context
 
@@ -20,10 +20,10 @@ def now() -> datetime.datetime:
     return datetime.datetime.now(datetime.UTC)
 
 
-_CAS: dict[str, Made] = {}
+_CAS: dict[str, CertifiedKey] = {}
 
 
-def ca(name: str = "test CA") -> Made:
+def ca(name: str = "test CA") -> CertifiedKey:
     if name not in _CAS:
         _CAS[name] = make_ca(name, now())
     return _CAS[name]
@@ -32,13 +32,13 @@ def ca(name: str = "test CA") -> Made:
 @functools.cache
 def node_certificate(
     authority: str = "test CA", hosts: Sequence[str] = HERE, *, expired: bool = False
-) -> Made:
+) -> CertifiedKey:
     when = LONG_AGO if expired else now()
     return issue(ca(authority), "node", hosts, when, server=True, days=1)
 
 
 @functools.cache
-def client_certificate(authority: str = "test CA") -> Made:
+def client_certificate(authority: str = "test CA") -> CertifiedKey:
     return issue(ca(authority), "client", (), now(), server=False, days=1)
 
 
@@ -53,12 +53,12 @@ class Papers:
         self.cert, self.key = self._write("node", node_certificate(authority))
         self.client_cert, self.client_key = self._write("client", client_certificate(authority))
 
-    def _write(self, name: str, made: Made) -> tuple[Path, Path]:
+    def _write(self, name: str, made: CertifiedKey) -> tuple[Path, Path]:
         cert, key = self.directory / f"{name}.pem", self.directory / f"{name}.key"
-        write_made(made, cert, key)
+        write_pem(made, cert, key)
         return cert, key
 
-    def replace(self, made: Made) -> None:
+    def replace(self, made: CertifiedKey) -> None:
         """Let the node have another certificate."""
         self.key.write_bytes(made.key)
         self.cert.write_bytes(made.cert)

@@ -344,4 +344,4 @@ def test_the_ears_are_where_the_cores_are_asked() -> None:
         assert checker.ledger.shards[SHARD].position == LogPosition(1, 1)
         assert checker.counts["election"] == 1
         assert checker.watches["n1"].term == 5
-        assert checker.watches["n1"].judge._heard.keys() == {ME}
+        assert checker.watches["n1"].judge._last_seen.keys() == {ME}

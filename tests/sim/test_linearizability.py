@@ -7,12 +7,12 @@ import random
 
 import pytest
 
-from ssgovern.sim.judges.linearizability import Judgement, Operation, Verdict, judge
+from ssgovern.sim.judges.linearizability import Judgement, TimedOperation, Verdict, judge
 
 State = int
 Request = tuple[str, int]
 Answer = int
-Op = Operation[Request, Answer]
+Op = TimedOperation[Request, Answer]
 
 
 def register_model(state: State, request: Request, answer: Answer | None) -> State | None:
@@ -28,7 +28,7 @@ def register_model(state: State, request: Request, answer: Answer | None) -> Sta
 def op(
     client: str, invoked: float, returned: float, request: Request, answer: Answer | None = 0
 ) -> Op:
-    return Operation(client, invoked, returned, request, answer)
+    return TimedOperation(client, invoked, returned, request, answer)
 
 
 def judged(*history: Op, steps_max: int = 100_000) -> Judgement:

@@ -106,16 +106,16 @@ def test_replaced_files_are_taken_up_when_they_are_the_same_twice(papers: Papers
     first = tls.material
     made = another()
     papers.cert.write_bytes(made.cert)
-    tls.look()
+    tls.poll()
     papers.key.write_bytes(made.key)
-    tls.look()
+    tls.poll()
     assert tls.material is first
     assert tls.reloads_failed == 0
-    tls.look()
+    tls.poll()
     assert tls.reloads == 1
     assert tls.material.facts.subject == "CN=renewed"
     assert tls.listener._context() is tls.material.listening
-    tls.look()
+    tls.poll()
     assert tls.reloads == 1
 
 
@@ -129,14 +129,14 @@ def test_files_that_cannot_be_used_change_nothing_and_are_told_of(
     papers.cert.write_bytes(made.cert)
     with caplog.at_level(logging.ERROR, "ssgovern.tls"):
         for _ in range(4):
-            tls.look()
+            tls.poll()
     assert tls.material is first
     assert (tls.reloads, tls.reloads_failed) == (0, 1)
     (told,) = caplog.messages
     assert "this is not the key of the certificate" in told
     papers.key.write_bytes(made.key)
-    tls.look()
-    tls.look()
+    tls.poll()
+    tls.poll()
     assert (tls.reloads, tls.reloads_failed) == (1, 1)
 
 
@@ -149,11 +149,11 @@ def test_a_new_certificate_that_is_not_valid_yet_is_taken_up_when_it_is(
     later = now() + datetime.timedelta(hours=12)
     papers.replace(issue(ca(), "renewed", HERE, later, server=True, days=90))
     for _ in range(5):
-        tls.look()
+        tls.poll()
     assert (tls.reloads, tls.reloads_failed) == (0, 1)
     assert caplog.text.count("not valid before") == 1
     clock.ms += DAY_MS * 3 // 4
-    tls.look()
+    tls.poll()
     assert (tls.reloads, tls.reloads_failed) == (1, 1)
     assert "renewed" in tls.material.facts.subject
 
@@ -167,8 +167,8 @@ def test_the_end_of_a_certificate_is_told_in_time_once_a_day(
     tls = opened(papers, clock=clock)
     for days, told in ((0, 0), (85, 0), (2, 1), (0.5, 1), (0.6, 2), (20, 3)):
         clock.ms += int(days * DAY_MS)
-        tls.look()
-        tls.look()
+        tls.poll()
+        tls.poll()
         assert len(caplog.messages) == told, days
     assert " ends at " in caplog.messages[0]
     assert " ended at " in caplog.messages[2]
@@ -218,5 +218,5 @@ def test_files_without_certificates_are_named(tmp_path: Path) -> None:
     with pytest.raises(InvalidArgumentError, match=r"x\.pem: cannot be read"):
         read_certificates(str(file))
     file.write_text("nothing")
-    with pytest.raises(InvalidArgumentError, match=r"x\.pem: holds no certificate"):
+    with pytest.raises(InvalidArgumentError, match=r"x\.pem: contains no valid PEM"):
         read_certificates(str(file))

@@ -1,4 +1,4 @@
-"""`tls`: certificates for trying things out, and what is in those one has."""
+"""`tls`: generate test certificates, and inspect certificates."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.node.tls.certificates import (
     CA_DAYS,
     LEAF_DAYS,
-    Facts,
-    Made,
+    CertificateFields,
+    CertifiedKey,
     issue,
     make_ca,
     read_certificates,
-    write_made,
+    write_pem,
 )
 
 _INIT_HELP = """\b
@@ -28,9 +28,9 @@ Examples:
   ss-govern server --tls-cert tls/node-1.pem --tls-key tls/node-1.key --tls-ca tls/ca.pem
   ss-govern services --tls-ca tls/ca.pem
 \b
-Not for production: whoever reads DIR can be any node. There, have the certificates made by the
-CA you have (docs/tls.md says what has to be in them). Run again with the same DIR, it makes
-more certificates of the same CA.
+Not for production: anyone who can read DIR can impersonate any node. In production, use your
+own CA (docs/tls.md lists the requirements). Run it again with the same DIR to issue
+more certificates from the same CA.
 """
 
 
@@ -49,19 +49,24 @@ Examples:
 
 @click.group(epilog=_HELP)
 def tls() -> None:
-    """Make certificates for trying TLS out, and look into certificates."""
+    """Generate test certificates, and inspect certificates."""
 
 
 @tls.command(epilog=_INIT_HELP)
 @click.option(
-    "--out", type=click.Path(path_type=Path), default=Path("tls"), show_default=True, metavar="DIR"
+    "--out",
+    type=click.Path(path_type=Path),
+    default=Path("tls"),
+    show_default=True,
+    metavar="DIR",
+    help="Directory for the certificates and keys.",
 )
 @click.option(
     "--hosts",
     multiple=True,
     default=("localhost,127.0.0.1,::1",),
     metavar="HOST,...",
-    help="Names and addresses of one node; once for each node.  [default: this machine's own]",
+    help="Names and addresses of one node; repeat for each node.  [default: localhost]",
 )
 @click.option(
     "--days",
@@ -70,9 +75,9 @@ def tls() -> None:
     show_default=True,
     help="How long the certificates of nodes and of the client are valid.",
 )
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # noqa: ARG001
-    """Make a CA, a certificate for each node and one for a client. Not for production."""
+    """Generate a CA, a certificate for each node and one for a client. Not for production."""
     now = datetime.datetime.now(datetime.UTC)
     made: list[Path] = []
     try:
@@ -82,7 +87,9 @@ def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # n
         for names in hosts:
             each = [host.strip() for host in names.split(",") if host.strip()]
             if not each:
-                raise InvalidArgumentError(f"--hosts {names!r}: names no host", field="hosts")
+                raise InvalidArgumentError(
+                    f"--hosts {names!r}: expected at least one host", field="hosts"
+                )
             while (out / f"node-{number}.pem").exists() or (out / f"node-{number}.key").exists():
                 number += 1
             node = issue(authority, f"node {number}", each, now, server=True, days=days)
@@ -95,31 +102,33 @@ def init(out: Path, hosts: tuple[str, ...], days: int, debug: bool) -> int:  # n
         raise ConfigError(f"cannot write {place}: {error.strerror or error}") from None
     for path in made:
         click.echo(f"{path}   and its key, {path.with_suffix('.key')}")
-    click.echo("for trying things out: whoever reads this directory can be any node", err=True)
+    click.echo(
+        "for testing only: anyone who can read this directory can impersonate any node", err=True
+    )
     return EXIT_OK
 
 
-def _authority(out: Path, now: datetime.datetime, made: list[Path]) -> Made:
+def _authority(out: Path, now: datetime.datetime, made: list[Path]) -> CertifiedKey:
     cert, key = out / "ca.pem", out / "ca.key"
     if cert.exists() and key.exists():
-        return Made(cert.read_bytes(), key.read_bytes())
+        return CertifiedKey(cert.read_bytes(), key.read_bytes())
     authority = make_ca("ss-govern test CA", now)
     made.append(_write(out, "ca", authority))
     return authority
 
 
-def _write(out: Path, name: str, made: Made) -> Path:
+def _write(out: Path, name: str, made: CertifiedKey) -> Path:
     cert = out / f"{name}.pem"
-    write_made(made, cert, out / f"{name}.key")
+    write_pem(made, cert, out / f"{name}.key")
     return cert
 
 
 @tls.command(epilog=_SHOW_HELP)
 @click.argument("files", nargs=-1, required=True, metavar="FILE...")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def show(files: tuple[str, ...], as_json: bool, debug: bool) -> int:  # noqa: ARG001
-    """Show what certificates say: for whom, by whom, how long."""
+    """Show the subject, hosts, issuer and validity of certificates."""
     now = datetime.datetime.now(datetime.UTC)
     found = [(path, facts) for path in files for facts in read_certificates(path)]
     if as_json:
@@ -132,7 +141,7 @@ def show(files: tuple[str, ...], as_json: bool, debug: bool) -> int:  # noqa: AR
     return EXIT_OK
 
 
-def _as_json(path: str, facts: Facts) -> dict[str, object]:
+def _as_json(path: str, facts: CertificateFields) -> dict[str, object]:
     return {
         "file": path,
         "subject": facts.subject,
@@ -146,7 +155,7 @@ def _as_json(path: str, facts: Facts) -> dict[str, object]:
     }
 
 
-def _as_facts(path: str, facts: Facts, now: datetime.datetime) -> dict[str, str | Cell]:
+def _as_facts(path: str, facts: CertificateFields, now: datetime.datetime) -> dict[str, str | Cell]:
     days = (facts.not_after - now).days
     left = f"{days} days left" if facts.not_after > now else "EXPIRED"
     if facts.not_before > now:

@@ -1,8 +1,8 @@
-"""Certificates: what is in one, and a CA of one's own for trying things out.
+"""Parses X.509 certificates, and generates a test CA and certificates signed by it.
 
-Knows X.509 and no socket, no configuration and no clock: the time is handed in. Invariants: what
-is made is strictly valid (RFC 5280: key usages, key identifiers, names), ECDSA over P-256; the
-key of the CA can sign no other CA; keys are written unencrypted, readable by their owner alone.
+Uses no socket, configuration or clock: the caller passes the time. Invariants: generated
+certificates are strictly valid (RFC 5280: key usages, key identifiers, names) and use ECDSA over
+P-256; the CA cannot sign another CA; keys are written unencrypted, readable only by their owner.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from ssgovern.errors import InvalidArgumentError
 
 CA_DAYS = 3650
 LEAF_DAYS = 397
-"""What clients of all kinds accept at most."""
+"""The longest validity that all common clients accept."""
 _SKEW = datetime.timedelta(minutes=10)
-"""Clocks of other machines may be behind."""
+"""Certificates are backdated by this much, because other machines' clocks may be behind."""
 
 
-class Facts(NamedTuple):
-    """What one certificate says."""
+class CertificateFields(NamedTuple):
+    """The parsed fields of one certificate."""
 
     subject: str
     issuer: str
     names: tuple[str, ...]
-    """Hosts and addresses it is for."""
+    """Subject alternative names: host names and IP addresses."""
     not_before: datetime.datetime
     not_after: datetime.datetime
     is_ca: bool
@@ -44,7 +44,7 @@ class Facts(NamedTuple):
     pem: str
 
 
-class Made(NamedTuple):
+class CertifiedKey(NamedTuple):
     """A certificate and its key, in PEM form."""
 
     cert: bytes
@@ -54,8 +54,8 @@ class Made(NamedTuple):
 # --- reading -------------------------------------------------------------------------------
 
 
-def read_certificates(path: str) -> list[Facts]:
-    """Return what the certificates of a file say, in their order. Raises InvalidArgumentError."""
+def read_certificates(path: str) -> list[CertificateFields]:
+    """Parse all certificates in a PEM file, in order. Raises InvalidArgumentError."""
     try:
         text = Path(path).read_bytes()
     except OSError as error:
@@ -63,17 +63,15 @@ def read_certificates(path: str) -> list[Facts]:
     return parse_certificates(text, path)
 
 
-def parse_certificates(text: bytes, source: str) -> list[Facts]:
-    """Return what certificates in PEM form say. Raises InvalidArgumentError."""
+def parse_certificates(text: bytes, source: str) -> list[CertificateFields]:
+    """Parse PEM certificates. Raises InvalidArgumentError."""
     try:
         return [_facts(each) for each in x509.load_pem_x509_certificates(text)]
     except ValueError:
-        raise InvalidArgumentError(
-            f"{source}: holds no certificate in PEM form that can be understood"
-        ) from None
+        raise InvalidArgumentError(f"{source}: contains no valid PEM certificate") from None
 
 
-def _facts(certificate: x509.Certificate) -> Facts:
+def _facts(certificate: x509.Certificate) -> CertificateFields:
     extensions = certificate.extensions
     names: list[str] = []
     usages: list[str] = []
@@ -91,7 +89,7 @@ def _facts(certificate: x509.Certificate) -> Facts:
             usages += [known.get(usage, usage.dotted_string) for usage in value]
         elif isinstance(value, x509.BasicConstraints):
             is_ca = value.ca
-    return Facts(
+    return CertificateFields(
         certificate.subject.rfc4514_string(),
         certificate.issuer.rfc4514_string(),
         tuple(names),
@@ -104,11 +102,11 @@ def _facts(certificate: x509.Certificate) -> Facts:
     )
 
 
-# --- making --------------------------------------------------------------------------------
+# --- generating ----------------------------------------------------------------------------
 
 
-def make_ca(name: str, now: datetime.datetime, days: int = CA_DAYS) -> Made:
-    """Return a CA that may sign certificates, and no other CA."""
+def make_ca(name: str, now: datetime.datetime, days: int = CA_DAYS) -> CertifiedKey:
+    """Generate a CA that can sign only leaf certificates."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = _name(name)
     builder = _builder(subject, subject, key.public_key(), now, now + datetime.timedelta(days=days))
@@ -120,25 +118,26 @@ def make_ca(name: str, now: datetime.datetime, days: int = CA_DAYS) -> Made:
         )
         .sign(key, hashes.SHA256())
     )
-    return _made(certificate, key)
+    return _to_pem(certificate, key)
 
 
 def issue(
-    ca: Made,
+    ca: CertifiedKey,
     name: str,
     hosts: Sequence[str],
     now: datetime.datetime,
     *,
     server: bool,
     days: int = LEAF_DAYS,
-) -> Made:
-    """Return a certificate that a CA of `make_ca` signed, for a client or, with hosts, a node.
+) -> CertifiedKey:
+    """Issue a client or node certificate, signed by a CA from `make_ca`.
 
-    A node's is for both directions: nodes dial each other. Raises InvalidArgumentError.
+    A node certificate also permits client authentication, because nodes dial each other. Raises
+    InvalidArgumentError.
     """
     ca_cert = x509.load_pem_x509_certificate(ca.cert)
     ca_key = serialization.load_pem_private_key(ca.key, None)
-    assert isinstance(ca_key, ec.EllipticCurvePrivateKey), "made by make_ca"
+    assert isinstance(ca_key, ec.EllipticCurvePrivateKey), "make_ca generates EC keys"
     key = ec.generate_private_key(ec.SECP256R1())
     ends = min(now + datetime.timedelta(days=days), ca_cert.not_valid_after_utc)
     usages = [ExtendedKeyUsageOID.CLIENT_AUTH]
@@ -160,11 +159,11 @@ def issue(
         builder = builder.add_extension(
             x509.SubjectAlternativeName([_general_name(host) for host in hosts]), critical=False
         )
-    return _made(builder.sign(ca_key, hashes.SHA256()), key)
+    return _to_pem(builder.sign(ca_key, hashes.SHA256()), key)
 
 
-def write_made(made: Made, cert: Path, key: Path) -> None:
-    """Write both files. Raises OSError, FileExistsError among them: nothing is overwritten."""
+def write_pem(made: CertifiedKey, cert: Path, key: Path) -> None:
+    """Write the certificate and key files. Raises OSError (FileExistsError if one exists)."""
     for path, text, mode in ((key, made.key, 0o600), (cert, made.cert, 0o644)):
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
         with os.fdopen(descriptor, "wb") as file:
@@ -201,7 +200,7 @@ def _general_name(host: str) -> x509.GeneralName:
         return x509.IPAddress(ipaddress.ip_address(host.strip("[]")))
     except ValueError:
         pass
-    # A resolver knows the dot at the end of a name, a certificate does not (RFC 5280).
+    # A trailing dot is valid in DNS but not in a certificate (RFC 5280).
     host = host.removesuffix(".")
     labels = host.removeprefix("*.").split(".")
     if not all(
@@ -226,8 +225,8 @@ def _key_usage(*, signs_certificates: bool) -> x509.KeyUsage:
     )
 
 
-def _made(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> Made:
-    return Made(
+def _to_pem(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> CertifiedKey:
+    return CertifiedKey(
         certificate.public_bytes(serialization.Encoding.PEM),
         key.private_bytes(
             serialization.Encoding.PEM,

@@ -1,10 +1,9 @@
-"""TLS of a node: its certificate on all its ports, and what it demands of others.
+"""A node's TLS contexts: the certificate for all its ports, and how it verifies peers.
 
-Reads files and makes contexts of them; connections are the transport's. Files are looked at
-every `TLS_LOOK_MS`: connections made after a change have what is new, those there were keep what
-they have. Invariants: listeners and diallers always have contexts from one and the same reading;
-files that cannot be used change nothing, but are told of; the node itself is recognised by its
-key, whatever name it is dialled by.
+Builds contexts from files; the transport owns the connections. The files are polled for changes,
+which affect only new connections. Invariants: listeners and diallers always use contexts from the
+same load; unusable files are logged and ignored; the node recognises itself by its key, under any
+host name.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model.hosts import folded
 from ssgovern.node.config.keys import TlsConfig
 from ssgovern.node.config.topology import is_any, is_loopback
-from ssgovern.node.tls.certificates import Facts, read_certificates
+from ssgovern.node.tls.certificates import CertificateFields, read_certificates
 from ssgovern.transport.tls import TlsListener, Trust
 from ssgovern.transport.tls_context import (
     Marks,
@@ -34,7 +33,7 @@ from ssgovern.transport.tls_context import (
 
 log = logging.getLogger("ssgovern.tls")
 
-_DEMANDS = {
+_VERIFY_MODES = {
     "none": ssl.CERT_NONE,
     "optional": ssl.CERT_OPTIONAL,
     "required": ssl.CERT_REQUIRED,
@@ -43,12 +42,12 @@ _DEMANDS = {
 
 @dataclass(frozen=True, slots=True)
 class Material:
-    """All that one reading of the files gave."""
+    """The TLS contexts and the certificate from one load of the files."""
 
     listening: ssl.SSLContext
     dialling: ssl.SSLContext
     myself: ssl.SSLContext
-    facts: Facts
+    facts: CertificateFields
 
 
 def read_material(config: TlsConfig, wall_ms: int) -> Material:
@@ -56,15 +55,15 @@ def read_material(config: TlsConfig, wall_ms: int) -> Material:
 
     Raises InvalidArgumentError, whose `field` is the key of `[tls]` at fault.
     """
-    shown = OwnCertificate(config.cert, config.key)
+    own = OwnCertificate(config.cert, config.key)
     ca = config.ca or None
-    listening = listening_context(shown, ca, _DEMANDS[config.client_auth])
+    listening = listening_context(own, ca, _VERIFY_MODES[config.client_auth])
     facts = read_certificates(config.cert)[0]
     now = datetime.datetime.fromtimestamp(wall_ms / 1000.0, datetime.UTC)
     if facts.not_after <= now:
         raise InvalidArgumentError(
-            f"{config.cert}: the certificate expired at {facts.not_after:%Y-%m-%d %H:%M} UTC:"
-            " have a new one made and put it there",
+            f"{config.cert}: the certificate expired at {facts.not_after:%Y-%m-%d %H:%M} UTC: "
+            "replace it with a new one",
             field="cert",
         )
     if facts.not_before > now:
@@ -75,22 +74,22 @@ def read_material(config: TlsConfig, wall_ms: int) -> Material:
         )
     if facts.usages and "server" not in facts.usages:
         raise InvalidArgumentError(
-            f"{config.cert}: the certificate may not be used by a server: have one made with the"
+            f"{config.cert}: the certificate may not be used by a server: issue one with the"
             " extended key usages serverAuth and clientAuth",
             field="cert",
         )
     if config.client_auth != "none" and facts.usages and "client" not in facts.usages:
         raise InvalidArgumentError(
-            f"{config.cert}: the certificate may not be used by a client, and a node is one of"
-            " others and of itself, which ask for one (tls.client_auth): have one made with the"
-            " extended key usages serverAuth and clientAuth",
+            f"{config.cert}: the certificate may not be used by a client, but with "
+            "tls.client_auth a node presents it when it connects to itself or to other nodes: "
+            "issue one with the extended key usages serverAuth and clientAuth",
             field="cert",
         )
-    return Material(listening, dialling_context(ca, shown), pinned_context(facts.pem, shown), facts)
+    return Material(listening, dialling_context(ca, own), pinned_context(facts.pem, own), facts)
 
 
 class NodeTls:
-    """The TLS of one node: a dialler, and owner of the listener of all ports."""
+    """A node's TLS state: acts as its dialler and owns the listener shared by all ports."""
 
     def __init__(self, config: TlsConfig, wall_ms: Callable[[], int]) -> None:
         """Read the files. Raises ConfigError."""
@@ -100,14 +99,14 @@ class NodeTls:
         self._marks: Marks = marks_of(self._paths)
         self._seen = self._marks
         self._fault = ""
-        """Why the changed files are not used, as it was told."""
+        """The last reload error, kept so that it is logged only once."""
         try:
             self.material = read_material(config, wall_ms())
         except InvalidArgumentError as error:
             raise ConfigError(f"tls.{error.fields.get('field', 'cert')}: {error.message}") from None
         self.listener = TlsListener(
             lambda: self.material.listening,
-            # Where clients may show one, nodes must.
+            # Peers must present a certificate even if it is optional for clients.
             peers_show_certificates=config.client_auth != "none",
         )
         self.reloads = 0
@@ -121,46 +120,49 @@ class NodeTls:
         return f"<NodeTls {self._config.cert} until {self.material.facts.not_after:%Y-%m-%d}>"
 
     def set_here(self, port: int, hosts: Iterable[str]) -> None:
-        """Take where this node itself listens."""
+        """Record this node's own listen port and hosts."""
         self._port, self._hosts = port, tuple(map(folded, hosts))
 
     def trust(self, host: str, port: int) -> Trust:
-        """Return what is demanded of who listens there (`transport.tls.TlsDialler`)."""
+        """Return how to verify the server at an address (`transport.tls.TlsDialler`)."""
         hosts = self._hosts
         near = is_loopback(host) and any(is_any(each) or is_loopback(each) for each in hosts)
         if port == self._port and (near or folded(host) in hosts):
             return Trust(self.material.myself, host)
         return Trust(self.material.dialling, host)
 
-    # --- looking after the files -----------------------------------------------------------
+    # --- reloading -------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Look at the files from now on, until `stop`."""
-        self.look()
+        """Poll the files until `stop` is called."""
+        self.poll()
         loop = asyncio.get_running_loop()
         self._timer = loop.call_later(limits.TLS_LOOK_MS / 1000.0, self.start)
 
     def stop(self) -> None:
-        """Leave the files alone, and drop who has not got through the handshake."""
+        """Stop polling, and close connections that have not completed the handshake."""
         if self._timer is not None:
             self._timer.cancel()
         self.listener.stop()
 
-    def look(self) -> None:
-        """Look once. Files that changed are read when a second look finds them the same:
-        certificate and key are never replaced in one moment."""
+    def poll(self) -> None:
+        """Check the files for changes.
+
+        Reloads only after two polls see the same change, because the certificate and the key are
+        not replaced atomically.
+        """
         marks = marks_of(self._paths)
         if marks != self._seen:
             self._seen, self._fault = marks, ""
         elif marks != self._marks:
             self._reload(marks)
-        self._tell_of_expiry()
+        self._warn_of_expiry()
 
     def _reload(self, marks: Marks) -> None:
         try:
             self.material = read_material(self._config, self._wall_ms())
         except InvalidArgumentError as error:
-            # They are read again with each look: what is not valid yet will be.
+            # Retried on every poll: a certificate that is not valid yet becomes valid later.
             if error.message != self._fault:
                 self._fault = error.message
                 self.reloads_failed += 1
@@ -172,21 +174,22 @@ class NodeTls:
         facts = self.material.facts
         log.info("new certificate: %s, until %s", facts.subject, facts.not_after)
 
-    def _tell_of_expiry(self) -> None:
+    def _warn_of_expiry(self) -> None:
         now_ms = self._wall_ms()
         facts = self.material.facts
         left_ms = facts.not_after.timestamp() * 1000.0 - now_ms
-        # Those that live for hours only are renewed when a third of that is left, or a half.
+        # Short-lived certificates are renewed with a third or half of their lifetime left, so warn
+        # only in the last quarter.
         life = facts.not_after - facts.not_before
-        told_ms = min(limits.TLS_EXPIRY_TOLD_DAYS * 86_400.0, life.total_seconds() / 4) * 1000.0
-        if left_ms > told_ms:
+        warn_ms = min(limits.TLS_EXPIRY_TOLD_DAYS * 86_400.0, life.total_seconds() / 4) * 1000.0
+        if left_ms > warn_ms:
             return
         if self._warned_ms and now_ms - self._warned_ms < limits.TLS_EXPIRY_TOLD_MS:
             return
         self._warned_ms = now_ms
         verb = "ends" if left_ms > 0 else "ended"
         log.warning(
-            "the certificate in %s %s at %s: put a new one there, no restart is needed",
+            "the certificate in %s %s at %s: replace the file; no restart is needed",
             self._config.cert,
             verb,
             facts.not_after,

@@ -13,7 +13,7 @@ from ssgovern.model import ServiceKey, shard_of
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import Stage, key_of
 from ssgovern.sim.judges.followers import check_list
-from ssgovern.sim.judges.histories import Answer, Call, Histories, Request
+from ssgovern.sim.judges.histories import Answer, Histories, RecordedCall, Request
 from ssgovern.sim.single.scenario import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.channel import Channel
@@ -178,7 +178,7 @@ class Recorder(RawClient):
         if request.kind != "get":
             self._note_write()
 
-    def _note_error(self, call: Call, error: SsGovernError) -> None:
+    def _note_error(self, call: RecordedCall, error: SsGovernError) -> None:
         if error.code is ErrorCode.NOT_FOUND:
             self._histories.answered(call, answer=False)
         elif error.code in _NOTHING_DONE:

@@ -23,7 +23,13 @@ from ssgovern.node.node import Node
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sim.judges.claims import Claims
 from ssgovern.sim.judges.delivery import check_delivered
-from ssgovern.sim.judges.followers import Follower, check_list, check_listing, check_read, told_of
+from ssgovern.sim.judges.followers import (
+    SubscriptionJudge,
+    check_list,
+    check_listing,
+    check_read,
+    views_of,
+)
 from ssgovern.sim.single.scenario import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 
@@ -132,7 +138,7 @@ class Life:
         self.registrations: dict[tuple[ServiceKey, str], Registration] = {}
         self.acknowledged: dict[ServiceKey, tuple[int, int]] = {}
         """By service what a list that is read from now on must at least show: losses, revision."""
-        self.subscriptions: list[tuple[Subscription | PrefixSubscription, Follower]] = []
+        self.subscriptions: list[tuple[Subscription | PrefixSubscription, SubscriptionJudge]] = []
         self.successes_in_calm = 0
         self._counter = 0
 
@@ -428,7 +434,7 @@ class Life:
         while True:
             key = key_of(self._service())
             subscription = self.registry.subscribe(key.service)
-            follower = Follower(self.checker, self.plan.name)
+            follower = SubscriptionJudge(self.checker, self.plan.name)
             floor = self.acknowledged.get(key)
             opened = await self._attempt(subscription.open())
             if isinstance(opened, SsGovernError):
@@ -444,7 +450,7 @@ class Life:
         while True:
             prefix = self.rng.choice(["", "orders", self._service()])
             subscription = self.registry.subscribe_prefix(prefix)
-            follower = Follower(self.checker, self.plan.name)
+            follower = SubscriptionJudge(self.checker, self.plan.name)
             floors = {
                 key: floor
                 for key, floor in self.acknowledged.items()
@@ -457,12 +463,12 @@ class Life:
             for key, floor in floors.items() if subscription.is_current else ():
                 listed = subscription.instances(key.service)
                 check_read(self.checker, self.plan.name, key, floor, listed)
-            for key, (position, instances) in told_of(subscription).items():
+            for key, (position, instances) in views_of(subscription).items():
                 follower.begin(key, position, instances)
             await self._follow(subscription, follower)
 
     async def _follow(
-        self, subscription: Subscription | PrefixSubscription, follower: Follower
+        self, subscription: Subscription | PrefixSubscription, follower: SubscriptionJudge
     ) -> None:
         loop = asyncio.get_running_loop()
         self.subscriptions.append((subscription, follower))
@@ -476,7 +482,7 @@ class Life:
                 change = None
             if change is not None:
                 follower.change(change)
-            for key, (position, instances) in told_of(subscription).items():
+            for key, (position, instances) in views_of(subscription).items():
                 listed = {instance.id: instance for instance in instances}
                 check_list(self.checker, self.plan.name, key, position.revision, listed)
             if slowness_s and self.stage.is_writing:

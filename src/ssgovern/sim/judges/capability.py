@@ -1,44 +1,34 @@
-"""How the simulator uses and judges a capability: what one brings for it.
+"""The interface through which a capability plugs into the simulator.
 
-Its clients live among all others and their faults; its ledger reads its entries a second time and
-differently, and says what a node holds that is not what they amount to.
+Its clients run alongside all other clients, under the same faults. Its ledger is an independent
+interpretation of its log entries, and reports where a node's state differs.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from functools import cache
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern.capability import with_piece
-from ssgovern.registry.parts import Part
+from ssgovern.sim.judges.ledger import PartLedger
 
 if TYPE_CHECKING:
     from ssgovern.sim.clients.raw import RawClient
     from ssgovern.sim.single.scenario import ClientPlan
 
 
-class PartLedger(Protocol):
-    """What a capability's entries amount to in one shard."""
-
-    def apply(self, revision: int, body: bytes) -> None:
-        """Read the next entry."""
-
-    def faults(self, part: Part | None, revision: int) -> Iterator[str]:
-        """Yield what is wrong in a node that is at a revision; None: it has no such part."""
-
-
 class Judged(NamedTuple):
-    """What a capability brings."""
+    """A capability's ledger and clients for the simulator."""
 
     ledger: Callable[[], PartLedger]
     clients: Mapping[str, type[RawClient]]
-    """By their kinds."""
+    """Client classes by kind."""
     plans: Callable[[int], tuple[ClientPlan, ...]]
-    """Draws from a seed which of them live in a cluster."""
+    """Chooses the clients of a cluster run from its seed."""
 
 
 @cache
 def judged() -> Mapping[str, Judged]:
-    """Return what all capabilities bring, by their names."""
-    return {capability.name: brought for capability, brought in with_piece("simulated")}
+    """Return the simulator support of every capability, by capability name."""
+    return {capability.name: support for capability, support in with_piece("simulated")}

@@ -1,6 +1,6 @@
-"""What clients say of their doing, held against the log: true of one node and of a cluster.
+"""Checks the acknowledgements that clients received against the committed log.
 
-Keeps the ledger and the verdict. Knows no node: who observes those is a subclass.
+Holds the ledger and the list of violations. Subclasses add the checks that inspect nodes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class Claims:
-    """The judge of what clients were told. The first violation ends the run."""
+    """Checks the responses that clients received. The first violation ends the run."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -28,7 +28,7 @@ class Claims:
         self.lists_may_be_old = False
         """Lists of services may come from replicas."""
         self.promises = Promises(world, self.fail)
-        """What holders of leases were told."""
+        """The lifetimes promised to lease holders."""
         self._may_register: dict[tuple[ServiceKey, str, bytes], bool] = {}
 
     def fail(self, text: str) -> None:
@@ -42,9 +42,9 @@ class Claims:
             self.fail(text)
 
     def check_registered(self, record: log_pb2.Record, entry: LedgerEntry) -> None:
-        """D2: what a committed entry registers was asked for and not taken back.
+        """Check a committed entry.
 
-        S4: it ends no lease too early.
+        D2: a registration was requested and not deregistered since. S4: no lease ends early.
         """
         if record.HasField("session_ended"):
             self.promises.on_ended(record.session_ended.session_id)
@@ -59,17 +59,17 @@ class Claims:
             )
 
     def floor(self, key: ServiceKey) -> tuple[int, int]:
-        """Return what a request that begins now must at least see: losses so far, revision."""
+        """Return the lower bound for a request starting now: (log losses so far, revision)."""
         return self.ledger.losses, self.ledger.revision(key)
 
     def may_register(self, key: ServiceKey, name: str, session_id: bytes) -> None:
-        """A session asks for an instance to be registered."""
+        """Record that a session requested a registration."""
         self._may_register[key, name, session_id] = True
 
     def is_deregistered(
         self, key: ServiceKey, name: str, session_id: bytes, floor: tuple[int, int]
     ) -> int:
-        """A node acknowledged a removal; return its revision, 0 if the log may have lost it."""
+        """Check an acknowledged removal; return its revision, or 0 if the log may have lost it."""
         self._may_register[key, name, session_id] = False
         self.acknowledged += 1
         losses, revision = floor
@@ -85,7 +85,7 @@ class Claims:
     def is_committed(
         self, key: ServiceKey, name: str, revision: int, floor: tuple[int, int], kind: str
     ) -> None:
-        """A node acknowledged a write at a revision; `kind` is the name of its record."""
+        """Check that an acknowledged write is in the log; `kind` is its record type."""
         self.acknowledged += 1
         shard = shard_of(*key)
         for entry in self.ledger.entries_at(shard, revision):
@@ -101,13 +101,13 @@ class Claims:
             return
         if floor[0] == self.ledger.losses and revision <= floor[1]:
             self.fail(
-                f"R1: {key} {name} was acknowledged at {revision}; when it was asked for, "
-                f"{floor[1]} was committed"
+                f"R1: {key} {name} was acknowledged at {revision}, but {floor[1]} was committed "
+                "before the request"
             )
 
 
 def difference(wanted: object, found: object) -> str:
-    """Say in words how what was found is not what is right."""
+    """Describe how `found` differs from `wanted`."""
     if isinstance(wanted, dict) and isinstance(found, dict):
         missing = sorted(name for name in wanted if name not in found)
         extra = sorted(name for name in found if name not in wanted)
@@ -116,5 +116,5 @@ def difference(wanted: object, found: object) -> str:
             for name in sorted(wanted)
             if name in found and found[name] != wanted[name]
         ]
-        return f"missing {missing}, too much {extra}, different {other}"
+        return f"missing {missing}, unexpected {extra}, different {other}"
     return f"{found!r} instead of {wanted!r}"

@@ -1,6 +1,6 @@
-"""What must be true of clients once faults have ended and everybody has had time.
+"""Checks that clients converge once faults have stopped and the system has settled.
 
-One node or many: clients cannot tell, and neither can this.
+The checks see only clients and the ledger, so they hold for any number of nodes.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from ssgovern.sim.clients.lease_keeper import LeaseKeeper, may_still_live
 from ssgovern.sim.clients.raw import RawClient, RawWatcher
 from ssgovern.sim.clients.workload import Life, Stage
 from ssgovern.sim.judges.claims import Claims
-from ssgovern.sim.judges.followers import told_of
+from ssgovern.sim.judges.followers import views_of
 from ssgovern.sim.world.process import Process
 
 
@@ -23,9 +23,9 @@ def check_converged(
     clients: Sequence[Process],
     hold_s: float,
 ) -> None:
-    """Check every living client against the ledger; nothing is written any more.
+    """Check every live client against the ledger, after all writes have stopped.
 
-    `hold_s`: for so long protection may have held anyone.
+    `hold_s` is the longest time for which protection may delay an expiry.
     """
     living = [client for client in clients if client.alive]
     for client in living:
@@ -33,7 +33,7 @@ def check_converged(
         if client.name in raw:
             _check_raw(checker, raw[client.name])
         elif life is None or life.incarnation != client.incarnation:
-            checker.fail(f"L1: {client.name} did not get to its program")
+            checker.fail(f"L1: {client.name} never started its workload")
         else:
             _check_life(checker, stage, life)
     _check_owners(checker, stage, raw, living, hold_s)
@@ -42,20 +42,20 @@ def check_converged(
 def _check_life(checker: Claims, stage: Stage, life: Life) -> None:
     name = life.plan.name
     checker.expect(
-        life.successes_in_calm > 0, f"L1: {name}: nothing succeeded after all was healed"
+        life.successes_in_calm > 0, f"L1: {name}: nothing succeeded after the faults ended"
     )
     if not checker.ledger.losses and not life.plan.reuses_ids:
         _check_expected(checker, stage, life)
     for subscription, follower in life.subscriptions:
         checker.expect(subscription.is_current, f"W2: {name}: {subscription!r} is not current")
-        for key, (_, instances) in told_of(subscription).items():
+        for key, (_, instances) in views_of(subscription).items():
             _check_now(checker, name, key, {each.id: each for each in instances})
-        for key, listed in follower.told().items():
+        for key, listed in follower.received().items():
             _check_now(checker, f"{name}'s reader", key, dict(listed))
 
 
 def _check_expected(checker: Claims, stage: Stage, life: Life) -> None:
-    """D1: what was acknowledged to a client that lives is there."""
+    """D1: every registration acknowledged to a live client exists."""
     for (key, instance_id), wanted in life.expected.items():
         if wanted is None or (key, instance_id) in stage.touched:
             continue
@@ -81,13 +81,13 @@ def _check_raw(checker: Claims, client: RawClient) -> None:
             _check_now(checker, client.plan.name, key, dict(listed))
 
 
-def _check_now(checker: Claims, who: str, key: ServiceKey, listed: dict[str, object]) -> None:
-    """W2: everybody's list is what the log says now."""
+def _check_now(checker: Claims, client: str, key: ServiceKey, listed: dict[str, object]) -> None:
+    """W2: a client's list equals the current state of the log."""
     now = {
         name: owned.instance for name, owned in checker.ledger.shard(key).service(key).now.items()
     }
     if listed != now:
-        checker.fail(f"W2: {who} has {key} as {listed}, it is {now}")
+        checker.fail(f"W2: {client} has {key} as {listed}, it is {now}")
 
 
 def _check_owners(
@@ -97,7 +97,7 @@ def _check_owners(
     living: Sequence[Process],
     hold_s: float,
 ) -> None:
-    """S2: whose session is gone, or whose lease nobody renews, has no ephemeral instance."""
+    """S2: no ephemeral instance belongs to a dead session or an abandoned lease."""
     sessions: dict[bytes, str] = {}
     for client in living:
         if client.name in raw:

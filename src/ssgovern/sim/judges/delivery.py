@@ -1,23 +1,32 @@
-"""What is said to have arrived everywhere, held against what every subscriber can see.
+"""Checks a delivery reported as complete against each subscriber's actual view.
 
-Judges the moment in which one who waited hears that all live subscribers have applied a
-position. A subscriber counts if a node that was asked has it among its own, on a connection that
-is open at both ends, and if it takes its list for current: whoever knows that its list is old,
-or is not heard any more, was promised nothing.
+Runs when a waiting client learns that all live subscribers have applied a position. A subscriber
+counts only if a queried node lists it, its connection is open at both ends, and it considers its
+list current. Stale and disconnected subscribers are not covered by the guarantee.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from collections.abc import Iterable, Mapping
+from typing import Protocol
 
+from ssgovern.client.following.subscription import PrefixSubscription, Subscription
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.client.registry import Registry
 from ssgovern.node.node import Node
 from ssgovern.sim.judges.claims import Claims
+from ssgovern.sim.judges.followers import SubscriptionJudge
+from ssgovern.sim.world.runtime import SimRuntime
 
-if TYPE_CHECKING:
-    from ssgovern.sim.clients.workload import Life
+
+class SubscribingClient(Protocol):
+    """The parts of a simulated client that this check reads."""
+
+    runtime: SimRuntime
+    subscriptions: list[tuple[Subscription | PrefixSubscription, SubscriptionJudge]]
+
+    @property
+    def session_id(self) -> bytes: ...
 
 
 def check_delivered(
@@ -25,21 +34,21 @@ def check_delivered(
     registry: Registry,
     delivery: Delivery,
     nodes: Iterable[Node],
-    lives: dict[str, Life],
+    clients: Mapping[str, SubscribingClient],
 ) -> None:
-    """P1: of what is called complete every live subscriber has seen every change before it."""
+    """P1: after a complete delivery, every live subscriber has all changes up to its position."""
     if not delivery.complete or checker.ledger.losses:
         return
-    asked = registry._live_nodes()
-    by_session = {life.session_id: life for life in lives.values()}
+    queried = registry._live_nodes()
+    by_session = {client.session_id: client for client in clients.values()}
     for node in nodes:
-        if not node.listening or node._identity.node_id not in asked:
+        if not node.listening or node._identity.node_id not in queried:
             continue
         for subscriber in node.push.subscriptions.audience(delivery.key):
-            life = by_session.get(subscriber.who.session_id)
-            if life is None or not life.runtime.process.alive:
+            client = by_session.get(subscriber.who.session_id)
+            if client is None or not client.runtime.process.alive:
                 continue
-            for subscription, _ in life.subscriptions:
+            for subscription, _ in client.subscriptions:
                 watch = subscription._watch
                 view = None if watch is None else watch.views.get(delivery.key)
                 if watch is None or view is None or not watch.is_current:
@@ -53,6 +62,6 @@ def check_delivered(
                 )
                 checker.expect(
                     not missed,
-                    f"P1: all were said to have {delivery.key} at {delivery.position!r}, "
-                    f"{life.plan.name} has {view!r} from {node!r}",
+                    f"P1: delivery of {delivery.key} at {delivery.position!r} was reported "
+                    f"complete, but {client.runtime.process.name} has {view!r} from {node!r}",
                 )

@@ -1,8 +1,8 @@
-"""What recorded clients asked and were answered, service by service, and whether it fits together.
+"""Records client requests and responses per service, and checks them for linearizability.
 
-Pure, but for the clock it is handed. A service is a table from instance id to a number, which
-recorded clients keep in the weight of persistent instances: nothing but their own requests
-changes it, whatever becomes of their sessions.
+Pure, except for the injected clock. A service is modelled as a table from instance id to a number.
+Clients store the number as the weight of a persistent instance, so only their requests change it,
+even if their sessions expire.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from ssgovern.model import ServiceKey
-from ssgovern.sim.judges.linearizability import Judgement, Operation, Verdict, judge
+from ssgovern.sim.judges.linearizability import Judgement, TimedOperation, Verdict, judge
 
 Table = tuple[tuple[str, float], ...]
-"""Ids with their numbers, sorted: a state, and what a read answers."""
+"""Sorted (instance id, number) pairs: the model's state and the result of a read."""
 
 EMPTY: Table = ()
 
@@ -27,11 +27,11 @@ class Request(NamedTuple):
 
 
 Answer = bool | Table
-"""Of a read, the table; otherwise whether there was something to change."""
+"""For a read, the table; for a write, whether there was an instance to change."""
 
 
-class Call:
-    """One request under way. Ended once, by exactly one of its methods, or left open."""
+class RecordedCall:
+    """One recorded request. It is answered once, refused once, or left open."""
 
     def __init__(self, client: str, request: Request, invoked: float) -> None:
         self.client = client
@@ -46,18 +46,18 @@ class Call:
         self.returned = now
 
     def refused(self) -> None:
-        """It is certain that nothing was done."""
+        """Record that the request definitely had no effect."""
         self.had_no_effect = True
 
     @property
     def counts(self) -> bool:
-        """A read without an answer says nothing; a write without one may have been done."""
+        """Whether the call belongs in the history. Unanswered writes do: they may have applied."""
         if self.had_no_effect:
             return False
         return self.answer is not None or self.request.kind != "get"
 
-    def operation(self) -> Operation[Request, Answer]:
-        return Operation(self.client, self.invoked, self.returned, self.request, self.answer)
+    def operation(self) -> TimedOperation[Request, Answer]:
+        return TimedOperation(self.client, self.invoked, self.returned, self.request, self.answer)
 
 
 class Histories:
@@ -65,17 +65,17 @@ class Histories:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        self._calls: dict[ServiceKey, list[Call]] = {}
+        self._calls: dict[ServiceKey, list[RecordedCall]] = {}
 
     def __len__(self) -> int:
         return sum(len(calls) for calls in self._calls.values())
 
-    def begin(self, client: str, key: ServiceKey, request: Request) -> Call:
-        call = Call(client, request, self._now())
+    def begin(self, client: str, key: ServiceKey, request: Request) -> RecordedCall:
+        call = RecordedCall(client, request, self._now())
         self._calls.setdefault(key, []).append(call)
         return call
 
-    def answered(self, call: Call, *, answer: Answer) -> None:
+    def answered(self, call: RecordedCall, *, answer: Answer) -> None:
         call.answered(answer, self._now())
 
     def judge(self) -> dict[ServiceKey, Judgement]:
@@ -87,7 +87,7 @@ class Histories:
 
 
 def apply(state: Table, request: Request, answer: Answer | None) -> Table | None:
-    """Return the table after a request that was answered so; None if that answer is wrong."""
+    """Return the table after a request, or None if `answer` is impossible in this state."""
     if request.kind == "get":
         return state if answer in (None, state) else None
     table = dict(state)
@@ -109,7 +109,7 @@ def apply(state: Table, request: Request, answer: Answer | None) -> Table | None
 
 
 def describe(key: ServiceKey, judgement: Judgement) -> str:
-    """Say where a history stops making sense; empty if it does not."""
+    """Describe where a history stops being linearizable; empty if no violation was found."""
     if judgement.verdict is not Verdict.IMPOSSIBLE:
         return ""
     stuck = "; ".join(judgement.stuck[:6])

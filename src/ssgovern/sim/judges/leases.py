@@ -1,4 +1,4 @@
-"""What holders of leases were promised, held against the log. See `sim.clients.lease_keeper`."""
+"""Checks lease lifetimes against the log. See `sim.clients.lease_keeper`."""
 
 from __future__ import annotations
 
@@ -12,62 +12,62 @@ if TYPE_CHECKING:
     from ssgovern.sim.world.world import World
 
 _FAST_CLOCK = 1.03
-"""No clock is faster than that, nor slower than its inverse."""
+"""Upper bound on a simulated clock's rate; the lower bound is its inverse."""
 _LATE_S = 4.0
-"""Ticks, a request that arrives after its sender gave it up, an end on its way through the log."""
+"""Allowed expiry delay: covers ticks, requests that arrive late, and committing the expiry."""
 
 
 class Promises:
-    """S4: no lease ends before its time, and none long after it."""
+    """S4: a lease never expires early, and at most slightly late."""
 
     def __init__(self, world: World, fail: Callable[[str], None]) -> None:
         self._world = world
         self._fail = fail
         self._until: dict[bytes, float] = {}
-        """By lease: until when it was promised to live."""
-        self._asked: dict[bytes, tuple[float, float]] = {}
-        """By lease: when anything was last asked for it, and its time to live in seconds."""
+        """By lease id: the time until which it must stay alive."""
+        self._last_request: dict[bytes, tuple[float, float]] = {}
+        """By lease id: the time of its last request, and its TTL in seconds."""
 
     def asked(self, lease: Lease) -> None:
-        """Something is asked for a lease, or was until now: it may be heard any time."""
-        self._asked[lease.id] = self._world.now, lease.ttl_ms / 1000.0
+        """Record that a request for the lease is, or was until now, in flight."""
+        self._last_request[lease.id] = self._world.now, lease.ttl_ms / 1000.0
 
     def promised(self, lease: Lease, sent: float) -> None:
-        """What was asked for at a moment was answered: from then on it has its time to live."""
+        """Record an acknowledged request: the lease must live for its TTL from `sent`."""
         until = sent + lease.ttl_ms / 1000.0 / _FAST_CLOCK
         self._until[lease.id] = max(self._until.get(lease.id, 0.0), until)
 
     def taken_back(self, lease: Lease) -> None:
-        """Its holder gives it up."""
+        """Record that the holder released the lease."""
         self._until.pop(lease.id, None)
 
     def is_unknown(self, lease: Lease) -> None:
-        """A node said that there is no such lease, or nothing left of it."""
+        """Check that a lease reported as unknown or empty was due to expire."""
         until = self._until.pop(lease.id, 0.0)
         if self._world.now < until:
             self._fail(
                 f"S4: lease {lease.id.hex()[:8]} is unknown {until - self._world.now:.3f} s "
-                "before its time is over"
+                "before its TTL elapsed"
             )
 
     def on_ended(self, session_id: bytes) -> None:
-        """The end of a session, perhaps of a lease, was committed."""
+        """Check a committed session end: if the session is a lease, its TTL must have elapsed."""
         until = self._until.pop(session_id, 0.0)
         if self._world.now < until:
             self._fail(
                 f"S4: lease {session_id.hex()[:8]} ended {until - self._world.now:.3f} s "
-                "before its time is over"
+                "before its TTL elapsed"
             )
 
     def may_still_live(self, shard: ShardLedger, session_id: bytes, hold_s: float) -> bool:
-        """Tell whether what it keeps may be there although nothing is asked for it any more."""
-        asked = self._asked.get(session_id)
+        """Return whether a lease that is no longer renewed may still own instances."""
+        asked = self._last_request.get(session_id)
         if asked is None:
             return False
         since, ttl_s = asked
         for entry in reversed(shard.entries):
             if entry.record.HasField("epoch_started"):
-                # Whoever became primary then gave it all of its time again.
+                # A new primary restarts the full TTL.
                 since = max(since, entry.when)
                 break
         return self._world.now <= since + ttl_s * _FAST_CLOCK + hold_s + _LATE_S

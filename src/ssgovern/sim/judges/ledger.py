@@ -1,27 +1,44 @@
-"""What the log of a node amounts to, kept by an observer who forgets nothing.
+"""A reference model of the registry, built from every committed log entry.
 
-A second, deliberately plain reading of the log: it shares no code with `ssgovern.registry` beyond
-the messages, so that both would have to be wrong in the same way. It outlives every crash of the
-node, and knows the state of every service at every revision that ever was.
+Deliberately simple, and shares only the protobuf messages with `ssgovern.registry`, so a bug goes
+unnoticed only if both have it. It survives node crashes and keeps the state of every service at
+every revision.
 
-Invariant: `entries[i]` is the entry of revision `i + 1`; a service's `versions` rise in revision.
+Invariants: `entries[i]` has revision `i + 1`; a service's `versions` are in revision order.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cache
 from types import MappingProxyType
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from ssgovern import limits
+from ssgovern.capability import with_piece
 from ssgovern.model import SHARDS, Instance, LogPosition, ServiceKey, Status, shard_of
-from ssgovern.sim.judges.capability import PartLedger, judged
+from ssgovern.registry.parts import Part
 from ssgovern.wire.codec import instance_from_wire, key_from_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 
 NO_INSTANCES: Mapping[str, Instance] = MappingProxyType({})
+
+
+class PartLedger(Protocol):
+    """The expected state of one capability in one shard."""
+
+    def apply(self, revision: int, body: bytes) -> None:
+        """Apply the next committed entry."""
+
+    def faults(self, part: Part | None, revision: int) -> Iterator[str]:
+        """Yield each mismatch in a node's part at `revision`; `part` is None if it is missing."""
+
+
+@cache
+def _part_ledgers() -> Mapping[str, Callable[[], PartLedger]]:
+    return {capability.name: support.ledger for capability, support in with_piece("simulated")}
 
 
 class LedgerEntry(NamedTuple):
@@ -43,8 +60,8 @@ class Owned(NamedTuple):
 
 
 @dataclass(slots=True)
-class Decided:
-    """What operators decided of an id."""
+class OperatorDecisions:
+    """An operator's decisions for one instance id."""
 
     out: bool = False
     weight: float | None = None
@@ -60,7 +77,7 @@ class Decided:
         )
 
     def hidden(self, instance: Instance) -> tuple[object, ...]:
-        """Return what the instance says where it does not count: followers are told that, too."""
+        """Return the instance's own values that decisions mask; subscribers receive them too."""
         decides_metadata = self.pairs or self.removed
         return (
             None if self.weight is None else instance.weight,
@@ -70,13 +87,13 @@ class Decided:
 
 @dataclass(slots=True)
 class ServiceHistory:
-    """One service: what it is, and what it was at each revision that changed it."""
+    """A service's current state, and its state at each revision that changed it."""
 
     now: dict[str, Owned] = field(default_factory=dict)
-    """What followers are told, and whose word that is."""
+    """By id: the instance as subscribers see it, and the owner it comes from."""
     owners: dict[str, list[Owned]] = field(default_factory=dict)
-    """What each owner of an instance registered, oldest first."""
-    decided: dict[str, Decided] = field(default_factory=dict)
+    """By id: each owner's registration, oldest first."""
+    decided: dict[str, OperatorDecisions] = field(default_factory=dict)
     hidden: dict[str, tuple[object, ...]] = field(default_factory=dict)
     revisions: list[int] = field(default_factory=list)
     versions: list[Mapping[str, Instance]] = field(default_factory=list)
@@ -86,20 +103,20 @@ class ServiceHistory:
         return self.versions[index - 1] if index else NO_INSTANCES
 
     def between(self, first: int, last: int) -> Iterator[Mapping[str, Instance]]:
-        """Yield what it was at `first` and after each change up to `last`."""
+        """Yield the state at revision `first` and after each change up to `last`."""
         yield self.at(first)
         for index in range(bisect_right(self.revisions, first), bisect_right(self.revisions, last)):
             yield self.versions[index]
 
 
 class ShardLedger:
-    """One shard's committed entries and what they mean."""
+    """One shard's committed entries and the resulting state."""
 
     def __init__(self) -> None:
         self.entries: list[LedgerEntry] = []
         self.services: dict[ServiceKey, ServiceHistory] = {}
         self.parts: dict[str, PartLedger] = {}
-        """Of other capabilities."""
+        """Ledgers of the other capabilities, by name."""
 
     @property
     def revision(self) -> int:
@@ -131,7 +148,7 @@ class ShardLedger:
             shorter.apply(entry)
         return shorter
 
-    # --- meaning ---------------------------------------------------------------------------
+    # --- applying entries ------------------------------------------------------------------
 
     def apply(self, entry: LedgerEntry) -> log_pb2.Record:
         assert entry.revision == self.revision + 1, f"{entry} does not follow {self.position!r}"
@@ -153,10 +170,10 @@ class ShardLedger:
         return record
 
     def part(self, capability: str) -> PartLedger:
-        """Return what the entries of another capability amount to."""
+        """Return another capability's ledger, creating it if needed."""
         found = self.parts.get(capability)
         if found is None:
-            found = self.parts[capability] = judged()[capability].ledger()
+            found = self.parts[capability] = _part_ledgers()[capability]()
         return found
 
     def _registered(self, revision: int, record: log_pb2.Record) -> None:
@@ -169,12 +186,12 @@ class ShardLedger:
             registered_at_ms=record.time_ms,
         )
         name = instance.id
-        there = history.now.get(name)
+        current = history.now.get(name)
         joins = (
             record.rules > 0
-            and there is not None
-            and there.instance.healthy
-            and (there.instance.host, there.instance.port) == (instance.host, instance.port)
+            and current is not None
+            and current.instance.healthy
+            and (current.instance.host, current.instance.port) == (instance.host, instance.port)
         )
         if change.HasField("condition"):
             comes_back = joins and change.condition.or_joins
@@ -189,7 +206,7 @@ class ShardLedger:
         mine = Owned(instance, change.session_id)
         if not joins:
             history.owners[name] = [mine]
-            self._tell(history, revision, name, always=True)
+            self._recompute(history, revision, name, always=True)
             return
         names_revision = change.HasField("condition") and not change.condition.or_joins
         if not names_revision and any(_repeats(mine, each) for each in history.owners[name]):
@@ -200,7 +217,7 @@ class ShardLedger:
             history.owners[name] = [mine, *others]
         else:
             history.owners[name] = [*others, mine]
-        self._tell(history, revision, name, always=names_revision)
+        self._recompute(history, revision, name, always=names_revision)
 
     def _deregistered(self, revision: int, record: log_pb2.Record) -> None:
         change = record.deregistered
@@ -212,9 +229,9 @@ class ShardLedger:
             history.decided.pop(name, None)
             history.owners[name] = []
         else:
-            asks = _asks_as(history, name, change.session_id)
-            history.owners[name] = [o for o in history.owners[name] if o.session_id != asks]
-        self._tell(history, revision, name, time_ms=record.time_ms if record.rules else 0)
+            acting = _acting_owner(history, name, change.session_id)
+            history.owners[name] = [o for o in history.owners[name] if o.session_id != acting]
+        self._recompute(history, revision, name, time_ms=record.time_ms if record.rules else 0)
 
     def _updated(self, revision: int, record: log_pb2.Record) -> None:
         change, wanted = record.updated, record.updated.change
@@ -222,17 +239,17 @@ class ShardLedger:
         name = change.instance_id
         if name not in history.now or not _may_change(history, change):
             return
-        decided = history.decided.setdefault(name, Decided())
+        decided = history.decided.setdefault(name, OperatorDecisions())
         if wanted.HasField("out_of_service"):
             decided.out = wanted.out_of_service
         if wanted.reset:
             decided.weight, decided.pairs, decided.removed = None, {}, set()
         owners = history.owners[name]
         is_owner = any(each.session_id == change.session_id for each in owners)
-        told = history.now[name]
-        has_owner = any(each.session_id for each in owners) or not told.instance.healthy
+        visible = history.now[name]
+        has_owner = any(each.session_id for each in owners) or not visible.instance.healthy
         if not is_owner and change.any_owner and record.rules and has_owner:
-            _decide(decided, wanted, told.session_id, owners)
+            _decide(decided, wanted, visible.session_id, owners)
             wanted = native_pb2.InstanceChange(
                 status=wanted.status if wanted.HasField("status") else None
             )
@@ -242,9 +259,11 @@ class ShardLedger:
             else each
             for each in owners
         ]
-        asks_as = change.session_id if is_owner else _speaker(history.owners[name]).session_id
-        speaks = _speaker(history.owners[name]).session_id == asks_as
-        self._tell(history, revision, name, always=speaks or change.if_revision > 0)
+        acting = (
+            change.session_id if is_owner else _effective_owner(history.owners[name]).session_id
+        )
+        is_effective = _effective_owner(history.owners[name]).session_id == acting
+        self._recompute(history, revision, name, always=is_effective or change.if_revision > 0)
 
     def _session_ended(self, revision: int, record: log_pb2.Record) -> None:
         session_id = record.session_ended.session_id
@@ -258,9 +277,11 @@ class ShardLedger:
                     lost = replace(mine.instance, healthy=False, lease_ms=0)
                     left = [Owned(lost, b"")]
                 history.owners[name] = left
-                self._tell(history, revision, name, time_ms=record.time_ms if record.rules else 0)
+                self._recompute(
+                    history, revision, name, time_ms=record.time_ms if record.rules else 0
+                )
 
-    def _tell(
+    def _recompute(
         self,
         history: ServiceHistory,
         revision: int,
@@ -269,36 +290,36 @@ class ShardLedger:
         always: bool = False,
         time_ms: int = 0,
     ) -> None:
-        """Work out what followers are told of an instance now."""
-        decided = history.decided.get(name, Decided())
+        """Recompute the instance that subscribers see from its owners and decisions."""
+        decided = history.decided.get(name, OperatorDecisions())
         if not history.owners[name]:
             del history.owners[name], history.now[name]
             history.hidden.pop(name, None)
             decided.left_ms = time_ms or decided.left_ms
-            self._note(history, revision)
+            self._record_version(history, revision)
             return
-        speaker = _speaker(history.owners[name])
-        told = replace(decided.over(speaker.instance), revision=revision)
-        hidden = decided.hidden(speaker.instance)
+        effective = _effective_owner(history.owners[name])
+        visible = replace(decided.over(effective.instance), revision=revision)
+        hidden = decided.hidden(effective.instance)
         before = history.now.get(name)
         if before is not None and not always and hidden == history.hidden[name]:
             same = replace(
-                before.instance, revision=revision, registered_at_ms=told.registered_at_ms
+                before.instance, revision=revision, registered_at_ms=visible.registered_at_ms
             )
-            if same == told:
-                told = before.instance
-        history.now[name], history.hidden[name] = Owned(told, speaker.session_id), hidden
+            if same == visible:
+                visible = before.instance
+        history.now[name], history.hidden[name] = Owned(visible, effective.session_id), hidden
         own = replace(
-            speaker.instance, revision=told.revision, registered_at_ms=told.registered_at_ms
+            effective.instance, revision=visible.revision, registered_at_ms=visible.registered_at_ms
         )
         history.owners[name] = [
-            Owned(own, speaker.session_id) if each is speaker else each
+            Owned(own, effective.session_id) if each is effective else each
             for each in history.owners[name]
         ]
-        if told.revision == revision:
-            self._note(history, revision)
+        if visible.revision == revision:
+            self._record_version(history, revision)
 
-    def _note(self, history: ServiceHistory, revision: int) -> None:
+    def _record_version(self, history: ServiceHistory, revision: int) -> None:
         version = {name: owned.instance for name, owned in history.now.items()}
         if history.revisions and history.revisions[-1] == revision:
             history.versions[-1] = version
@@ -308,12 +329,12 @@ class ShardLedger:
 
 
 class Ledger:
-    """All shards, and what was proposed and not yet seen to commit."""
+    """The ledgers of all shards, and the proposed entries not yet seen to commit."""
 
     def __init__(self) -> None:
         self.shards = [ShardLedger() for _ in range(SHARDS)]
         self.branches: list[list[ShardLedger]] = [[] for _ in range(SHARDS)]
-        """Per shard, what it was before each loss that its durability allowed."""
+        """Per shard: its ledger before each loss that the durability mode permitted."""
         self.losses = 0
         self._proposed: dict[tuple[int, int, int], bytes] = {}
 
@@ -324,14 +345,14 @@ class Ledger:
         return self.shard(key).revision
 
     def states_at(self, key: ServiceKey, revision: int) -> Iterator[Mapping[str, Instance]]:
-        """Yield what a service was at a revision: more than one if the log was lost since."""
+        """Yield a service's state at a revision, in the current log and in each lost branch."""
         shard = shard_of(*key)
         for branch in (self.shards[shard], *reversed(self.branches[shard])):
             if revision <= branch.revision:
                 yield branch.at(key, revision)
 
     def entries_at(self, shard: int, revision: int) -> Iterator[LedgerEntry]:
-        """Yield the entry of a revision, of this log and of those that were lost."""
+        """Yield the entry at a revision, in the current log and in each lost branch."""
         for branch in (self.shards[shard], *reversed(self.branches[shard])):
             entry = branch.entry(revision)
             if entry is not None:
@@ -347,7 +368,7 @@ class Ledger:
         self._proposed.pop((shard, epoch, revision), None)
 
     def lose(self, shard: int, revision: int) -> list[LedgerEntry]:
-        """Forget what follows a revision, as a power cut did; return it."""
+        """Drop and return the entries after `revision`, which a power cut lost."""
         before = self.shards[shard]
         self.branches[shard].append(before)
         self.shards[shard] = before.up_to(revision)
@@ -356,7 +377,7 @@ class Ledger:
 
     @property
     def names(self) -> list[ServiceKey]:
-        """All services there ever were."""
+        """Every service that ever existed."""
         return [key for shard in self.shards for key in shard.services]
 
     def services(self) -> Iterator[tuple[ServiceKey, ServiceHistory]]:
@@ -371,13 +392,13 @@ def _holds(condition: native_pb2.Condition, history: ServiceHistory, name: str) 
     return condition.any or condition.revision == owned.instance.revision
 
 
-def _speaker(owners: list[Owned]) -> Owned:
+def _effective_owner(owners: list[Owned]) -> Owned:
     up = [each for each in owners if each.instance.status is Status.UP]
     return (up or owners)[-1]
 
 
-def _asks_as(history: ServiceHistory, name: str, session_id: bytes) -> bytes | None:
-    """Return as which owner a session changes an instance; None: it may not."""
+def _acting_owner(history: ServiceHistory, name: str, session_id: bytes) -> bytes | None:
+    """Return the owner on whose behalf a session may change an instance, or None."""
     owners = [each.session_id for each in history.owners[name]]
     return next((each for each in (session_id, b"") if each in owners), None)
 
@@ -386,18 +407,21 @@ def _may_change(
     history: ServiceHistory, change: log_pb2.InstanceDeregistered | log_pb2.InstanceUpdated
 ) -> bool:
     name = change.instance_id
-    asks_as = _asks_as(history, name, change.session_id)
-    if asks_as is None and not change.any_owner:
+    acting = _acting_owner(history, name, change.session_id)
+    if acting is None and not change.any_owner:
         return False
-    known = [each for each in history.owners[name] if each.session_id == asks_as]
+    known = [each for each in history.owners[name] if each.session_id == acting]
     revisions = {each.instance.revision for each in (history.now[name], *known)}
     return not change.if_revision or change.if_revision in revisions
 
 
 def _decide(
-    decided: Decided, wanted: native_pb2.InstanceChange, speaker: bytes, owners: list[Owned]
+    decided: OperatorDecisions,
+    wanted: native_pb2.InstanceChange,
+    effective: bytes,
+    owners: list[Owned],
 ) -> None:
-    [own] = [each.instance.metadata for each in owners if each.session_id == speaker]
+    [own] = [each.instance.metadata for each in owners if each.session_id == effective]
     if wanted.HasField("weight"):
         decided.weight = wanted.weight
     if wanted.metadata_clear:
@@ -412,10 +436,10 @@ def _decide(
 
 
 def _repeats(owned: Owned, before: Owned) -> bool:
-    """Whether an owner registers what it had registered before."""
-    said, had = owned.instance, before.instance
-    had = replace(had, revision=said.revision, registered_at_ms=said.registered_at_ms)
-    return (owned.session_id, said) == (before.session_id, had)
+    """Return whether an owner repeats its previous registration unchanged."""
+    new, old = owned.instance, before.instance
+    old = replace(old, revision=new.revision, registered_at_ms=new.registered_at_ms)
+    return (owned.session_id, new) == (before.session_id, old)
 
 
 def patched(instance: Instance, wanted: native_pb2.InstanceChange) -> Instance:

@@ -1,8 +1,7 @@
-"""Whether what clients saw of one object can have been the doing of one machine.
+"""A linearizability checker for the history of one object.
 
-The search of Wing and Gong with Lowe's memory: operations are put into an order, one at a time,
-that respects real time (what returned before another began comes first) and in which every answer
-is right. Refuses to know what the object is: a model says what an operation makes of a state.
+Wing and Gong's search with Lowe's memoization: it looks for an order of operations that respects
+real time and makes every answer correct. The object's semantics come from a model function.
 
 An operation without an answer may have taken effect at any time after it began, or never. An
 operation that is known to have had no effect must not be in the history at all.
@@ -23,7 +22,7 @@ RequestT = TypeVar("RequestT")
 AnswerT = TypeVar("AnswerT")
 
 STEPS_MAX: Final = 300_000
-"""So many placements are tried before the search gives up."""
+"""Search steps before the verdict is UNDECIDED."""
 
 
 class Verdict(Enum):
@@ -33,8 +32,8 @@ class Verdict(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Operation(Generic[RequestT, AnswerT]):
-    """What one client asked and was answered. `answer` None: it never learned."""
+class TimedOperation(Generic[RequestT, AnswerT]):
+    """One request and its answer, which is None if the client never received it."""
 
     client: str
     invoked: float
@@ -48,32 +47,32 @@ class Operation(Generic[RequestT, AnswerT]):
 
 
 Model = Callable[[StateT, RequestT, AnswerT | None], StateT | None]
-"""What the state is after an operation with this answer (None: any); None if it is wrong."""
+"""Returns the next state, or None if the answer is impossible. A missing answer always fits."""
 
 
 class Judgement(NamedTuple):
     verdict: Verdict
     placed: int
-    """How many answered operations the longest order found has."""
+    """Number of answered operations in the longest valid order found."""
     stuck: tuple[str, ...]
-    """What could not follow the longest order."""
+    """The operations that could not extend that order."""
 
 
 def judge(
-    history: Sequence[Operation[RequestT, AnswerT]],
+    history: Sequence[TimedOperation[RequestT, AnswerT]],
     initial: StateT,
     model: Model[StateT, RequestT, AnswerT],
     *,
     steps_max: int = STEPS_MAX,
 ) -> Judgement:
-    """Search for an order of all answered operations, and of as many others as it takes."""
+    """Search for a valid order of all answered operations and any of the unanswered ones."""
     return _Search(history, model, steps_max).run(initial)
 
 
 class _Search(Generic[StateT, RequestT, AnswerT]):
     def __init__(
         self,
-        history: Sequence[Operation[RequestT, AnswerT]],
+        history: Sequence[TimedOperation[RequestT, AnswerT]],
         model: Model[StateT, RequestT, AnswerT],
         steps_max: int,
     ) -> None:
@@ -117,19 +116,19 @@ class _Search(Generic[StateT, RequestT, AnswerT]):
                 operation = self._operations[index]
                 after = self._model(state, operation.request, operation.answer)
                 if after is None or (operation.answer is None and after == state):
-                    # Wrong; or it would change nothing and nobody waits for it.
+                    # Skip an impossible answer, or an unanswered operation that has no effect.
                     continue
                 waiting.append((placed | 1 << index, after))
         return Verdict.IMPOSSIBLE
 
     def _candidates(self, placed: int) -> list[int]:
-        """Return what may come next: nothing unplaced returned before it began.
+        """Return the operations that may come next without violating real-time order.
 
-        Unanswered ones come first, and so are tried last: most histories need few of them.
+        Unanswered ones are listed first and therefore tried last: most histories need few of them.
         """
         first_return = math.inf
         found: list[int] = []
-        # The lowest bit that is not set: all before it is placed.
+        # Start at the lowest unset bit: all earlier operations are placed.
         index = (~placed & (placed + 1)).bit_length() - 1
         operations, returns = self._operations, self._returns
         while index < len(operations) and operations[index].invoked <= first_return:
