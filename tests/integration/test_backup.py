@@ -115,7 +115,7 @@ def test_what_was_acknowledged_before_a_backup_is_restored(
 
     asyncio.run(take())
     assert "verified" in command("backup", file, "--verify")
-    assert "replaces nothing" in command("backup", file, "-s", three.addresses[0], code=2)
+    assert "already exists" in command("backup", file, "-s", three.addresses[0], code=2)
     assert "256 of 256" in command("restore", file, "--data-dir", restored)
     assert "not empty" in command("restore", file, "--data-dir", restored, code=2)
     asyncio.run(compare())
@@ -242,7 +242,7 @@ def test_a_candidate_that_forgot_its_votes_is_one_again_after_it_was_removed(
                 victim.start()
                 assert victim.ended() == 1
                 said = await commanded("fsck", "-d", victim.data_dir, "--repair")
-                assert "no candidate until it was removed" in said
+                assert "To let it vote again, remove and re-add it" in said
                 for _ in range(2):
                     victim.start()
                     await until_status(registry, is_whole(3))

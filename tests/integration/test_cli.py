@@ -284,7 +284,7 @@ def test_update_and_deregister_change_what_another_process_registered(
     revision = changed["revision"]
     conflict = node.run("deregister", "orders", "127.0.0.1:8080", "--if-revision", "1")
     assert conflict.returncode == 1
-    assert "look at it again with `ss-govern get`" in conflict.stderr
+    assert "check the current revision with `ss-govern get`" in conflict.stderr
     gone = ("deregister", "orders", "127.0.0.1:8080", "--if-revision", str(revision))
     assert node.json(*gone)["removed"] is True
     assert node.run("deregister", "orders", "127.0.0.1:8080").returncode == 1
@@ -494,7 +494,7 @@ def test_the_demonstration_runs_by_itself(tmp_path: Path) -> None:
     """Everything it claims is checked by itself; nothing is left running."""
     done = run("demo", "--exit", "-d", str(tmp_path / "demo"), "-p", "0")
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "The watcher was told after" in done.stdout
+    assert "The watcher was notified after" in done.stdout
     assert "Everything is still there: 4 instances" in done.stdout
     assert done.stderr == ""
 
@@ -523,5 +523,5 @@ def test_the_demonstration_empties_only_what_it_made(tmp_path: Path) -> None:
     (tmp_path / "mine").write_text("x")
     done = run("demo", "--exit", "-d", str(tmp_path))
     assert done.returncode == 2
-    assert "name another --data-dir" in done.stderr
+    assert "choose another --data-dir" in done.stderr
     assert (tmp_path / "mine").read_text() == "x"

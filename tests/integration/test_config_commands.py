@@ -45,7 +45,7 @@ def command(tmp_path: Path) -> Iterator[Command]:
 def test_a_secret_is_masked_where_it_is_not_asked_for(command: Command, tmp_path: Path) -> None:
     """`get` shows it; lists, histories and differences do not; the key can be changed."""
     assert (tmp_path / "keys").stat().st_mode & 0o777 == 0o600
-    assert "is there already" in run(tmp_path, "new-key", "keys").stderr
+    assert "already exists" in run(tmp_path, "new-key", "keys").stderr
     file = tmp_path / "db.yaml"
     for password, options in (("hush-1", ["--secret"]), ("hush-2", [])):
         file.write_text(f"password: {password}\n")

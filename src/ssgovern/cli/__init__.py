@@ -1,1 +1,1 @@
-"""The command `ss-govern`: tables for people, JSON for programs, nothing that the SDK cannot do."""
+"""The `ss-govern` command line: prints tables or JSON, and reaches nodes through the SDK."""

@@ -1,9 +1,8 @@
-"""The tree of commands, and what becomes of a failure.
+"""The top-level command group and its error handling.
 
-A command's module is imported when the command runs, so that `--help` and completion stay
-fast. Every failure that callers or servers can cause ends as one sentence that says what to
-do next and a documented exit code; a traceback is shown for `--debug` and for faults of our
-own.
+A command's module is imported only when it runs, to keep `--help` and completion fast. Every user
+or server error becomes one sentence with a next step, and a documented exit code. Tracebacks appear
+only with `--debug` and for bugs.
 """
 
 from __future__ import annotations
@@ -32,43 +31,49 @@ from ssgovern.cli.output import print_json
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.version import __version__
 
-_OURS = {
+_FIRST_COMMANDS = {
     "server": ("ssgovern.cli.server:server", "Run a node."),
-    "demo": ("ssgovern.cli.demo.command:demo", "Show in a minute what a node does."),
+    "demo": (
+        "ssgovern.cli.demo.command:demo",
+        "Run a one-minute demonstration with real processes.",
+    ),
 }
-_FOR_OPERATORS = {
-    "sessions": ("ssgovern.cli.admin.activity:sessions", "List sessions of clients, and leases."),
+_OPERATOR_COMMANDS = {
+    "sessions": ("ssgovern.cli.admin.activity:sessions", "List client sessions and leases."),
     "events": (
         "ssgovern.cli.admin.activity:events",
-        "Show what happened lately, and as it happens.",
+        "Show or follow recent events.",
     ),
-    "audit": ("ssgovern.cli.admin.audit:audit", "Show who changed what, and who was refused."),
-    "status": ("ssgovern.cli.admin.status:status", "Show how a node is doing."),
-    "access": ("ssgovern.cli.admin.access:access", "Say who may do what: users, tokens, roles."),
-    "cluster": ("ssgovern.cli.cluster.command:cluster", "Look at a cluster, add and remove nodes."),
-    "backup": ("ssgovern.cli.files.backup:backup", "Write all that is registered into one file."),
-    "restore": ("ssgovern.cli.files.backup:restore", "Make a node's data directory from a backup."),
+    "audit": (
+        "ssgovern.cli.admin.audit:audit",
+        "Show the audit log of changes and denied requests.",
+    ),
+    "status": ("ssgovern.cli.admin.status:status", "Show a node's state and counters."),
+    "access": ("ssgovern.cli.admin.access:access", "Manage users, tokens and roles."),
+    "cluster": ("ssgovern.cli.cluster.command:cluster", "Inspect a cluster; add and remove nodes."),
+    "backup": ("ssgovern.cli.files.backup:backup", "Back up a node or cluster to one file."),
+    "restore": ("ssgovern.cli.files.backup:restore", "Create a data directory from a backup."),
     "fsck": (
         "ssgovern.cli.files.fsck:fsck",
         "Check and repair the data directory of a stopped node.",
     ),
     "tls": (
         "ssgovern.cli.files.tls:tls",
-        "Make certificates for trying TLS out, look into certificates.",
+        "Generate test certificates; inspect certificates.",
     ),
-    "wal": ("ssgovern.cli.files.wal:wal", "Look into the data directory of a stopped node."),
-    "bench": ("ssgovern.cli.bench.command:bench", "Measure a node."),
+    "wal": ("ssgovern.cli.files.wal:wal", "Inspect a node's write-ahead log."),
+    "bench": ("ssgovern.cli.bench.command:bench", "Measure throughput and latency."),
 }
 
 
 @cache
 def _commands() -> Mapping[str, tuple[str, str]]:
-    """Return all commands: each as module:attribute, and a short help."""
-    brought = [each.commands for each in capabilities().values()]
+    """Map each command name to its `module:attribute` and its short help."""
+    provided = [each.commands for each in capabilities().values()]
     return {
-        **_OURS,
-        **{name: each for some in brought for name, each in some.items()},
-        **_FOR_OPERATORS,
+        **_FIRST_COMMANDS,
+        **{name: each for some in provided for name, each in some.items()},
+        **_OPERATOR_COMMANDS,
     }
 
 
@@ -94,22 +99,23 @@ _NEXT = {
     ),
     ErrorCode.DEADLINE_EXCEEDED: "try again, with a longer --timeout if the node is far or busy",
     ErrorCode.NOT_FOUND: (
-        "`ss-govern services`, `get`, `config list` and `cluster nodes` show what there is"
+        "check the name with `ss-govern services`, `get`, `config list` or `cluster nodes`"
     ),
     ErrorCode.OVERLOADED: "the node is busy; try again in a moment",
     ErrorCode.DISK_FULL: "free space in the node's data directory; writes then work again",
-    ErrorCode.SHUTTING_DOWN: "the node is stopping; try again once it runs",
-    ErrorCode.REVISION_CONFLICT: "look at it again with `ss-govern get`, then decide",
-    ErrorCode.UNSUPPORTED_VERSION: "use a client and a server of nearby versions",
+    ErrorCode.SHUTTING_DOWN: "the node is stopping; try again after it restarts",
+    ErrorCode.REVISION_CONFLICT: "check the current revision with `ss-govern get` before retrying",
+    ErrorCode.UNSUPPORTED_VERSION: "upgrade the older of client and server",
     ErrorCode.UNSUPPORTED_TYPE: "the server is older than this command; upgrade it",
     ErrorCode.PROTOCOL: "is there an ss-govern server at this address?",
-    ErrorCode.SHARD_UNAVAILABLE: "`ss-govern cluster status` says what is missing",
-    ErrorCode.NOT_CONTROLLER: "the cluster has no controller now; `ss-govern cluster status`",
-    ErrorCode.OUTCOME_UNKNOWN: "look whether it is done, then decide",
+    ErrorCode.SHARD_UNAVAILABLE: "`ss-govern cluster status` shows what is missing",
+    ErrorCode.NOT_CONTROLLER: "the cluster has no controller; check `ss-govern cluster status`",
+    ErrorCode.OUTCOME_UNKNOWN: "check whether the change was applied before retrying",
     ErrorCode.UNAUTHENTICATED: (
-        "`ss-govern access tokens create` makes a token, for who is an admin"
+        "an admin can create a token with `ss-govern access tokens create`"
     ),
-    ErrorCode.CORRUPTION: "`ss-govern fsck` says what it means and what to do; nothing was changed",
+    ErrorCode.CORRUPTION: "run `ss-govern fsck` for a diagnosis and next steps; nothing was "
+    "changed",
 }
 _EXIT_OF = {
     ErrorCode.UNAVAILABLE: EXIT_UNREACHABLE,
@@ -121,11 +127,11 @@ _EXIT_OF = {
 
 
 class _ReaderGoneError(Exception):
-    """Whoever read our output has seen enough."""
+    """The reader of standard output closed the pipe, as `head` does."""
 
 
-class Program(click.Group):
-    """The group of all commands, imported one by one when they are used."""
+class LazyGroup(click.Group):
+    """The top-level group; imports each command on first use."""
 
     def list_commands(self, _ctx: click.Context) -> list[str]:
         return list(_commands())
@@ -164,25 +170,25 @@ class Program(click.Group):
         try:
             return super().invoke(ctx)
         except BrokenPipeError as error:
-            # click would make a failure of it.
+            # click would treat a broken pipe as a failure.
             raise _ReaderGoneError from error
 
     def main(self, args: Sequence[str] | None = None, *rest: Any, **extra: Any) -> NoReturn:
-        """Run and exit; failures become a sentence and a code."""
+        """Run the command and exit, turning errors into a message and an exit code."""
         given = list(sys.argv[1:] if args is None else args)
-        # Read by hand: a failure may come before or while the options are parsed. What follows
-        # `--` belongs to a program that `run` starts.
+        # Scan the arguments directly, because errors can occur before click has parsed them.
+        # Arguments after `--` belong to the program that `run` starts.
         ours = given[: given.index("--")] if "--" in given else given
         debug = "--debug" in ours or bool(os.environ.get("SS_GOVERN_DEBUG"))
         extra["standalone_mode"] = False
         if isinstance(sys.stdout, io.TextIOWrapper):
-            # Names may be in any script, and a terminal may know but one.
+            # Names may contain characters that the terminal cannot encode.
             sys.stdout.reconfigure(errors="backslashreplace")
         try:
             result = super().main(given, *rest, **extra)
             sys.stdout.flush()
         except (_ReaderGoneError, BrokenPipeError):
-            # Nothing may be written at exit either.
+            # Otherwise the flush at exit would hit the closed pipe again.
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             sys.exit(EXIT_OK)
         except (KeyboardInterrupt, click.Abort):
@@ -196,13 +202,13 @@ class Program(click.Group):
         except SsGovernError as error:
             if debug:
                 traceback.print_exc()
-            tell(error, as_json="--json" in ours)
+            print_error(error, as_json="--json" in ours)
             sys.exit(_EXIT_OF.get(error.code, EXIT_FAILED))
         sys.exit(result if isinstance(result, int) else EXIT_OK)
 
 
-def tell(error: SsGovernError, *, as_json: bool) -> None:
-    """Write a failure to standard error, for people or for programs."""
+def print_error(error: SsGovernError, *, as_json: bool) -> None:
+    """Print an error and the suggested next step to standard error, as text or JSON."""
     next_step = _NEXT.get(error.code, "")
     if as_json:
         body = {
@@ -220,10 +226,10 @@ def tell(error: SsGovernError, *, as_json: bool) -> None:
 
 
 @click.group(
-    cls=Program,
+    cls=LazyGroup,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 100},
     epilog=f"{_EXAMPLES}\n\n{_EXITS_HELP}",
 )
 @click.version_option(__version__, "-V", "--version", message="ss-govern %(version)s")
 def app() -> None:
-    """A service registry: register, stay alive, discover, be told."""
+    """A service registry: register instances, discover them, and watch for changes."""

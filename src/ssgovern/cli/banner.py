@@ -1,4 +1,4 @@
-"""What `server` says when it is ready: who it is, what it found, what to do next."""
+"""The banner that `server` prints when ready: identity, recovered state and commands to try."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 
 
 def banner(config: ServerConfig, ready: NodeReady, source: str) -> str:
-    """Return the lines; `source` is the configuration's file, if there was one."""
+    """Return the banner; `source` is the path of the configuration file, or empty."""
     out = sys.stdout
     address = instance_id(ready.host, ready.port)
-    asked = f"127.0.0.1:{ready.port}" if is_any(ready.host) else address
-    server = "" if asked == DEFAULT_SERVER else f" -s {asked}"
+    target = f"127.0.0.1:{ready.port}" if is_any(ready.host) else address
+    server = "" if target == DEFAULT_SERVER else f" -s {target}"
     if config.tls.cert:
         server += f" --tls-ca {config.tls.ca}" if config.tls.ca else " --tls"
     if ready.services or ready.entries_replayed:
@@ -33,7 +33,7 @@ def banner(config: ServerConfig, ready: NodeReady, source: str) -> str:
     else:
         found = "nothing: a fresh start"
     durability = (
-        "sync: an answer waits until it is on disk"
+        "sync: writes are acknowledged once on disk"
         if config.durability_interval_ms == 0
         else f"{config.durability}: a crash of the machine may lose that much"
     )
@@ -65,7 +65,7 @@ def banner(config: ServerConfig, ready: NodeReady, source: str) -> str:
             line("try", f"ss-govern register orders --port 8080{server}"),
             line("", f"ss-govern watch orders{server}"),
             line("", f"ss-govern services{server}"),
-            line("stop", "Ctrl-C; twice stops at once"),
+            line("stop", "Ctrl-C; press twice to stop immediately"),
             "",
         ]
     )
@@ -78,8 +78,8 @@ def _console(config: ServerConfig) -> str:
 
 
 def _tls(config: ServerConfig) -> str:
-    asked = {"none": "nobody", "optional": "other nodes", "required": "everybody"}
-    return f"on all ports; a certificate is asked of {asked[config.tls.client_auth]}"
+    required_from = {"none": "nobody", "optional": "other nodes", "required": "everybody"}
+    return f"on all ports; a certificate is required from {required_from[config.tls.client_auth]}"
 
 
 def _part(config: ServerConfig, ready: NodeReady) -> str:

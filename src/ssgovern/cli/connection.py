@@ -1,4 +1,4 @@
-"""How commands reach a server, and what they say when it goes away."""
+"""Connects commands to a server, and reports lost connections."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from ssgovern.version import __version__
 
 
 def connected(target: Target, on_connection: OnConnection | None = None) -> Registry:
-    """Return a client for the target: one that keeps nothing on disk."""
+    """Return a client for the target, without a disk cache."""
     log_for(debug=target.debug)
     return connect(
         target.server,
@@ -31,7 +31,7 @@ def connected(target: Target, on_connection: OnConnection | None = None) -> Regi
 
 
 def log_for(*, debug: bool) -> None:
-    """Show the SDK's log with --debug only: what matters is said in the command's own words."""
+    """Show the SDK's log only with --debug; commands report important events themselves."""
     if debug:
         logging.basicConfig(level=logging.DEBUG, format="%(asctime)s %(name)s: %(message)s")
     else:
@@ -39,32 +39,32 @@ def log_for(*, debug: bool) -> None:
 
 
 class ConnectionReport:
-    """Says on standard error when the server goes away and comes back."""
+    """Reports disconnects and reconnects, by default on standard error."""
 
     def __init__(self, meanwhile: str, say: Callable[[str], None] | None = None) -> None:
         self._meanwhile = meanwhile
-        self._say = say or functools.partial(click.echo, err=True)
+        self._print = say or functools.partial(click.echo, err=True)
         self._was_connected = False
         self._is_lost = False
         self._is_over = False
 
     @contextmanager
     def while_needed(self) -> Iterator[None]:
-        """Report in this block only: after it the command ends the connection itself."""
+        """Stop reporting after this block, when the command closes the connection itself."""
         try:
             yield
         finally:
             self._is_over = True
 
     def tell(self, state: ConnectionState) -> None:
-        """Take a new state of the connection."""
+        """Handle a change of the connection state."""
         if self._is_over:
             return
         if state.connected:
             if self._is_lost:
-                self._say(f"connected again, to {state.address}")
+                self._print(f"connected again, to {state.address}")
             self._was_connected, self._is_lost = True, False
         elif self._was_connected and not self._is_lost:
             self._is_lost = True
             reason = f" ({visible(state.reason)})" if state.reason else ""
-            self._say(f"connection lost{reason}; {self._meanwhile}")
+            self._print(f"connection lost{reason}; {self._meanwhile}")

@@ -1,4 +1,4 @@
-"""Ctrl-C and SIGTERM as an event: the first asks to stop, the second stops at once."""
+"""Handles Ctrl-C and SIGTERM: the first signal requests a stop, the second exits immediately."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 
 async def until_stopped(showing: Coroutine[None, None, None]) -> int:
-    """Run what shows something until it is done or asked to stop; return the exit code."""
+    """Run a coroutine until it finishes or a signal arrives; return the exit code."""
     async with stop_requested() as stop:
         shown = asyncio.create_task(showing)
         stopped = asyncio.create_task(stop.wait())
@@ -29,7 +29,7 @@ async def until_stopped(showing: Coroutine[None, None, None]) -> int:
 
 @asynccontextmanager
 async def stop_requested() -> AsyncIterator[asyncio.Event]:
-    """Give an event that is set by the first signal; a second one ends the process."""
+    """Yield an event that the first signal sets; a second signal exits the process."""
     loop = asyncio.get_running_loop()
     event = asyncio.Event()
 

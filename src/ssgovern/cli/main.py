@@ -1,4 +1,4 @@
-"""Entry point of the command. Works without the extra `[cli]`, if only to ask for it."""
+"""Entry point of the command. Without the `[cli]` extra, it explains how to install it."""
 
 from __future__ import annotations
 

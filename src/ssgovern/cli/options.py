@@ -24,7 +24,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """Which server to talk to, about which names, and how to answer."""
+    """The shared client options: server, credentials, namespace, group and output format."""
 
     server: str
     namespace: str
@@ -37,18 +37,18 @@ class Target:
 
     @property
     def group_name(self) -> str:
-        """The group, where a command means exactly one."""
+        """The group, or the default group if none was given."""
         return self.group or DEFAULT_GROUP
 
 
 def tls_options(function: Callable[P, T]) -> Callable[P, T]:
-    """Give a command the options about TLS, which `tls_of` takes."""
-    said = (
+    """Add the TLS options to a command; `tls_of` reads them."""
+    given = (
         ("--tls-ca", "SS_GOVERN_TLS_CA", "CA of the nodes' certificates; turns TLS on."),
-        ("--tls-cert", "SS_GOVERN_TLS_CERT", "Certificate to show, where nodes ask for one."),
-        ("--tls-key", "SS_GOVERN_TLS_KEY", "Its key, if it is not in the same file."),
+        ("--tls-cert", "SS_GOVERN_TLS_CERT", "Client certificate, if the nodes require one."),
+        ("--tls-key", "SS_GOVERN_TLS_KEY", "Private key, if not in the certificate's file."),
     )
-    for name, variable, text in reversed(said):
+    for name, variable, text in reversed(given):
         described = f"{text}  [env: {variable}]"
         function = click.option(name, envvar=variable, metavar="PATH", help=described)(function)
     return click.option(
@@ -56,12 +56,12 @@ def tls_options(function: Callable[P, T]) -> Callable[P, T]:
         "use_tls",
         envvar="SS_GOVERN_TLS",
         is_flag=True,
-        help="TLS, with CAs the system trusts.  [env: SS_GOVERN_TLS]",
+        help="Use TLS with the system's CAs.  [env: SS_GOVERN_TLS]",
     )(function)
 
 
 def tls_of(options: dict[str, object]) -> TlsOption:
-    """Take the options about TLS out of those of a command."""
+    """Pop the TLS options from `options` and return them as a client setting."""
     use_tls = bool(options.pop("use_tls"))
     ca, cert, key = (
         str(path) if path else None
@@ -70,17 +70,17 @@ def tls_of(options: dict[str, object]) -> TlsOption:
     return Tls(ca, cert, key) if use_tls or ca or cert or key else False
 
 
-def _token(said: object, file: object) -> str | None:
-    """Return the token that was said; None: the SDK looks into the environment."""
-    if said:
-        return str(said)
+def _token(given: object, file: object) -> str | None:
+    """Return the token from the options, or None to let the SDK read the environment."""
+    if given:
+        return str(given)
     return read_token(str(file)) if file else None
 
 
 def client_command(
     function: Callable[Concatenate[Target, P], Coroutine[object, object, int | None]],
 ) -> Callable[P, int]:
-    """Give a coroutine the shared options as its first argument, and run it."""
+    """Make a coroutine a click callback that receives the shared options as a `Target`."""
 
     @click.option(
         "-s",
@@ -89,7 +89,7 @@ def client_command(
         default=DEFAULT_SERVER,
         show_default=True,
         metavar="HOST:PORT",
-        help="Where to connect to; several with commas.  [env: SS_GOVERN_SERVER]",
+        help="Node addresses, separated by commas.  [env: SS_GOVERN_SERVER]",
     )
     @click.option(
         "-n",
@@ -97,10 +97,13 @@ def client_command(
         envvar="SS_GOVERN_NAMESPACE",
         default=DEFAULT_NAMESPACE,
         show_default=True,
-        help="Environment, isolated from all others.",
+        help="Namespace: an isolated environment, such as prod.",
     )
     @click.option(
-        "-g", "--group", envvar="SS_GOVERN_GROUP", help=f"Group in it.  [default: {DEFAULT_GROUP}]"
+        "-g",
+        "--group",
+        envvar="SS_GOVERN_GROUP",
+        help=f"Group within the namespace.  [default: {DEFAULT_GROUP}]",
     )
     @click.option(
         "--timeout",
@@ -119,12 +122,12 @@ def client_command(
     @click.option(
         "--token",
         metavar="TOKEN",
-        help="Shows who asks; others on the machine can read it, better the variable or a file."
-        "  [env: SS_GOVERN_TOKEN]",
+        help="Access token. Other local users can see arguments, so prefer the variable or "
+        "--token-file.  [env: SS_GOVERN_TOKEN]",
     )
     @tls_options
-    @click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
-    @click.option("--debug", is_flag=True, help="Show where a failure came from.")
+    @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+    @click.option("--debug", is_flag=True, help="Show a traceback on errors.")
     @functools.wraps(function)
     def wrapped(*args: P.args, **kwargs: P.kwargs) -> int:
         options: dict[str, object] = dict(kwargs)
@@ -144,8 +147,8 @@ def client_command(
     return wrapped
 
 
-def say_done(target: Target, sentence: str) -> int:
-    """Answer with what was done, or decided; return the exit code."""
+def print_done(target: Target, sentence: str) -> int:
+    """Print a success message as text or JSON; return the exit code."""
     if target.json:
         print_json({"done": sentence})
     else:

@@ -1,8 +1,8 @@
-"""Tables for people and documents for programs.
+"""Prints tables and JSON.
 
-Knows nothing of services. On a terminal a table has colours and fits the width; elsewhere it
-is plain aligned columns that are never cut, so that `grep` and `awk` see everything. What
-others put into names and metadata cannot drive the terminal.
+On a terminal, tables are coloured and fit its width. Elsewhere they are plain aligned columns,
+never truncated, so `grep` and `awk` see everything. Control characters in names and metadata are
+escaped to prevent terminal injection.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import TextIO
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """A text with a meaning that may be shown as a colour: good, bad, dim, strong."""
+    """Text with an optional colour tone: good, bad, warn, dim or strong."""
 
     text: str
     tone: str = ""
@@ -29,19 +29,19 @@ _ANSI = {"good": "32", "bad": "31", "warn": "33", "dim": "2", "strong": "1"}
 
 
 def is_terminal(stream: TextIO) -> bool:
-    """Tell whether somebody looks at the stream."""
+    """Return whether the stream is a terminal."""
     return stream.isatty()
 
 
 def has_colours(stream: TextIO) -> bool:
-    """Tell whether to colour: a terminal, and nobody said NO_COLOR."""
+    """Return whether to use colour: the stream is a capable terminal and NO_COLOR is unset."""
     return (
         is_terminal(stream) and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
     )
 
 
 def visible(text: str) -> str:
-    """Return text with what would break the line or drive the terminal shown as escapes."""
+    """Escape line breaks, control codes and other unprintable characters."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
@@ -54,13 +54,14 @@ def toned(text: str, tone: str, stream: TextIO) -> str:
 
 
 def print_json(document: object, *, stream: TextIO | None = None) -> None:
-    """Write one JSON document on one line, at once.
+    """Write one JSON document on one line, and flush.
 
-    On a terminal, signs that drive it or change the direction of writing are escapes of JSON: the
-    document is the same.
+    On a terminal, control and bidirectional characters become JSON escapes, which does not change
+    the parsed value.
     """
     out = sys.stdout if stream is None else stream
-    # Lone surrogates cannot be written as UTF-8, nor Chinese as Latin-1: hence ASCII there.
+    # Fall back to ASCII escapes if the stream cannot encode the text (lone surrogates in UTF-8,
+    # Chinese in Latin-1).
     text = json.dumps(document, ensure_ascii=False)
     if not _encodable(text, out.encoding):
         text = json.dumps(document)
@@ -77,7 +78,7 @@ def print_table(
     right: Sequence[str] = (),
     stream: TextIO | None = None,
 ) -> None:
-    """Write a table. `right` names the columns of numbers."""
+    """Write a table. `right` names the right-aligned columns."""
     out = sys.stdout if stream is None else stream
     cells = [[c if isinstance(c, Cell) else Cell(c) for c in row] for row in rows]
     if is_terminal(out):
@@ -154,7 +155,7 @@ def counted(count: int, noun: str) -> str:
 
 
 def bytes_text(count: int) -> str:
-    """Return a size for people: `64.0 MiB`."""
+    """Format a size: `64.0 MiB`."""
     size = float(count)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if size < 1024:
@@ -164,7 +165,7 @@ def bytes_text(count: int) -> str:
 
 
 def duration_text(ms: int) -> str:
-    """Return a duration for people, in its two largest units: `3 h 12 min`."""
+    """Format a duration in its two largest units: `3 h 12 min`."""
     if ms < 1000:
         return f"{ms} ms"
     seconds = ms // 1000

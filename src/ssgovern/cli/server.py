@@ -38,13 +38,13 @@ _HELP = """\b
 Examples:
   ss-govern server
   ss-govern server --data-dir /var/lib/ss-govern --log-style files --log-dir /var/log/ss-govern
-  ss-govern server --config ss-govern.toml --check      say all that is wrong with it
+  ss-govern server --config ss-govern.toml --check      validate without starting
   SS_GOVERN_LISTEN_PORT=7500 ss-govern server --durability 'interval(100ms)'
 \b
-Every option is also a key of the file and a variable: --session-ttl-ms is ttl_ms under
+Every option is also a file key and an environment variable: --session-ttl-ms is ttl_ms under
 [session] and SS_GOVERN_SESSION_TTL_MS. Options win over variables, variables over the file.
-SIGTERM or Ctrl-C stops cleanly: what was acknowledged is on disk, clients are told. A second
-signal stops at once, which loses nothing either, but makes the next start slower.
+SIGTERM or Ctrl-C stops cleanly: acknowledged writes are on disk, clients are notified. A second
+signal stops immediately, which loses nothing either, but makes the next start slower.
 """
 
 
@@ -84,16 +84,16 @@ def _metavar(key: ConfigKey) -> str:
     type=click.Path(path_type=Path),
     help=f"TOML file.  [./{DEFAULT_FILE} if there is one]",
 )
-@click.option("--check", is_flag=True, help="Only tell what a start would refuse, and the values.")
-@click.option("--json", "as_json", is_flag=True, help="With --check: in JSON.")
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--check", is_flag=True, help="Validate and print the configuration, then exit.")
+@click.option("--json", "as_json", is_flag=True, help="With --check: print JSON.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 @click.option("--failpoints", envvar="SS_GOVERN_FAILPOINTS", default="", hidden=True)
 @_with_key_options
 def server(
     config_file: Path | None,
     check: bool,
     as_json: bool,
-    debug: bool,  # noqa: ARG001 - read where failures end
+    debug: bool,  # noqa: ARG001 - read by `cli.app`
     failpoints: str,
     **given: Any,
 ) -> int:
@@ -130,7 +130,7 @@ def _show(config: ServerConfig, *, as_json: bool) -> None:
 
 
 def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
-    """Run a node in this process until it is told to stop."""
+    """Run a node in this process until SIGTERM or Ctrl-C."""
     from ssgovern.node.logs import set_up_logs
     from ssgovern.node.server import run
 
@@ -142,7 +142,7 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
         if config.log.style != "json":
             print(banner(config, ready, source), flush=True)
         if config.log.style != "console":
-            # The banner, for who reads the log.
+            # Repeat the banner's main facts in the log.
             facts = {
                 "address": instance_id(ready.host, ready.port),
                 "data_dir": config.data_dir,
@@ -160,10 +160,10 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
 
 
 class StartProgressLine:
-    """Says what a slow start is waiting for: in place, or a line when there is news.
+    """Prints the progress of a slow start: in place on a terminal, otherwise line by line.
 
-    Recovery that takes less than a second says nothing; what others are waited for is said at
-    once, because it may take for ever.
+    Recovery is reported only after one second. Waiting for other nodes is reported immediately,
+    because it may never end.
     """
 
     def __init__(self, out: TextIO, clock: Callable[[], float]) -> None:
@@ -174,28 +174,28 @@ class StartProgressLine:
         self._open = False
 
     def on_progress(self, progress: StartProgress) -> None:
-        """Take how far recovery is, or who is waited for: nothing can be counted then."""
+        """Report recovery progress, or which nodes the start is waiting for."""
         in_place = is_terminal(self._out)
         if progress.what.startswith(_WAITING):
             if progress.what != self._waiting:
                 self._waiting = progress.what
-                self._say(progress.what, in_place=in_place)
+                self._print(progress.what, in_place=in_place)
             return
         now_s = self._clock()
         if now_s >= self._next_s:
             self._next_s = now_s + (0.1 if in_place else 5.0)
             share = f"{100 * progress.done // progress.total:3d} %" if progress.total else ""
-            self._say(f"recovering from {progress.what} {share}".rstrip(), in_place=in_place)
+            self._print(f"recovering from {progress.what} {share}".rstrip(), in_place=in_place)
 
-    def _say(self, text: str, *, in_place: bool) -> None:
-        # It has words of other nodes in it.
+    def _print(self, text: str, *, in_place: bool) -> None:
+        # The text may quote other nodes, so escape it.
         shown = visible(text)
         self._out.write(f"\r\x1b[K{shown}" if in_place else f"{shown}\n")
         self._out.flush()
         self._open = in_place
 
     def end(self) -> None:
-        """Take the line away."""
+        """Clear the line."""
         if self._open:
             self._out.write("\r\x1b[K")
             self._out.flush()

@@ -118,7 +118,7 @@ def test_init_for_a_cluster_writes_what_all_nodes_share(
     before = {each: each.read_text() for each in shared.iterdir()}
     code, _, err = run(capsys, "access", "init", "--cluster", "--write", str(shared))
     assert code == 2
-    assert "is there already" in err
+    assert "already exists" in err
     assert {each: each.read_text() for each in shared.iterdir()} == before
 
 
@@ -138,9 +138,9 @@ def test_init_for_a_cluster_prints_what_its_configuration_takes(
 @pytest.mark.parametrize(
     ("args", "fault"),
     [
-        (("roles", "set", "r", "--grant", "prod read"), "say namespace, service and actions"),
+        (("roles", "set", "r", "--grant", "prod read"), "expected namespace, service and actions"),
         (("tokens", "create", "--role", "reader", "--expires", "soon"), "a number and s, m, h"),
-        (("init",), "say --data-dir"),
+        (("init",), "pass either --data-dir"),
     ],
 )
 def test_wrong_usage(args: tuple[str, ...], fault: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from ssgovern.cli.app import _commands, app, tell
+from ssgovern.cli.app import _commands, app, print_error
 from ssgovern.errors import OverloadedError
 
 WITH_EXAMPLES = [name for name in _commands() if name not in ("wal", "bench")]
@@ -98,7 +98,7 @@ def test_debug_shows_where_a_failure_came_from() -> None:
 
 def test_what_to_do_next_follows_the_message(capsys: pytest.CaptureFixture[str]) -> None:
     """Message and next step make one sentence."""
-    tell(OverloadedError("the queue is full."), as_json=False)
+    print_error(OverloadedError("the queue is full."), as_json=False)
     assert capsys.readouterr().err == (
         "Error: the queue is full; the node is busy; try again in a moment.\n"
     )

@@ -9,7 +9,7 @@ import pytest
 from processes import free_port
 from waiting import until
 
-from ssgovern.cli.run.checks import HttpCheck, Pace, Readiness, follow, parse_check
+from ssgovern.cli.run.checks import CheckSchedule, HttpCheck, Readiness, follow, parse_check
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_a_host_that_cannot_be_is_a_fault_of_the_check() -> None:
     """With two dots, or a part that is too long: the program runs on."""
     for host in ("my..host", f"{'a' * 64}.example"):
         readiness = Readiness(80, None, parse_check(f"http://{host}/", 80), timeout_s=5.0)
-        assert asyncio.run(readiness.fault()) == f"{host!r} cannot be the name of a host"
+        assert asyncio.run(readiness.fault()) == f"{host!r} is not a valid host name"
 
 
 def test_a_program_that_does_not_answer_is_reported_once() -> None:
@@ -45,11 +45,11 @@ def test_a_program_that_does_not_answer_is_reported_once() -> None:
     async def program() -> None:
         port = free_port()
         said: list[str] = []
-        pace = Pace(interval_s=0.01, failures=1, first_s=0.01, patience_s=0.05)
+        schedule = CheckSchedule(interval_s=0.01, failures=1, first_s=0.01, patience_s=0.05)
         following = asyncio.create_task(
             follow(
                 Readiness(port, None, None, timeout_s=5.0),
-                pace,
+                schedule,
                 lambda fault: said.append(fault or "ready"),
                 lambda fault: said.append(f"silent: {fault}"),
             )

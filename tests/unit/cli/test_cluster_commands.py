@@ -191,7 +191,7 @@ def test_waiting_for_a_node_that_stays_after_all_ends() -> None:
     with FakeCluster(status(1, 2, leaving=2), status(1, 2)) as fake:
         done = call("leave", "2", "--wait", "-s", fake.address)
     assert done.exit_code == 2
-    assert "told to stay" in done.output
+    assert "was cancelled by `cluster stay`" in done.output
 
 
 @pytest.mark.parametrize("text", ["n\n", "", "\n"])
@@ -200,7 +200,7 @@ def test_the_last_resort_asks_first(text: str) -> None:
     with FakeCluster(status(1, 2)) as fake:
         refused = call("unclean", "7", "1", "-s", fake.address, text=text)
     assert refused.exit_code != 0
-    assert "All that was acknowledged is on: 2 (n2)." in refused.output
+    assert "Nodes with all acknowledged writes: 2 (n2)." in refused.output
     assert not fake.commands
 
 
@@ -320,7 +320,7 @@ def test_toml_is_grouped_by_section() -> None:
 def test_a_file_that_is_there_is_not_written_over(tmp_path: Path) -> None:
     """Neither is one made where there is no directory."""
     write_new(tmp_path / "a", "x", mode=0o644)
-    with pytest.raises(ConfigError, match="there already"):
+    with pytest.raises(ConfigError, match="already exists"):
         write_new(tmp_path / "a", "y", mode=0o644)
     with pytest.raises(ConfigError, match="cannot write"):
         write_new(tmp_path / "b" / "c", "y", mode=0o644)

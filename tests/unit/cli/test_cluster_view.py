@@ -106,7 +106,7 @@ def test_a_healthy_cluster_needs_no_advice() -> None:
             {"shards_unavailable": 1, "nodes": (node(1), node(2, live=False))},
             "bad",
             "1 shard is served by nobody, 1 node away",
-            "start node 2 (n2) again: only there is what was acknowledged last",
+            "start node 2 (n2) again: no other node has the latest acknowledged writes",
         ),
         (
             {"shards_unavailable": 2},
@@ -130,7 +130,7 @@ def test_a_healthy_cluster_needs_no_advice() -> None:
             {"shards_below_copies": 9, "nodes": (node(1), node(2))},
             "degraded",
             "9 shards are below 3 copies",
-            "3 copies need as many nodes, 2 can take them: start another one",
+            "3 copies need as many nodes, 2 available: start another one",
         ),
         (
             {"nodes": (node(1), node(2))},
@@ -148,15 +148,15 @@ def test_a_healthy_cluster_needs_no_advice() -> None:
             {"candidates": (1, 2)},
             "degraded",
             "2 candidates",
-            "survives no more than one less: `ss-govern cluster candidates add ",
+            "adds no fault tolerance: `ss-govern cluster candidates add ",
         ),
         (
             {"candidates": (1,)},
             "degraded",
             "1 candidate",
-            "node 1 decides alone, and without it nobody does: `ss-govern cluster candidates add",
+            "1 is the only candidate, a single point of failure: `ss-govern cluster candidates add",
         ),
-        ({"map_version": 0}, "bad", "no shard has been placed yet", "all candidates have to be"),
+        ({"map_version": 0}, "bad", "no shard has been placed yet", "all candidates are up"),
         ({"shards_below_copies": 1}, "degraded", "1 shard is below 3", "copies are being made"),
     ],
 )
@@ -177,7 +177,7 @@ def test_the_facts_name_the_controller_and_who_was_asked() -> None:
     assert facts["seen by"] == "node 1, shard map 812"
     assert facts["under way"] == "nothing"
     silent = facts_of(status(controller_heard=False))["controller"]
-    assert silent == Cell("not heard", "bad")
+    assert silent == Cell("unreachable", "bad")
     busy = facts_of(status(moves=2, nodes=(node(4, leaving=True, holds=7),)))["under way"]
     assert busy == Cell("2 moves, node 4 is leaving, 7 shards to go", "warn")
 
@@ -240,12 +240,12 @@ def test_an_unclean_promotion_says_who_has_everything_and_what_may_be_lost() -> 
     """Nobody has to know the protocol to see that starting another node would lose nothing."""
     lost = row(7, primary=0, in_sync=(), eligible=(2, 3))
     text = unclean_warning(status(shards=(lost,)), 7, 1)
-    assert "served by nobody" in text
-    assert "All that was acknowledged is on: 3 (n3), 2 (n2)." in text
-    assert "lost for good" in text
+    assert "has no primary" in text
+    assert "Nodes with all acknowledged writes: 3 (n3), 2 (n2)." in text
+    assert "lost permanently" in text
     alone = row(7, primary=0, in_sync=(), eligible=())
     assert "No other node is known to have more" in unclean_warning(status(shards=(alone,)), 7, 1)
     served = unclean_warning(status(shards=(row(7),)), 7, 1)
-    assert "served by node 1: nothing needs to be lost" in served
+    assert "served by node 1: no unclean promotion is needed" in served
     with pytest.raises(NotFoundError):
         unclean_warning(status(shards=()), 7, 1)

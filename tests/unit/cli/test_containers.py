@@ -19,7 +19,7 @@ import yaml
 from pods import manifests
 
 import ssgovern
-from ssgovern.cli.app import Program, app
+from ssgovern.cli.app import LazyGroup, app
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.load import load_config
 
@@ -51,7 +51,7 @@ def copied() -> Iterator[str]:
 
 def parse(*arguments: str) -> None:
     """Parse a command as the program would, without running it."""
-    command: click.Command = Program()
+    command: click.Command = LazyGroup()
     rest = list(arguments)
     while isinstance(command, click.Group):
         found = command.get_command(click.Context(command), rest.pop(0))

@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 import pytest
 
-from ssgovern.cli.app import Program
+from ssgovern.cli.app import LazyGroup
 
 ROOT = Path(__file__).parents[3]
 DOCUMENTS = [
@@ -26,7 +26,7 @@ def shown() -> Iterator[tuple[str, str]]:
     for path in DOCUMENTS:
         for arguments in _COMMAND.findall(path.read_text("utf-8")):
             first = arguments.split()[0] if arguments.split() else ""
-            if first in Program().list_commands(click.Context(Program())):
+            if first in LazyGroup().list_commands(click.Context(LazyGroup())):
                 yield path.name, arguments.replace("\\\n", " ")
 
 
@@ -43,7 +43,7 @@ def test_there_are_commands_to_check() -> None:
 @pytest.mark.parametrize(("document", "arguments"), sorted(set(shown())))
 def test_a_command_in_a_document_exists(document: str, arguments: str) -> None:
     """What a reader copies is understood."""
-    command: click.Command = Program()
+    command: click.Command = LazyGroup()
     # What follows two dashes belongs to another program.
     words = arguments.partition(" -- ")[0].split()
     while isinstance(command, click.Group) and words and words[0][0].isalpha():

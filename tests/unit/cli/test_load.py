@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.cli.bench.load import LoadConnection, LoadSession, Run, reads, workload
+from ssgovern.cli.bench.load import LoadConnection, LoadRun, LoadSession, reads, workload
 from ssgovern.errors import UnauthenticatedError
 from ssgovern.wire.pb import model_pb2
 
@@ -14,7 +14,7 @@ def test_a_connection_may_end_after_nobody_waits_for_it() -> None:
 
     async def program() -> None:
         key = model_pb2.ServiceKey(namespace="bench", group="default", service="orders")
-        session = LoadSession(Run(1), workload(key, reads(key)), 1, "")
+        session = LoadSession(LoadRun(1), workload(key, reads(key)), 1, "")
         connection = LoadConnection(session)
         connection.ready.set_result(None)
         connection.gone.cancel()

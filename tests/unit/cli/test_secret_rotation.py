@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.cli.cluster.secret import Asked, next_step
+from ssgovern.cli.cluster.secret import NodeSecrets, next_step
 
 FILE = "/etc/ss-govern/cluster.secret"
 
 
-def nodes_of(*accepts: str) -> list[Asked]:
+def nodes_of(*accepts: str) -> list[NodeSecrets]:
     """Return nodes by the secrets they accept, "?" for one that does not answer."""
     return [
-        Asked(number, f"n{number}", answered=False)
+        NodeSecrets(number, f"n{number}", answered=False)
         if each == "?"
-        else Asked(number, f"n{number}", tuple(each), FILE)
+        else NodeSecrets(number, f"n{number}", tuple(each), FILE)
         for number, each in enumerate(accepts, 1)
     ]
 
@@ -46,14 +46,14 @@ def test_the_next_step_follows_from_what_nodes_accept(
 def test_it_says_what_to_type_where() -> None:
     """The command names the file of each node; who has none is told what to write."""
     one, two = nodes_of("ab", "a")
-    three = Asked(3, "n3", ("a",))
+    three = NodeSecrets(3, "n3", ("a",))
     text = "\n".join(next_step([one, two, three]).lines)
-    assert "nodes 2, 3 lack the new secret, b. Leave the old one everywhere." in text
+    assert "nodes 2, 3 lack the new secret, b. Keep the old one everywhere." in text
     assert f"(echo; cat new.secret) >> {FILE}    # node 2\n" in text
     assert 'secret = "OLD NEW"    # in the configuration of node 3; restart it' in text
     text = "\n".join(next_step(nodes_of("ab", "ab")).lines)
     assert f"cat new.secret > {FILE}    # nodes 1, 2" in text
-    assert "Take the old one, a, away" in text
+    assert "Remove the old one, a, from" in text
 
 
 def test_a_node_that_is_away_is_named() -> None:

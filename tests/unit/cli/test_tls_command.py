@@ -50,7 +50,7 @@ def test_init_again_adds_to_the_same_ca(tmp_path: Path) -> None:
     ("arguments", "words"),
     [
         (("init", "--out", "/proc/nowhere"), "cannot write"),
-        (("init", "--hosts", ","), "names no host"),
+        (("init", "--hosts", ","), "expected at least one host"),
         (("init", "--hosts", "a b"), "expected the name or the address of a host"),
         (("show", "/nowhere.pem"), "/nowhere.pem: cannot be read"),
     ],

@@ -1,4 +1,4 @@
-"""`access`: who may do what on a node or a cluster."""
+"""`access`: manage the users, tokens and roles of a node or cluster."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ssgovern.capability import capabilities
 from ssgovern.cli.admin.access_init import init, read_password
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
-from ssgovern.cli.options import Target, client_command, say_done
+from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
 from ssgovern.client.operating.access import AccessAdministration, TokenUses
 from ssgovern.wire.pb import access_pb2
@@ -26,10 +26,10 @@ Examples:
   ss-govern access tokens create --role registrar --note ci --expires 90d
   ss-govern access roles set shop --grant 'prod default/shop-* read,register'
 \b
-Roles there are: reader (read), registrar (read, register), operator (read, register, write) and
-admin (all), each everywhere; others are made with `roles set`. What rights are for:
-  read      get, list, watch, status       register  instances of one's own
-  write     instances of others            admin     the cluster, access, audit
+Built-in roles: reader (read), registrar (read, register), operator (read, register, write) and
+admin (all), each for all services. Create others with `roles set`. The actions allow:
+  read      get, list, watch, status       register  changing your own instances
+  write     changing any instance          admin     the cluster, access, audit
   config-…  configuration: read, read-secret, publish, approve
 """
 _SPAN = re.compile(r"([1-9][0-9]{0,5})([smhdw])")
@@ -38,7 +38,7 @@ _SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 
 @click.group(epilog=_EXAMPLES)
 def access() -> None:
-    """Say who may do what: users, tokens, roles."""
+    """Manage access control: users, tokens and roles."""
 
 
 access.add_command(init)
@@ -47,14 +47,14 @@ access.add_command(init)
 @access.command()
 @client_command
 async def whoami(target: Target) -> int:
-    """Show who you are to the node, and whether access is controlled."""
+    """Show your identity, and whether the node enforces access control."""
     async with connected(target) as registry:
         await registry.wait_connected()
         principal = registry._session.principal
     if target.json:
         print_json({"principal": principal, "enforced": bool(principal)})
     else:
-        access_is = "controlled" if principal else "not controlled: all may do all"
+        access_is = "controlled" if principal else "not controlled: every client has full access"
         print_facts({"you are": principal or "anybody", "access is": access_is})
     return EXIT_OK
 
@@ -64,7 +64,7 @@ async def whoami(target: Target) -> int:
 
 @access.group()
 def users() -> None:
-    """People, who log in to the console with a password."""
+    """Manage users, who log in to the console with a password."""
 
 
 @users.command("list")
@@ -100,16 +100,16 @@ _password_stdin = click.option(
 @_password_stdin
 @client_command
 async def add_user(target: Target, name: str, roles: Sequence[str], password_stdin: bool) -> int:
-    """Make a user; asks for a password."""
-    password = read_password(f"Password of {name}", from_stdin=password_stdin)
+    """Create a user; prompts for a password."""
+    password = read_password(f"Password for {name}", from_stdin=password_stdin)
     async with connected(target) as registry:
         administration = AccessAdministration(registry)
-        said = await administration.set_user(name, create=True, password=password, roles=roles)
-    code = say_done(target, said)
+        result = await administration.set_user(name, create=True, password=password, roles=roles)
+    code = print_done(target, result)
     if target.token is None and not target.json:
         click.echo(
-            "From now on every program and command has to show a token. This user makes them in the"
-            " console; if you have none, `ss-govern access init --recover` does on a stopped node.",
+            "Every client now needs a token. This user can create tokens in the console. If you "
+            "are locked out, stop the node and run `ss-govern access init --recover`.",
             err=True,
         )
     return code
@@ -117,9 +117,9 @@ async def add_user(target: Target, name: str, roles: Sequence[str], password_std
 
 @users.command("set")
 @click.argument("name")
-@click.option("--role", "roles", multiple=True, help="Roles to have instead; may be repeated.")
+@click.option("--role", "roles", multiple=True, help="Replace the roles; may be repeated.")
 @click.option("--password", "new_password", is_flag=True, help="Ask for a new password.")
-@click.option("--disable/--enable", "disabled", default=None, help="Let it log in, or not.")
+@click.option("--disable/--enable", "disabled", default=None, help="Block or allow logging in.")
 @_password_stdin
 @client_command
 async def set_user(
@@ -130,15 +130,15 @@ async def set_user(
     disabled: bool | None,
     password_stdin: bool,
 ) -> int:
-    """Change roles, password or state of a user; what is not said stays."""
+    """Change a user's roles, password or state; omitted options are left unchanged."""
     password = None
     if new_password or password_stdin:
-        password = read_password(f"New password of {name}", from_stdin=password_stdin)
+        password = read_password(f"New password for {name}", from_stdin=password_stdin)
     async with connected(target) as registry:
-        said = await AccessAdministration(registry).set_user(
+        result = await AccessAdministration(registry).set_user(
             name, password=password, roles=roles or None, disabled=disabled
         )
-    return say_done(target, said)
+    return print_done(target, result)
 
 
 @users.command("remove")
@@ -147,7 +147,7 @@ async def set_user(
 async def remove_user(target: Target, name: str) -> int:
     """Remove a user and its tokens."""
     async with connected(target) as registry:
-        return say_done(target, await AccessAdministration(registry).remove_user(name))
+        return print_done(target, await AccessAdministration(registry).remove_user(name))
 
 
 # --- tokens ----------------------------------------------------------------------------------
@@ -155,13 +155,13 @@ async def remove_user(target: Target, name: str) -> int:
 
 @access.group()
 def tokens() -> None:
-    """What programs show to be known."""
+    """Manage the tokens that programs authenticate with."""
 
 
 @tokens.command("list")
 @client_command
 async def list_tokens(target: Target) -> int:
-    """Show the tokens and when they were used; not their text, which nobody keeps."""
+    """List tokens and their last use. Token values are not stored and cannot be shown."""
     async with connected(target) as registry:
         administration = AccessAdministration(registry)
         state, uses = (await administration.show()).state, await administration.uses()
@@ -185,14 +185,14 @@ async def list_tokens(target: Target) -> int:
 
 @tokens.command("create")
 @click.option("--role", "roles", multiple=True, help="Role to give; may be repeated.")
-@click.option("--owner", default="", help="User it speaks for: it ends with that user.")
-@click.option("--note", default="", help="What it is for.")
-@click.option("--expires", metavar="SPAN", help="After so long: 12h, 30d, 8w.  [default: never]")
+@click.option("--owner", default="", help="User that the token acts as; removed with that user.")
+@click.option("--note", default="", help="Description, shown by `tokens list`.")
+@click.option("--expires", metavar="SPAN", help="Lifetime, such as 12h, 30d, 8w.  [default: never]")
 @client_command
 async def create_token(
     target: Target, roles: Sequence[str], owner: str, note: str, expires: str | None
 ) -> int:
-    """Make a token; it is printed this once."""
+    """Create a token and print it. It cannot be shown again."""
     expires_at_ms = 0 if expires is None else int(time.time() * 1000) + _span_ms(expires)
     async with connected(target) as registry:
         answer = await AccessAdministration(registry).create_token(
@@ -202,18 +202,18 @@ async def create_token(
         print_json({"token": answer.token})
     else:
         click.echo(answer.token)
-        click.echo("Keep it: it is shown this once.", err=True)
+        click.echo("Save this token: it cannot be shown again.", err=True)
     return EXIT_OK
 
 
 @tokens.command("revoke")
 @click.argument("id_", metavar="ID")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation.")
 @client_command
 async def revoke_token(target: Target, id_: str, yes: bool) -> int:
-    """Let a token be good for nothing, named by its id or by itself.
+    """Revoke a token, given its id or its full value.
 
-    Says what uses it, and on a terminal asks before that ends.
+    Prints when it was last used. On a terminal, asks for confirmation if sessions still use it.
     """
     id_ = id_.split("_")[1] if id_.startswith("ssg_") else id_
     async with connected(target) as registry:
@@ -222,11 +222,14 @@ async def revoke_token(target: Target, id_: str, yes: bool) -> int:
         click.echo(f"Token {id_}, last used: {_used(id_, uses)}.", err=True)
         is_used = id_ in uses.by_token and uses.by_token[id_].sessions > 0
         if is_used and not yes and sys.stdin.isatty():
-            click.echo("They end within a second, and are refused from then on.", err=True)
+            click.echo(
+                "These sessions will be disconnected within a second and cannot reconnect.",
+                err=True,
+            )
             if not click.confirm("Revoke it?", err=True):
                 click.echo("Nothing was done.", err=True)
                 return EXIT_FAILED
-        return say_done(target, await administration.revoke_token(id_))
+        return print_done(target, await administration.revoke_token(id_))
 
 
 # --- roles -----------------------------------------------------------------------------------
@@ -234,13 +237,13 @@ async def revoke_token(target: Target, id_: str, yes: bool) -> int:
 
 @access.group()
 def roles() -> None:
-    """Which actions are allowed for which services."""
+    """Manage roles, which allow actions on services."""
 
 
 @roles.command("list")
 @client_command
 async def list_roles(target: Target) -> int:
-    """Show the roles that were made, and those that are built in."""
+    """List built-in and custom roles."""
     async with connected(target) as registry:
         state = (await AccessAdministration(registry).show()).state
     if target.json:
@@ -284,33 +287,33 @@ async def list_roles(target: Target) -> int:
     multiple=True,
     required=True,
     metavar="'NAMESPACE GROUP/NAME ACTION,ACTION'",
-    help="What it allows; `*` stands for anything; may be repeated.",
+    help="Actions to allow, and where; `*` is a wildcard. May be repeated.",
 )
 @client_command
 async def set_role(target: Target, name: str, grants: Sequence[str]) -> int:
-    """Make a role, or put another in its place."""
+    """Create or replace a role."""
     parsed = [_grant(text) for text in grants]
     async with connected(target) as registry:
-        return say_done(target, await AccessAdministration(registry).set_role(name, parsed))
+        return print_done(target, await AccessAdministration(registry).set_role(name, parsed))
 
 
 @roles.command("remove")
 @click.argument("name")
 @client_command
 async def remove_role(target: Target, name: str) -> int:
-    """Remove a role that nobody has."""
+    """Remove a role that no user or token has."""
     async with connected(target) as registry:
-        return say_done(target, await AccessAdministration(registry).remove_role(name))
+        return print_done(target, await AccessAdministration(registry).remove_role(name))
 
 
-# --- wording ---------------------------------------------------------------------------------
+# --- parsing and formatting ------------------------------------------------------------------
 
 
 def _grant(text: str) -> tuple[str, str, list[str]]:
     parts = text.split()
     if len(parts) != 3:
         raise click.UsageError(
-            f"--grant {text!r}: say namespace, service and actions, as in"
+            f"--grant {text!r}: expected namespace, service and actions, as in"
             " 'prod default/shop-* read,register'"
         )
     return parts[0], parts[1], parts[2].split(",")
@@ -319,7 +322,9 @@ def _grant(text: str) -> tuple[str, str, list[str]]:
 def _span_ms(text: str) -> int:
     found = _SPAN.fullmatch(text)
     if found is None:
-        raise click.UsageError(f"--expires {text!r}: say a number and s, m, h, d or w, as in 90d")
+        raise click.UsageError(
+            f"--expires {text!r}: expected a number and s, m, h, d or w, as in 90d"
+        )
     return int(found[1]) * _SECONDS[found[2]] * 1000
 
 
@@ -330,7 +335,7 @@ def _when(time_ms: int) -> str:
 
 
 def _used(token_id: str, uses: TokenUses) -> str:
-    """Say when a token was used last, as far as nodes remember."""
+    """Describe a token's last use, within the period that the nodes track."""
     use = uses.by_token.get(token_id)
     if use is None:
         known = f"not in the last {duration_text(uses.minutes * 60_000)}"

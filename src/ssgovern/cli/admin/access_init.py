@@ -1,8 +1,7 @@
-"""`access init`: the first who may do anything, before there is a node to ask.
+"""`access init`: create the first admin before any node is running.
 
-For a node by itself it writes the file `access` in its data directory, as the node would; for a
-cluster it prints or writes what every node's configuration says, because no node is there yet to
-tell others.
+For a single node, writes the `access` file in its data directory. For a cluster, prints or writes a
+setting for every node's configuration, because there is no metadata log to store it in yet.
 """
 
 from __future__ import annotations
@@ -27,33 +26,33 @@ Examples:
   ss-govern access init --cluster        for a cluster: prints a token, and a line for every node
   ss-govern access init --cluster --write shared
 \b
-With --write the directory gets two files, for their owner only: cluster.toml, the configuration
+--write creates two files that only their owner can read: cluster.toml, the configuration
 that all nodes share, with a new cluster secret; and admin.token.
 \b
-The token, and a password that was not asked for, are printed once and kept nowhere: only their
-hashes are. Programs show the token (SS_GOVERN_TOKEN, --token, Authorization: Bearer); people log
-in to the console with the name and the password. On a node that was set up before, --recover
-adds another admin, for who lost all others; the node has to be stopped.
+The token and any generated password are printed once; only their hashes are stored.
+Programs send the token (SS_GOVERN_TOKEN, --token, Authorization: Bearer); people log
+in to the console with the name and the password. If you have lost all admin credentials,
+stop the node and use --recover to add another admin.
 """
 
 
 @click.command(epilog=_HELP)
 @click.option(
-    "-d", "--data-dir", type=click.Path(path_type=Path), help="Of a node that is stopped."
+    "-d", "--data-dir", type=click.Path(path_type=Path), help="Data directory of a stopped node."
 )
-@click.option("--cluster", is_flag=True, help="Print what to configure on every node instead.")
+@click.option("--cluster", is_flag=True, help="Print a setting for all nodes of a cluster.")
 @click.option(
     "--write",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="With --cluster: write files there, with a cluster secret.",
+    help="With --cluster: write a shared configuration and the token to DIR.",
 )
 @click.option("--user", default="admin", show_default=True, help="Name of the first user.")
 @click.option(
     "--password-stdin", is_flag=True, help="Read its password from standard input, one line."
 )
-@click.option("--recover", is_flag=True, help="Add an admin though somebody is set up.")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
+@click.option("--recover", is_flag=True, help="Add an admin even if access is already set up.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 def init(
     data_dir: Path | None,
     cluster: bool,
@@ -65,11 +64,11 @@ def init(
 ) -> int:
     """Set up the first admin: a token, and a user with a password."""
     if cluster == (data_dir is not None):
-        raise click.UsageError(
-            "say --data-dir for a node by itself, or --cluster for one of several"
-        )
+        raise click.UsageError("pass either --data-dir (for a single node) or --cluster")
     if write is not None and not cluster:
-        raise click.UsageError("--write goes with --cluster; a node by itself has its --data-dir")
+        raise click.UsageError(
+            "--write requires --cluster; for a single node, use --data-dir alone"
+        )
     if data_dir is None:
         return _for_cluster(write, as_json=as_json)
     password, generated = _password(user, from_stdin=password_stdin)
@@ -82,28 +81,28 @@ def init(
     if generated:
         click.echo(f"password  {password}")
     click.echo(f"token     {token}")
-    click.echo("Keep them: they are shown this once.", err=True)
+    click.echo("Save these credentials: they cannot be shown again.", err=True)
     return EXIT_OK
 
 
 def read_password(prompt: str, *, from_stdin: bool) -> str:
-    """Return a password from standard input or, twice, from the terminal."""
+    """Read a password from standard input, or prompt for it twice on the terminal."""
     if from_stdin:
-        # A pipe of PowerShell begins with a byte order mark and ends lines as Windows does.
+        # PowerShell pipes add a byte order mark and use CRLF.
         return sys.stdin.readline().removeprefix("\ufeff").rstrip("\r\n")
     first = getpass.getpass(f"{prompt}: ")
     if getpass.getpass(f"{prompt}, again: ") != first:
-        raise click.UsageError("the two are not the same")
+        raise click.UsageError("the passwords do not match; try again")
     return first
 
 
 def _password(user: str, *, from_stdin: bool) -> tuple[str, bool]:
     if not from_stdin and sys.stdin.isatty():
-        said = getpass.getpass(f"Password of {user} (nothing: one is made): ")
-        if said:
-            if getpass.getpass("Again: ") != said:
-                raise click.UsageError("the two are not the same")
-            return said, False
+        given = getpass.getpass(f"Password for {user} (leave empty to generate one): ")
+        if given:
+            if getpass.getpass("Again: ") != given:
+                raise click.UsageError("the passwords do not match; try again")
+            return given, False
     elif from_stdin:
         return read_password("", from_stdin=True), False
     return secrets.token_urlsafe(15), True
@@ -115,42 +114,43 @@ def _for_cluster(directory: Path | None, *, as_json: bool) -> int:
     token = new_token(secrets.token_bytes)
     line = f"{token.id}:{token.hash.hex()}"
     if directory is not None:
-        shared, kept = _write_shared(directory, token.text, line)
+        shared, token_file = _write_shared(directory, token.text, line)
         if as_json:
-            print_json({"config_file": str(shared), "token_file": str(kept)})
+            print_json({"config_file": str(shared), "token_file": str(token_file)})
             return EXIT_OK
         click.echo(f"{shared}: for every node, as `ss-govern server --config`")
-        click.echo(f"{kept}: the token of the first admin, for SS_GOVERN_TOKEN_FILE")
+        click.echo(f"{token_file}: the token of the first admin, for SS_GOVERN_TOKEN_FILE")
         return EXIT_OK
     if as_json:
         print_json({"token": token.text, "admin_token_hash": line})
         return EXIT_OK
     click.echo(f"token  {token.text}")
     click.echo()
-    click.echo("# in the configuration of every node (it is no secret; the token is)")
+    click.echo("# add to every node's configuration (unlike the token, the hash is not secret)")
     click.echo("[access]")
     click.echo(f'admin_token_hash = "{line}"')
     click.echo(
-        "Keep the token: it is shown this once. With it, make an admin (`ss-govern access users add"
-        " NAME --role admin`); then the line may be taken out of the configuration again.",
+        "Save this token: it cannot be shown again. Use it to create an admin (`ss-govern "
+        "access users add NAME --role admin`); you can then remove the line from the "
+        "configuration.",
         err=True,
     )
     return EXIT_OK
 
 
 def _write_shared(directory: Path, token: str, admin_token_hash: str) -> tuple[Path, Path]:
-    """Write what all nodes share, and the token; return both files. Raises ConfigError."""
+    """Write the shared configuration and the token; return both paths. Raises ConfigError."""
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
-        raise ConfigError(f"cannot make {directory}: {error.strerror}") from error
-    said = {"access.admin_token_hash": admin_token_hash, "cluster.secret": new_secret()}
-    shared, kept = directory / "cluster.toml", directory / "admin.token"
-    if kept.exists():
-        raise ConfigError(f"{kept} is there already; name another directory")
-    write_new(shared, "# The same for every node. Keep it secret.\n" + toml_of(said), mode=0o600)
-    write_new(kept, token + "\n", mode=0o600)
-    return shared, kept
+        raise ConfigError(f"cannot create {directory}: {error.strerror}") from error
+    given = {"access.admin_token_hash": admin_token_hash, "cluster.secret": new_secret()}
+    shared, token_file = directory / "cluster.toml", directory / "admin.token"
+    if token_file.exists():
+        raise ConfigError(f"{token_file} already exists; choose another directory")
+    write_new(shared, "# The same for every node. Keep it secret.\n" + toml_of(given), mode=0o600)
+    write_new(token_file, token + "\n", mode=0o600)
+    return shared, token_file
 
 
 async def _write(data_dir: Path, user: str, password: str, *, recover: bool) -> str:
@@ -172,20 +172,21 @@ async def _write(data_dir: Path, user: str, password: str, *, recover: bool) -> 
         disk = runtime.open_disk(str(data_dir))
     except BlockingIOError as error:
         raise ConfigError(
-            f"a node runs on {data_dir}: ask it instead (`ss-govern access users add`), or stop it"
+            f"a node is running on {data_dir}: use `ss-govern access users add`, or stop the "
+            "node first"
         ) from error
     except OSError as error:
         raise ConfigError(f"cannot use {data_dir}: {error.strerror}") from error
     try:
         if FILE in disk.names() and read(disk).clustered:
             raise ConfigError(
-                f"{data_dir} is that of a node of a cluster, which keeps who may do what in its "
-                "log: use `ss-govern access init --cluster`"
+                f"{data_dir} belongs to a node of a cluster, which stores users and tokens in "
+                "its metadata log: use `ss-govern access init --cluster`"
             )
         state = load(disk)
         if state and not recover:
             raise ConfigError(
-                f"somebody is set up in {data_dir} already; --recover adds another admin"
+                f"access is already set up in {data_dir}; --recover adds another admin"
             )
         now_ms = runtime.wall_ms()
         made = new_token(runtime.random_bytes)

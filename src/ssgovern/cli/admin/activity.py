@@ -1,4 +1,4 @@
-"""`sessions` and `events`: who is there, and what happened."""
+"""`sessions` and `events`: list client sessions and recent changes."""
 
 from __future__ import annotations
 
@@ -27,20 +27,20 @@ from ssgovern.model import DEFAULT_GROUP
 
 _SESSIONS_HELP = """\b
 Examples:
-  ss-govern sessions                      all that any node knows
-  ss-govern sessions --client shop        of clients whose name has "shop" in it
-  ss-govern sessions 6f3a                 of which the id starts so
+  ss-govern sessions                      sessions on all nodes
+  ss-govern sessions --client shop        clients whose name contains "shop"
+  ss-govern sessions 6f3a                 session ids that start with 6f3a
   ss-govern sessions --json | jq '.sessions[] | select(.instances > 100)'
 A lease keeps instances that were registered over HTTP; it has no connection.
 """
 
 _EVENTS_HELP = """\b
 Examples:
-  ss-govern events                        the newest of the namespace
-  ss-govern events orders -g shop         of one service
-  ss-govern events --cluster --all        of all namespaces, of nodes and shards as well
+  ss-govern events                        recent events in the namespace
+  ss-govern events orders -g shop         one service only
+  ss-govern events --cluster --all        all namespaces, plus node and shard events
   ss-govern events --follow --json        one JSON object a line, as it happens
-Nodes remember the newest 10,000 changes or so, since their start. Ctrl-C ends --follow, with 130.
+Nodes keep about the last 10,000 changes in memory. Ctrl-C stops --follow with exit code 130.
 """
 
 _TONES = {
@@ -56,17 +56,17 @@ _TONES = {
 
 @click.command(epilog=_SESSIONS_HELP)
 @click.argument("id_prefix", metavar="[ID]", default="")
-@click.option("--client", "client_name", default="", help="Clients whose name has this in it.")
+@click.option("--client", "client_name", default="", help="Only clients whose name contains this.")
 @click.option(
     "--limit",
     type=click.IntRange(1, 100_000),
     default=200,
     show_default=True,
-    help="At most so many.",
+    help="Maximum number of sessions to list.",
 )
 @client_command
 async def sessions(target: Target, id_prefix: str, client_name: str, limit: int) -> int:
-    """List sessions of clients, and leases, whose id starts with ID."""
+    """List client sessions and leases, optionally only those whose id starts with ID."""
     found: list[SessionStatus] = []
     after = ""
     async with connected(target) as registry:
@@ -81,7 +81,7 @@ async def sessions(target: Target, id_prefix: str, client_name: str, limit: int)
             after = page.next_after
             if not after or len(found) >= limit:
                 break
-    _tell_failed(page)
+    _print_failed(page)
     if target.json:
         print_json({"sessions": [_session_document(each) for each in found], "more": bool(after)})
         return EXIT_OK
@@ -110,7 +110,7 @@ async def sessions(target: Target, id_prefix: str, client_name: str, limit: int)
     return EXIT_OK
 
 
-def _tell_failed(page: SessionPage) -> None:
+def _print_failed(page: SessionPage) -> None:
     for node, why in page.failed:
         click.echo(f"Node {node} did not answer: {why}", err=True)
 
@@ -159,17 +159,19 @@ def _session_document(session: SessionStatus) -> dict[str, object]:
 
 @click.command(epilog=_EVENTS_HELP)
 @click.argument("service", default="")
-@click.option("--follow", "-f", is_flag=True, help="Go on with what happens.")
-@click.option("--cluster", is_flag=True, help="Also what was decided about nodes and shards.")
-@click.option("--all", "all_namespaces", is_flag=True, help="Of all namespaces.")
+@click.option("--follow", "-f", is_flag=True, help="Keep printing new events.")
+@click.option("--cluster", is_flag=True, help="Include node and shard events.")
+@click.option("--all", "all_namespaces", is_flag=True, help="Include all namespaces.")
 @click.option(
     "--limit",
     type=click.IntRange(1, 500),
     default=50,
     show_default=True,
-    help="Begin with so many, the newest.",
+    help="Number of recent events to show.",
 )
-@click.option("--events", "count", type=click.IntRange(min=1), help="Leave after so many.")
+@click.option(
+    "--events", "count", type=click.IntRange(min=1), help="With --follow: exit after this many."
+)
 @client_command
 async def events(
     target: Target,
@@ -180,9 +182,9 @@ async def events(
     limit: int,
     count: int | None,
 ) -> int:
-    """Show what happened lately to instances of SERVICE, or of all services."""
+    """Show recent instance events of SERVICE, or of all services."""
     if count and not follow:
-        raise InvalidArgumentError("--events is for --follow", field="events")
+        raise InvalidArgumentError("--events requires --follow", field="events")
     connection = ConnectionReport("events may be missing")
     async with connected(target, connection.tell if follow else None) as registry:
         if follow:
@@ -221,22 +223,22 @@ async def _list(
     for event in page.events:
         print(_line(event))
     if not page.events:
-        click.echo("Nothing that any node remembers.", err=True)
+        click.echo("No recent events.", err=True)
     return EXIT_OK
 
 
 async def _show(feed: EventFeed, target: Target, count: int | None) -> None:
-    told = 0
+    printed = 0
     async for event in feed:
         if target.json:
             print_json(_event_document(event))
         else:
             print(_line(event))
             sys.stdout.flush()
-        told += 1
-        if told == count:
+        printed += 1
+        if printed == count:
             return
-    raise ClosedError("the events ended")
+    raise ClosedError("the event stream was closed")
 
 
 def _line(event: Event) -> str:
@@ -245,18 +247,18 @@ def _line(event: Event) -> str:
         f"{event.kind.value.replace('_', ' '):<14}", _TONES.get(event.kind, ""), sys.stdout
     )
     if event.kind is EventKind.MISSED:
-        return f"{when}  {kind}  something happened that is not remembered any more"
+        return f"{when}  {kind}  some events are no longer retained"
     if event.is_cluster or event.key is None:
         return f"{when}  {kind}  {visible(event.reason)}"
-    said = f"{event.key.service} {event.instance_id}"
+    text = f"{event.key.service} {event.instance_id}"
     if event.key.group != DEFAULT_GROUP:
-        said = f"{event.key.group}/{said}"
+        text = f"{event.key.group}/{text}"
     if event.instance_id != event.address:
-        said += f" at {event.address}"
+        text += f" at {event.address}"
     for each in event.changes:
-        said += f", {each.name} {each.before or '-'} -> {each.after or '-'}"
+        text += f", {each.name} {each.before or '-'} -> {each.after or '-'}"
     by = f"  by {event.session_id[:12]}" if event.session_id else ""
-    return f"{when}  {kind}  {visible(said)}{toned(by, 'dim', sys.stdout)}"
+    return f"{when}  {kind}  {visible(text)}{toned(by, 'dim', sys.stdout)}"
 
 
 def _local(time_ms: int) -> datetime:

@@ -1,4 +1,4 @@
-"""`audit`: who changed what, and who was refused."""
+"""`audit`: show the audit log of changes and denied requests."""
 
 from __future__ import annotations
 
@@ -19,54 +19,56 @@ from ssgovern.client.registry import Registry
 from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
 from ssgovern.wire.pb import native_pb2
 
-_LOOK_S = 0.5
+_POLL_S = 0.5
 
 _HELP = """\b
 Examples:
   ss-govern audit                         the newest 50 entries, of all nodes
-  ss-govern audit --who ann --limit 500   what a user did; a token is called "token 4b1f…"
-  ss-govern audit --follow --json         one JSON object a line, as it is written down
+  ss-govern audit --who ann --limit 500   one user's entries; for a token, use "token 4b1f…"
+  ss-govern audit --follow --json         one JSON object a line, as entries are logged
   ss-govern audit --json | jq '.entries[] | select(.outcome != "ok")'
-Takes the right to administer. Nodes answer with their newest 2,000 entries; older ones are in the
-files audit*.jsonl of their data directories. Ctrl-C ends --follow, with 130.
+Requires the admin right. Nodes return their newest 2,000 entries; older ones are in the
+files audit*.jsonl of their data directories. Ctrl-C stops --follow with exit code 130.
 """
 
 
 @click.command(epilog=_HELP)
-@click.option("--who", default="", help="Only of this user or token, by its whole name there.")
+@click.option("--who", default="", help="Only this user or token, by its full name in the log.")
 @click.option(
     "--limit",
     type=click.IntRange(1, 100_000),
     default=50,
     show_default=True,
-    help="At most so many, the newest; with --follow: begin with so many.",
+    help="Number of recent entries to show.",
 )
-@click.option("--follow", "-f", is_flag=True, help="Go on with what is written down.")
-@click.option("--entries", "count", type=click.IntRange(min=1), help="Leave after so many.")
+@click.option("--follow", "-f", is_flag=True, help="Keep printing new entries.")
+@click.option(
+    "--entries", "count", type=click.IntRange(min=1), help="With --follow: exit after this many."
+)
 @client_command
 async def audit(target: Target, who: str, limit: int, follow: bool, count: int | None) -> int:
-    """Show changes of operators, changes over HTTP, and what was refused."""
+    """Show the audit log: operator changes, changes over HTTP, and denied requests."""
     if follow:
-        connection = ConnectionReport("entries come when it is back")
+        connection = ConnectionReport("entries resume after reconnecting")
         async with connected(target, connection.tell) as registry:
-            news = AuditNews(registry._session, who)
+            reader = AuditNews(registry._session, who)
             with connection.while_needed():
-                return await until_stopped(_follow(news, target, limit, count))
+                return await until_stopped(_follow(reader, target, limit, count))
     if count:
-        raise InvalidArgumentError("--entries is for --follow", field="entries")
+        raise InvalidArgumentError("--entries requires --follow", field="entries")
     return await _list(target, who, limit)
 
 
-async def _follow(news: AuditNews, target: Target, newest: int, count: int | None) -> None:
+async def _follow(reader: AuditNews, target: Target, newest: int, count: int | None) -> None:
     loop = asyncio.get_running_loop()
-    told = 0
+    printed = 0
     began = False
     while True:
         try:
-            entries = await news.read(loop.time() + target.timeout_s, newest)
+            entries = await reader.read(loop.time() + target.timeout_s, newest)
             began = True
         except (UnavailableError, DeadlineExceededError):
-            # That the server is away is said as it happens; who never answered is a failure.
+            # `ConnectionReport` reports outages; fail only if the server never answered.
             if not began:
                 raise
             entries = []
@@ -75,11 +77,11 @@ async def _follow(news: AuditNews, target: Target, newest: int, count: int | Non
                 print_json(_document(each))
             else:
                 print(line_of(each))
-            told += 1
-            if told == count:
+            printed += 1
+            if printed == count:
                 return
         sys.stdout.flush()
-        await asyncio.sleep(_LOOK_S)
+        await asyncio.sleep(_POLL_S)
 
 
 async def _list(target: Target, who: str, limit: int) -> int:
@@ -102,7 +104,7 @@ async def _list(target: Target, who: str, limit: int) -> int:
     for each in reversed(found):
         print(line_of(each))
     if not found:
-        click.echo("Nothing that any node remembers.", err=True)
+        click.echo("No recent audit entries.", err=True)
     return EXIT_OK
 
 
@@ -117,13 +119,13 @@ async def _page(registry: Registry, target: Target, who: str, after: str, wanted
 
 
 def line_of(each: native_pb2.AuditEntry) -> str:
-    """Return an entry as one line of text, whatever its texts are."""
+    """Format an entry as one line, escaping control characters."""
     when = datetime.fromtimestamp(each.time_ms / 1000.0, UTC).astimezone()
     outcome = toned(each.outcome, "good" if each.outcome == "ok" else "bad", sys.stdout)
-    said = f"{each.who} from {each.origin or '?'} ({each.way}): {each.action} {each.target}"
+    text = f"{each.who} from {each.origin or '?'} ({each.way}): {each.action} {each.target}"
     changes = [f"{one.name} {one.before or '-'} -> {one.after or '-'}" for one in each.changes]
     rest = ", ".join([each.detail, *changes] if each.detail else changes)
-    line = f"{when:%Y-%m-%d %H:%M:%S}  {outcome}  {visible(said.rstrip())}"
+    line = f"{when:%Y-%m-%d %H:%M:%S}  {outcome}  {visible(text.rstrip())}"
     at = toned(f"  at node {each.node_id}", "dim", sys.stdout)
     return f"{line}{visible(f', {rest}') if rest else ''}{at}"
 

@@ -1,4 +1,4 @@
-"""`status`: how a node is doing."""
+"""`status`: show a node's state and counters."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Examples:
 @click.command(epilog=_STATUS_HELP)
 @client_command
 async def status(target: Target) -> int:
-    """Show how a node is doing."""
+    """Show a node's state and counters."""
     async with connected(target) as registry:
         node = await registry.status()
     if target.json:
@@ -35,7 +35,7 @@ async def status(target: Target) -> int:
 
 
 def facts_of(node: NodeStatus) -> dict[str, str | Cell]:
-    """Return what people want to know, the alarming things with a colour."""
+    """Return the status as labelled values, with problems coloured."""
     if node.writes_refused:
         writes = Cell(f"REFUSED: {node.writes_refused}", "bad")
     else:

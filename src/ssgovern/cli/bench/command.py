@@ -1,4 +1,4 @@
-"""`bench`: what a running node or cluster does under load, and that it loses nothing."""
+"""`bench`: measure a running node or cluster under load, and verify that no write is lost."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ Examples:
   ss-govern bench --connections 128 --in-flight 8 --seconds 30
   ss-govern bench --json | jq '.[] | {what, per_second}'
 \b
-The load comes from one process: if that takes a whole core, the figures are its own. In a
-cluster each request goes to the primary of its shard, and if that fails, to the one that takes
-over: a node may be killed meanwhile. Registered instances are ephemeral, in the namespace `bench`
-unless --namespace says otherwise; that all are there is checked, and they are gone at the end.
-A comparison with etcd and ZooKeeper on equal terms is `make bench` in the sources.
+The load comes from one process: if it saturates a core, it is the bottleneck. In a
+cluster each request goes to the primary of its shard, and follows a failover, so you can kill
+a node during the run. Registered instances are ephemeral, in the namespace `bench`
+unless --namespace is given. They are counted to detect lost writes, then removed.
+To compare with etcd and ZooKeeper, run `make bench` in the source tree.
 """
 
 
@@ -48,19 +48,23 @@ class Figures:
     p99_ms: float
     max_ms: float
     moves: int
-    """How often a session had to go to another node because its primary changed."""
+    """Number of reconnects to a new primary."""
 
 
 @click.command(epilog=_BENCH_HELP)
 @click.option(
-    "--connections", type=click.IntRange(1, 1000), default=64, show_default=True, help="Sessions."
+    "--connections",
+    type=click.IntRange(1, 1000),
+    default=64,
+    show_default=True,
+    help="Number of concurrent sessions.",
 )
 @click.option(
     "--in-flight",
     type=click.IntRange(1, 256),
     default=16,
     show_default=True,
-    help="Requests of each that wait for an answer.",
+    help="Outstanding requests per connection.",
 )
 @click.option(
     "--seconds",
@@ -73,7 +77,7 @@ class Figures:
 async def bench(target: Target, connections: int, in_flight: int, seconds: float) -> int:
     """Measure a node or a cluster: registrations, reads, and the latency of a lone request."""
     namespace = "bench" if target.namespace == "default" else target.namespace
-    # Several may load a cluster at once: each has services of its own.
+    # A unique prefix lets several benchmarks share a cluster.
     prefix = f"bench-{os.urandom(4).hex()}-"
     keys = [
         model_pb2.ServiceKey(
@@ -81,15 +85,15 @@ async def bench(target: Target, connections: int, in_flight: int, seconds: float
         )
         for number in range(connections)
     ]
-    everyone = [workload(key, registrations(key)) for key in keys]
+    writers = [workload(key, registrations(key)) for key in keys]
     readers = [workload(key, reads(key)) for key in keys]
     results = []
     async with connected(replace(target, namespace=namespace)) as registry:
-        check = partial(_all_there, registry, target.group_name, prefix)
+        check = partial(_verify_count, registry, target.group_name, prefix)
         for what, workloads, depth, checked in (
-            ("registrations", everyone, in_flight, check),
+            ("registrations", writers, in_flight, check),
             ("reads of an empty service", readers, in_flight, None),
-            ("one registration at a time", everyone[:1], 1, check),
+            ("one registration at a time", writers[:1], 1, check),
         ):
             results.append(await _measure(target, what, workloads, depth, seconds, checked))
     if target.json:
@@ -111,15 +115,15 @@ async def bench(target: Target, connections: int, in_flight: int, seconds: float
     print_table(columns, rows, right=columns[1:])
     if moved := sum(one.moves for one in results):
         click.echo(f"{counted(moved, 'session')} had to follow a shard to another primary.")
-    click.echo("All that was acknowledged was there.")
+    click.echo("No acknowledged registration was lost.")
     return EXIT_OK
 
 
-async def _all_there(registry: Registry, group: str, prefix: str, registered: int) -> None:
-    """Check that what was acknowledged is there, whatever became of nodes meanwhile."""
+async def _verify_count(registry: Registry, group: str, prefix: str, registered: int) -> None:
+    """Verify that every acknowledged registration exists, even after a failover."""
     found = sum(service.instances for service in await registry.services(prefix, group=group))
     if found < registered:
-        raise NotFoundError(f"{registered} registrations were acknowledged, {found} are there")
+        raise NotFoundError(f"{registered} registrations were acknowledged, but only {found} exist")
 
 
 async def _measure(
@@ -130,7 +134,7 @@ async def _measure(
     seconds: float,
     check: Callable[[int], Awaitable[None]] | None,
 ) -> Figures:
-    run, taken_s = await drive(
+    run, elapsed_s = await drive(
         parse_addresses(target.server),
         workloads,
         in_flight=depth,
@@ -145,7 +149,7 @@ async def _measure(
         what=what,
         connections=len(workloads),
         in_flight=depth,
-        per_second=run.answered / taken_s,
+        per_second=run.answered / elapsed_s,
         p50_ms=_percentile(latencies, 0.50) * 1000.0,
         p99_ms=_percentile(latencies, 0.99) * 1000.0,
         max_ms=latencies[-1] * 1000.0 if latencies else 0.0,

@@ -1,9 +1,8 @@
-"""Closed-loop load on a node or a cluster: sessions that keep so many requests in flight.
+"""A closed-loop load generator: each session keeps a fixed number of requests in flight.
 
-Frames are made once and differ in place, so that the generator costs far less than the node it
-loads. Each session asks about one shard, at its primary; when that fails it asks the next one
-again what was not answered. Every answer is checked: a refusal for good ends the run. Bounded by
-time and count.
+Frames are built from a pre-encoded template, so the generator uses far less CPU than the node. Each
+session targets one shard's primary, and resends unanswered requests after a failover. Every
+response is checked; a non-retryable error ends the run. Runs are bounded by time and request count.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from array import array
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple
 
-from ssgovern.cli.bench.routes import Routes
+from ssgovern.cli.bench.routes import PrimaryRoutes
 from ssgovern.cli.bench.routes import hello as hello
 from ssgovern.client.connecting.addresses import Address
 from ssgovern.errors import Retry, SsGovernError, UnavailableError
@@ -60,7 +59,7 @@ def sample_instance(instance_id: str, *, persistent: bool = False) -> model_pb2.
 
 
 class Requests:
-    """Makes the frames of one kind of request; `number` also is the request id."""
+    """Builds numbered frames from one request template; the number is also the request id."""
 
     def __init__(self, type_: MessageType, body: bytes, digits: bytes = b"") -> None:
         self._header = HEADER.pack(len(body) + 8, Kind.REQUEST, 0, type_, 0)[:8]
@@ -83,7 +82,7 @@ def _id(number: int) -> bytes:
 
 
 class Workload(NamedTuple):
-    """What one session asks, all of it of one shard."""
+    """One session's requests, which all go to one shard."""
 
     shard: ShardId
     requests: Requests
@@ -95,7 +94,7 @@ def workload(service: model_pb2.ServiceKey, requests: Requests) -> Workload:
 
 
 def registrations(service: model_pb2.ServiceKey, *, persistent: bool = False) -> Requests:
-    """Return requests that register instance after instance of a service."""
+    """Return requests that each register a new instance of a service."""
     digits = "9" * DIGITS
     instance = sample_instance(f"10.1.2.3-{digits}", persistent=persistent)
     request = native_pb2.RegisterRequest(
@@ -109,15 +108,15 @@ def reads(service: model_pb2.ServiceKey) -> Requests:
     return Requests(MessageType.GET, native_pb2.GetRequest(service=service).SerializeToString())
 
 
-class Run:
-    """What all sessions of a run have done so far."""
+class LoadRun:
+    """Counters shared by all sessions of a run."""
 
     def __init__(self, requests_max: int) -> None:
         self.answered = 0
         self.in_flight = 0
         self.left = requests_max
         self.moves = 0
-        """How often a session had to go to another node, or to come back to one."""
+        """Number of reconnects, to the same node or another one."""
         self.latencies = array("d")
         self.failure: SsGovernError | None = None
 
@@ -128,14 +127,14 @@ class Run:
 
 
 class LoadSession:
-    """One session that sends again as soon as it is answered, wherever its shard is."""
+    """A session that sends a new request for each response, and survives failovers."""
 
-    def __init__(self, run: Run, workload: Workload, in_flight: int, token: str) -> None:
+    def __init__(self, run: LoadRun, workload: Workload, in_flight: int, token: str) -> None:
         self.run = run
         self.shard = workload.shard
         self.opening = hello(token)
         self.is_over = False
-        """It said goodbye: nothing is sent again."""
+        """Set after goodbye or abort: the session does not reconnect."""
         self.registered = 0
         self._requests = workload.requests
         self._depth = in_flight
@@ -144,8 +143,8 @@ class LoadSession:
         self._connection: LoadConnection | None = None
 
     @property
-    def is_needless(self) -> bool:
-        """Whether it is over, or the whole run is."""
+    def should_stop(self) -> bool:
+        """Whether the session has ended or the run has failed."""
         return self.is_over or self.run.failure is not None
 
     def begin(self) -> None:
@@ -153,7 +152,7 @@ class LoadSession:
         self.issue(self._depth)
 
     def goodbye(self) -> None:
-        """End the session, and with it all it registered."""
+        """End the session, which removes its instances."""
         self.is_over = True
         if self._connection is not None:
             self._connection.send(encode_frame(Kind.REQUEST, MessageType.GOODBYE, 0, b""))
@@ -165,18 +164,18 @@ class LoadSession:
             self._connection.abort()
 
     def use(self, connection: LoadConnection) -> None:
-        """Go on over another connection: what was not answered is sent again."""
+        """Switch to a new connection and resend unanswered requests."""
         self._connection = connection
         for number in self._sent:
             connection.send(self._requests.frames(number, 1))
 
     def issue(self, count: int) -> None:
-        """Send so many requests more, unless the run is over."""
+        """Send up to `count` more requests, within the run's budget."""
         run = self.run
         count = min(count, run.left)
         if count <= 0:
             return
-        assert self._connection is not None, "connected before it begins"
+        assert self._connection is not None, "a session connects before it sends"
         run.left -= count
         run.in_flight += count
         now = time.perf_counter()
@@ -186,7 +185,7 @@ class LoadSession:
         self._number += count
 
     def answered(self, number: int, *, registered: bool) -> bool:
-        """Take note of an answer; whether it was waited for."""
+        """Record a response; return whether the request was outstanding."""
         if (sent := self._sent.pop(number, None)) is None:
             return False
         self.run.latencies.append(time.perf_counter() - sent)
@@ -252,14 +251,16 @@ class LoadConnection(FrameConnection):
         return True
 
     def _refused(self, error: SsGovernError) -> None:
-        """Something was not done: try it at whoever is primary by then, if that can help."""
+        """Drop the connection to retry at the current primary; fail the run if not retryable."""
         self.cause = self.cause or error
         if error.retry is Retry.NEVER:
             self._session.run.fail(error)
         self.abort()
 
 
-async def look_after(session: LoadSession, connection: LoadConnection, routes: Routes) -> None:
+async def keep_connected(
+    session: LoadSession, connection: LoadConnection, routes: PrimaryRoutes
+) -> None:
     """Keep a session connected to the primary of its shard until it is over, or the run failed."""
     current: LoadConnection | None = connection
     while current is not None:
@@ -268,13 +269,13 @@ async def look_after(session: LoadSession, connection: LoadConnection, routes: R
 
 
 async def _reconnect(
-    session: LoadSession, lost: LoadConnection, routes: Routes
+    session: LoadSession, lost: LoadConnection, routes: PrimaryRoutes
 ) -> LoadConnection | None:
-    """Connect to whoever is primary by then; None if nothing is to be sent any more."""
+    """Reconnect to the current primary; return None if the session or the run has ended."""
     loop = asyncio.get_running_loop()
     until = loop.time() + _FAIL_OVER_S_MAX
-    session.run.moves += not session.is_needless
-    while not session.is_needless:
+    session.run.moves += not session.should_stop
+    while not session.should_stop:
         await asyncio.sleep(_TRY_AGAIN_S)
         try:
             await routes.refresh(loop.time())
@@ -285,7 +286,7 @@ async def _reconnect(
     return None
 
 
-async def _connect(session: LoadSession, routes: Routes) -> LoadConnection:
+async def _connect(session: LoadSession, routes: PrimaryRoutes) -> LoadConnection:
     address = routes.address_of(session.shard)
     connection = LoadConnection(session)
     try:
@@ -310,14 +311,14 @@ async def drive(
     check: Callable[[int], Awaitable[None]] | None = None,
     tls: TlsDialler | None = None,
     token: str = "",
-) -> tuple[Run, float]:
-    """Load the nodes with one session per workload; return what was answered and in what time.
+) -> tuple[LoadRun, float]:
+    """Run one session per workload; return the counters and the elapsed seconds.
 
-    `check` is called with the number of registrations while they are still there; everything the
-    sessions registered is gone again when this returns. Raises SsGovernError.
+    `check` receives the number of acknowledged registrations before the sessions end and their
+    instances are removed. Raises SsGovernError.
     """
-    run = Run(requests_max)
-    routes = Routes(addresses, tls, token)
+    run = LoadRun(requests_max)
+    routes = PrimaryRoutes(addresses, tls, token)
     loop = asyncio.get_running_loop()
     await routes.refresh(loop.time())
     sessions = [LoadSession(run, workload, in_flight, token) for workload in workloads]
@@ -326,14 +327,14 @@ async def drive(
         try:
             connections = [await _connect(session, routes) for session in sessions]
             tasks = [
-                group.create_task(look_after(*pair, routes))
+                group.create_task(keep_connected(*pair, routes))
                 for pair in zip(sessions, connections, strict=True)
             ]
             began = time.perf_counter()
             for session in sessions:
                 session.begin()
             await _watch(run, seconds, on_second)
-            taken_s = time.perf_counter() - began
+            elapsed_s = time.perf_counter() - began
             answered = run.answered
             run.left = 0
             await _drain(run)
@@ -356,16 +357,16 @@ async def drive(
     if run.failure is not None:
         raise run.failure
     run.answered = answered
-    return run, taken_s
+    return run, elapsed_s
 
 
-async def _drain(run: Run) -> None:
+async def _drain(run: LoadRun) -> None:
     async with asyncio.timeout(_DRAIN_S_MAX):
         while run.in_flight and run.failure is None:
             await asyncio.sleep(0.005)
 
 
-async def _watch(run: Run, seconds: float, on_second: Callable[[int], None] | None) -> None:
+async def _watch(run: LoadRun, seconds: float, on_second: Callable[[int], None] | None) -> None:
     loop = asyncio.get_running_loop()
     end = loop.time() + seconds
     while (left := end - loop.time()) > 0 and run.failure is None:

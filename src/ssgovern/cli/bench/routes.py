@@ -1,7 +1,7 @@
-"""Where a load has to go: the shard map, as whichever node answers has it.
+"""Routes the load generator's sessions by the shard map, fetched from any reachable node.
 
-Knows one connection and two messages: enough for a generator of load, which has no use for a
-client's care. Invariant: the map never goes back within one cluster.
+Needs only one connection and two messages, so it bypasses the SDK. Invariant: the map version never
+decreases within one cluster.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ssgovern.wire.frames import (
 )
 from ssgovern.wire.pb import native_pb2
 
-_ASK_S_MAX = 3.0
+_FETCH_S_MAX = 3.0
 _FRESH_S = 0.15
 
 
@@ -45,8 +45,8 @@ def hello(token: str = "") -> bytes:
     return encode_frame(Kind.REQUEST, MessageType.HELLO, 0, request.SerializeToString())
 
 
-class Routes:
-    """The primaries of shards, by address. `refresh` asks anew."""
+class PrimaryRoutes:
+    """Maps shards to the addresses of their primaries; `refresh` updates the map."""
 
     def __init__(
         self, addresses: Sequence[Address], tls: TlsDialler | None = None, token: str = ""
@@ -55,8 +55,8 @@ class Routes:
         self._tls = tls
         self._token = token
         self._map = ClientMap()
-        self._asked_at = float("-inf")
-        self._turn = asyncio.Lock()
+        self._fetched_at = float("-inf")
+        self._lock = asyncio.Lock()
 
     def __repr__(self) -> str:
         return f"<Routes {self._map!r}>"
@@ -72,7 +72,7 @@ class Routes:
         return address
 
     async def dial(self, connection: FrameConnection, address: Address) -> None:
-        """Let a connection be one to an address. Raises OSError."""
+        """Connect `connection` to an address. Raises OSError."""
         if self._tls is not None:
             await dial_tls(lambda: connection, address.host, address.port, self._tls)
         else:
@@ -80,35 +80,35 @@ class Routes:
             await loop.create_connection(lambda: connection, address.host, address.port)
 
     async def refresh(self, now: float) -> None:
-        """Ask the nodes until one answers, unless that was just done. Raises UnavailableError."""
-        async with self._turn:
-            if now < self._asked_at + _FRESH_S:
+        """Fetch the map from any node, unless it is still fresh. Raises UnavailableError."""
+        async with self._lock:
+            if now < self._fetched_at + _FRESH_S:
                 return
-            failure: SsGovernError = UnavailableError("no address to ask")
+            failure: SsGovernError = UnavailableError("no server address was given")
             for address in dict.fromkeys([*self._map.addresses(), *self._seeds]):
                 try:
                     self._map.apply(await self._shard_map(address), address)
                 except SsGovernError as error:
                     failure = error
                 else:
-                    self._asked_at = asyncio.get_running_loop().time()
+                    self._fetched_at = asyncio.get_running_loop().time()
                     return
             raise failure
 
     async def _shard_map(self, address: Address) -> native_pb2.ShardMapUpdate:
-        asking = _Asking(self._token)
+        fetch = _MapFetch(self._token)
         try:
-            async with asyncio.timeout(_ASK_S_MAX):
-                await self.dial(asking, address)
-                return await asking.answer
+            async with asyncio.timeout(_FETCH_S_MAX):
+                await self.dial(fetch, address)
+                return await fetch.answer
         except (OSError, TimeoutError) as error:
             raise UnavailableError(f"no node answers at {address}: {error}") from error
         finally:
-            asking.abort()
+            fetch.abort()
 
 
-class _Asking(FrameConnection):
-    """Says hello, asks for the shard map, and is done."""
+class _MapFetch(FrameConnection):
+    """A one-shot connection that fetches the shard map."""
 
     def __init__(self, token: str) -> None:
         super().__init__()
@@ -118,8 +118,10 @@ class _Asking(FrameConnection):
         )
 
     def on_open(self) -> None:
-        asked = native_pb2.ShardMapRequest().SerializeToString()
-        self.send(hello(self._token) + encode_frame(Kind.REQUEST, MessageType.SHARD_MAP, 1, asked))
+        request = native_pb2.ShardMapRequest().SerializeToString()
+        self.send(
+            hello(self._token) + encode_frame(Kind.REQUEST, MessageType.SHARD_MAP, 1, request)
+        )
 
     def on_frame(self, frame: Frame) -> None:
         if self.answer.done():

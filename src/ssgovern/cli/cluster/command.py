@@ -1,7 +1,7 @@
-"""`cluster`: look at a cluster, and change what operators may change.
+"""`cluster`: inspect and administer a cluster.
 
-Every change is decided by the controller; any node passes it on. What is printed afterwards is
-the controller's own sentence. A node is named by its id or its name.
+Any node forwards a change to the controller, whose reply is printed verbatim. Nodes can be given by
+id or by name.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from ssgovern.cli.cluster.view import (
 )
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
-from ssgovern.cli.options import Target, client_command, say_done
+from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, print_facts, print_json, print_table
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
@@ -42,13 +42,13 @@ from ssgovern.errors import (
 )
 
 _POLL_S = 0.5
-_HEARD_S = 10.0
-"""Time in which a busy node replays what the controller decided."""
+_REPLAY_S = 10.0
+"""Time allowed for a busy node to replay the controller's decision."""
 
 _EXAMPLES = """\b
 Examples:
-  ss-govern cluster status                  one screen: how it is, and what to do
-  ss-govern cluster leave 4 --wait          move everything away from node 4, then forget it
+  ss-govern cluster status                  health, nodes and suggested fixes
+  ss-govern cluster leave 4 --wait          move all shards off node 4, then remove it
   ss-govern cluster transfer 17 2           node 2 becomes primary of shard 17
   ss-govern cluster settings --copies 3
 """
@@ -56,7 +56,7 @@ Examples:
 
 @click.group(epilog=_EXAMPLES)
 def cluster() -> None:
-    """Look at a cluster and change it."""
+    """Inspect and administer a cluster."""
 
 
 cluster.add_command(join)
@@ -65,13 +65,13 @@ cluster.add_command(recover)
 cluster.add_command(rejoin)
 
 
-# --- looking ---------------------------------------------------------------------------------
+# --- inspecting ------------------------------------------------------------------------------
 
 
 @cluster.command("status")
 @client_command
 async def status_(target: Target) -> int:
-    """Show how the cluster is, and what to do if something is wrong."""
+    """Show the cluster's health, and what to do if something is wrong."""
     async with connected(target) as registry:
         found = await registry.cluster_status(shards=True)
     if target.json:
@@ -82,7 +82,7 @@ async def status_(target: Target) -> int:
 
 
 def show_status(found: ClusterStatus) -> None:
-    """Print one screen for people."""
+    """Print the summary, the node table and any advice."""
     print_facts(facts_of(found))
     click.echo()
     print_table(NODE_COLUMNS, node_rows(found), right=NODE_NUMBERS)
@@ -106,7 +106,7 @@ async def nodes(target: Target) -> int:
 @cluster.command()
 @client_command
 async def shards(target: Target) -> int:
-    """Show which nodes keep which shards; what needs attention comes first."""
+    """Show shard placement, with unhealthy shards first."""
     async with connected(target) as registry:
         found = await registry.cluster_status(shards=True)
     if target.json:
@@ -129,58 +129,60 @@ async def transfer(
 ) -> int:
     """Make NODE the primary of SHARD, or a candidate the controller."""
     if (controller is None) == (shard is None or node is None):
-        raise InvalidArgumentError("say SHARD and NODE, or --controller NODE", field="node")
+        raise InvalidArgumentError("pass SHARD and NODE, or --controller NODE", field="node")
     async with connected(target) as registry:
         if controller is not None:
             to = await _node_id(registry, controller)
-            return say_done(target, await registry.cluster_transfer_controller(to))
+            return print_done(target, await registry.cluster_transfer_controller(to))
         assert shard is not None, "checked above"
         to = await _node_id(registry, node or "")
-        return say_done(target, await registry.cluster_transfer(shard, to))
+        return print_done(target, await registry.cluster_transfer(shard, to))
 
 
 @cluster.command()
 @click.argument("node")
-@click.option("--wait", is_flag=True, help="Stay until it is gone, and say how far it is.")
+@click.option("--wait", is_flag=True, help="Show progress until the node has left.")
 @client_command
 async def leave(target: Target, node: str, wait: bool) -> int:
-    """Move everything away from NODE, then forget it for good. `stay` takes it back."""
+    """Move all shards off NODE, then remove it permanently. Cancel with `cluster stay`."""
     async with connected(target) as registry:
         node_id = await _node_id(registry, node)
         sentence = await registry.cluster_leave(node_id)
         if not wait:
-            return say_done(target, sentence)
+            return print_done(target, sentence)
         click.echo(sentence, err=target.json)
         await _until_gone(registry, node_id)
-    return say_done(target, f"node {node_id} has left; its process may be stopped")
+    return print_done(target, f"node {node_id} has left; its process may be stopped")
 
 
 async def _until_gone(registry: Registry, node_id: int) -> None:
-    """Wait until the cluster does not know the node any more."""
-    told = -1
-    hears_until = asyncio.get_running_loop().time() + _HEARD_S
+    """Wait until the node is removed from the cluster, printing progress."""
+    last_printed = -1
+    replay_deadline = asyncio.get_running_loop().time() + _REPLAY_S
     while True:
         try:
             found = await registry.cluster_status()
         except (PermissionDeniedError, UnauthenticatedError):
             raise
         except SsGovernError as error:
-            # Who answers may itself be on its way out.
-            click.echo(f"no answer ({error.message}); asking again", err=True)
+            # The node we are connected to may be the one that is leaving.
+            click.echo(f"no answer ({error.message}); retrying", err=True)
             await asyncio.sleep(_POLL_S)
             continue
         node = next((n for n in found.nodes if n.node_id == node_id), None)
         if node is None:
             return
         if not node.leaving:
-            if told < 0 and asyncio.get_running_loop().time() < hears_until:
+            if last_printed < 0 and asyncio.get_running_loop().time() < replay_deadline:
                 await asyncio.sleep(_POLL_S)
                 continue
-            raise InvalidArgumentError(f"node {node_id} was told to stay meanwhile", field="node")
-        if node.holds != told:
-            told = node.holds
+            raise InvalidArgumentError(
+                f"the removal of node {node_id} was cancelled by `cluster stay`", field="node"
+            )
+        if node.holds != last_printed:
+            last_printed = node.holds
             moves = f", {counted(found.moves, 'move')} under way" if found.moves else ""
-            click.echo(f"{counted(told, 'shard')} left on node {node_id}{moves}", err=True)
+            click.echo(f"{counted(last_printed, 'shard')} left on node {node_id}{moves}", err=True)
         await asyncio.sleep(_POLL_S)
 
 
@@ -188,24 +190,28 @@ async def _until_gone(registry: Registry, node_id: int) -> None:
 @click.argument("node")
 @client_command
 async def stay(target: Target, node: str) -> int:
-    """Take back that NODE shall leave."""
+    """Cancel a `cluster leave` of NODE that is still in progress."""
     async with connected(target) as registry:
-        return say_done(target, await registry.cluster_stay(await _node_id(registry, node)))
+        return print_done(target, await registry.cluster_stay(await _node_id(registry, node)))
 
 
 @cluster.command()
 @click.option("--copies", type=click.IntRange(1, COPIES_MAX), help="Copies of each shard.")
-@click.option("--min-in-sync", type=click.IntRange(1, COPIES_MAX), help="Copies a write needs.")
-@click.option("--moves-max", type=click.IntRange(1, 256), help="Moves at the same time.")
+@click.option(
+    "--min-in-sync",
+    type=click.IntRange(1, COPIES_MAX),
+    help="In-sync copies required to accept a write.",
+)
+@click.option("--moves-max", type=click.IntRange(1, 256), help="Maximum concurrent shard moves.")
 @click.option(
     "--fence-after-ms",
     type=click.IntRange(FENCE_AFTER_MS_MIN, 600_000),
-    help="A node silent for so long is replaced.",
+    help="Fail over from a node after this long without a heartbeat.",
 )
 @click.option(
     "--lost-after-ms",
     type=click.IntRange(5000, 86_400_000),
-    help="A node away for so long has its shards copied elsewhere.",
+    help="Copy a node's shards to other nodes after it is down this long.",
 )
 @client_command
 async def settings(
@@ -216,7 +222,7 @@ async def settings(
     fence_after_ms: int | None,
     lost_after_ms: int | None,
 ) -> int:
-    """Show what holds for the whole cluster, or change it."""
+    """Show the cluster-wide settings, or change those given as options."""
     changes = {
         "copies": copies,
         "min_in_sync": min_in_sync,
@@ -224,10 +230,10 @@ async def settings(
         "fence_after_ms": fence_after_ms,
         "lost_after_ms": lost_after_ms,
     }
-    said = {name: value for name, value in changes.items() if value is not None}
+    given = {name: value for name, value in changes.items() if value is not None}
     async with connected(target) as registry:
-        if said:
-            return say_done(target, await registry.cluster_settings(**said))
+        if given:
+            return print_done(target, await registry.cluster_settings(**given))
         found = await registry.cluster_status()
     shown = {name: getattr(found, name) for name in changes}
     if target.json:
@@ -242,14 +248,17 @@ async def settings(
 @click.argument("node", required=False)
 @client_command
 async def candidates(target: Target, change: str | None, node: str | None) -> int:
-    """Show who votes; `add NODE` or `remove NODE`, one at a time, 1, 3 or 5 in the end."""
+    """List the candidates (the voting nodes), or add or remove one.
+
+    Change one at a time, and aim for 1, 3 or 5 candidates.
+    """
     if (change is None) != (node is None):
-        raise InvalidArgumentError("say which node to add or remove", field="node")
+        raise InvalidArgumentError("specify which node to add or remove", field="node")
     async with connected(target) as registry:
         if change is not None:
             node_id = await _node_id(registry, node or "")
             sentence = await registry.cluster_candidates(**{change: node_id})
-            return say_done(target, sentence)
+            return print_done(target, sentence)
         found = await registry.cluster_status()
     if target.json:
         print_json(list(found.candidates))
@@ -261,7 +270,7 @@ async def candidates(target: Target, change: str | None, node: str | None) -> in
 @cluster.command()
 @click.argument("shard", type=click.IntRange(0, 16383))
 @click.argument("node")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation.")
 @client_command
 async def unclean(target: Target, shard: int, node: str, yes: bool) -> int:
     """Last resort: make NODE the primary of SHARD though it may lack acknowledged writes."""
@@ -269,38 +278,39 @@ async def unclean(target: Target, shard: int, node: str, yes: bool) -> int:
         node_id = await _node_id(registry, node)
         found = await registry.cluster_status(shards=True)
         click.echo(unclean_warning(found, shard, node_id), err=True)
-        if not yes and not click.confirm("Do it?", err=True):
+        if not yes and not click.confirm("Continue?", err=True):
             click.echo("Nothing was done.", err=True)
             return EXIT_FAILED
-        return say_done(target, await registry.cluster_unclean(shard, node_id))
+        return print_done(target, await registry.cluster_unclean(shard, node_id))
 
 
 def unclean_warning(found: ClusterStatus, shard: int, node_id: int) -> str:
-    """Say who would have all that was acknowledged, and what may be lost."""
+    """Return a warning that names the nodes with all acknowledged writes, and the risk."""
     row = next((row for row in found.shards if row.shard == shard), None)
     if row is None:
         raise NotFoundError(f"there is no shard {shard}", shard=shard)
     if row.primary:
-        serving = f"Shard {shard} is served by node {row.primary}: nothing needs to be lost."
+        serving = f"Shard {shard} is served by node {row.primary}: no unclean promotion is needed."
     else:
-        serving = f"Shard {shard} is served by nobody."
+        serving = f"Shard {shard} has no primary."
     complete = sorted({*row.in_sync, *row.eligible} - {node_id})
     if not complete:
         return f"{serving} No other node is known to have more than node {node_id}."
     names = ", ".join(f"{n.node_id} ({n.name})" for n in found.nodes if n.node_id in complete)
     return (
-        f"{serving} All that was acknowledged is on: {names or ', '.join(map(str, complete))}."
-        f" Start one of them instead if you can. With node {node_id} as primary, writes that it"
-        " had not received are lost for good, and what those nodes have of them is thrown away"
-        " when they come back. Clients that are connected register again what is missing."
+        f"{serving} Nodes with all acknowledged writes: "
+        f"{names or ', '.join(map(str, complete))}. Start one of them instead if you can. With "
+        f"node {node_id} as primary, writes that it had not received are lost permanently: the "
+        "other nodes discard them when they return. Connected clients re-register their missing "
+        "instances."
     )
 
 
-# --- around it -------------------------------------------------------------------------------
+# --- node lookup -----------------------------------------------------------------------------
 
 
 async def _node_id(registry: Registry, text: str) -> int:
-    """Return the id of a node that is named by id or name."""
+    """Resolve a node id or name to an id."""
     if text.isascii() and text.isdigit():
         return int(text)
     found = await registry.cluster_status()

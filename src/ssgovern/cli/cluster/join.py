@@ -1,7 +1,7 @@
-"""`cluster join`: what it takes to add a node.
+"""`cluster join`: start a new node in a running cluster.
 
-A node joins by being started with `cluster.join`; there is nothing to announce before. What is
-here finds out what that start needs: an id that nobody has, and what has to be said.
+A node joins simply by starting with `cluster.join` set. This command finds an unused node id and
+builds the configuration.
 """
 
 from __future__ import annotations
@@ -30,11 +30,11 @@ Examples:
   ss-govern cluster join --to 10.0.0.1 --host 0.0.0.0 --advertise 10.0.0.4:7420 \\
       --secret-file secret --data-dir /var/lib/ss-govern --write n4.toml
 \b
-It asks the cluster which ids are taken, takes the next one and starts a node with it; with
+Gets the next unused node id from the cluster and starts a node with it; with
 --write it writes that node's configuration instead, for a service manager. A data directory
-that has an id keeps it, so the same command starts the node again. Shards then move to it by
-themselves; `ss-govern cluster status` shows how far that is. Where access is controlled, the
-cluster is asked with the token in SS_GOVERN_TOKEN or the file SS_GOVERN_TOKEN_FILE.
+that has an id keeps it, so the same command restarts the node. Shards move to the new node
+automatically; `ss-govern cluster status` shows the progress. With access control,
+provide a token through SS_GOVERN_TOKEN or SS_GOVERN_TOKEN_FILE.
 """
 
 _NAME_VARIABLE = "SS_GOVERN_NODE_NAME"
@@ -54,7 +54,7 @@ _KEYS = {
 
 @click.command(epilog=_JOIN_HELP)
 @click.option(
-    "--to", required=True, metavar="HOST:PORT", help="Nodes of the cluster; several with commas."
+    "--to", required=True, metavar="HOST:PORT", help="Existing nodes, separated by commas."
 )
 @click.option(
     *("-d", "--data-dir"),
@@ -66,22 +66,33 @@ _KEYS = {
 @click.option(
     *("-c", "--config", "config_file"),
     type=click.Path(path_type=Path),
-    help="TOML file with what all nodes share.",
+    help="TOML file with the settings shared by all nodes.",
 )
-@click.option("--id", "node_id", type=click.IntRange(1, 2**31 - 1), help="[default: the next one]")
-@click.option("--name", help="Name for people.  [default: the machine's, and the id]")
-@click.option("--zone", help="What fails together with it: a rack, a room.")
+@click.option(
+    "--id",
+    "node_id",
+    type=click.IntRange(1, 2**31 - 1),
+    help="Node id.  [default: the next unused one]",
+)
+@click.option("--name", help="Display name.  [default: host name and node id]")
+@click.option("--zone", help="Failure domain, such as a rack or a room.")
 @click.option("--host", help="Address to listen on.  [default: 127.0.0.1]")
 @click.option("-p", "--port", help="Port to listen on.  [default: 7420]")
-@click.option("--advertise", metavar="HOST:PORT", help="Where others reach it, if not there.")
 @click.option(
-    "--insecure", is_flag=True, default=None, help="Let everybody use it, if nobody is set up."
+    "--advertise", metavar="HOST:PORT", help="Address to publish, if not the listen address."
+)
+@click.option(
+    "--insecure", is_flag=True, default=None, help="Allow remote clients without access control."
 )
 @click.option("--secret-file", metavar="PATH", help="File with the cluster's secret.")
 @click.option("--tls-cert", metavar="PATH", help="Certificate of the new node; turns TLS on.")
-@click.option("--tls-key", metavar="PATH", help="Its key.")
+@click.option("--tls-key", metavar="PATH", help="Private key for --tls-cert.")
 @click.option("--tls-ca", metavar="PATH", help="CA of the nodes' certificates.")
-@click.option("--write", type=click.Path(path_type=Path), help="Write a configuration instead.")
+@click.option(
+    "--write",
+    type=click.Path(path_type=Path),
+    help="Write a configuration file instead of starting.",
+)
 @click.option(
     "--timeout",
     type=click.FloatRange(0.1, 3600),
@@ -89,7 +100,7 @@ _KEYS = {
     show_default=True,
     help="How long to wait for the cluster's answer, in seconds.",
 )
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def join(
     to: str,
     data_dir: str,
@@ -98,7 +109,7 @@ def join(
     write: Path | None,
     timeout: float,
     debug: bool,
-    **said: str | bool | None,
+    **given: str | bool | None,
 ) -> int:
     """Start a node that joins a running cluster."""
     from ssgovern.node.config.keys import numbered_name
@@ -106,21 +117,23 @@ def join(
 
     log_for(debug=debug)
     if write is not None and config_file is not None:
-        raise click.UsageError("--write makes a configuration; add to that one what --config says")
+        raise click.UsageError(
+            "--write cannot be combined with --config; add the shared settings to the written file"
+        )
     seeds = ",".join(str(address) for address in parse_addresses(to))
     known = id_in(Path(data_dir))
     if known is not None and node_id not in (None, known):
-        raise ConfigError(f"{data_dir} belongs to node {known}, not to {node_id}: leave --id away")
-    chosen = node_id or known or asyncio.run(_next_id(seeds, timeout, _tls(said)))
+        raise ConfigError(f"{data_dir} belongs to node {known}, not to {node_id}: omit --id")
+    chosen = node_id or known or asyncio.run(_next_id(seeds, timeout, _tls(given)))
     flags: dict[str, str | bool | None] = {
         "node.id": str(chosen),
         "data_dir": data_dir,
         "cluster.join": seeds,
-        **{_KEYS[name]: value for name, value in said.items()},
+        **{_KEYS[name]: value for name, value in given.items()},
     }
     config = load_config(config_file, os.environ, flags)
-    if not (said["name"] or os.environ.get(_NAME_VARIABLE)):
-        # Several nodes of one machine would have the same name. It has to be the same next time.
+    if not (given["name"] or os.environ.get(_NAME_VARIABLE)):
+        # The id makes the name unique on one machine and stable across restarts.
         flags["node.name"] = numbered_name(chosen)
         config = load_config(config_file, os.environ, flags)
     if write is not None:
@@ -133,10 +146,10 @@ def join(
     return run_server(config, "", "")
 
 
-def _tls(said: Mapping[str, str | bool | None]) -> TlsOption:
-    """Return what the node to be will use, as a client: with its own certificate."""
+def _tls(given: Mapping[str, str | bool | None]) -> TlsOption:
+    """Return client TLS settings that use the new node's own certificate."""
     paths = {
-        name: str(said[f"tls_{name}"] or os.environ.get(f"SS_GOVERN_TLS_{name.upper()}") or "")
+        name: str(given[f"tls_{name}"] or os.environ.get(f"SS_GOVERN_TLS_{name.upper()}") or "")
         for name in ("ca", "cert", "key")
     }
     if not any(paths.values()):
@@ -148,12 +161,12 @@ async def _next_id(seeds: str, timeout_s: float, tls: TlsOption) -> int:
     name = f"ss-govern/{__version__}"
     async with connect(seeds, client_name=name, timeout=timeout_s, tls=tls) as registry:
         found = await registry.cluster_status()
-    # Ids of nodes that left are never taken again.
+    # Ids of removed nodes are never reused.
     return max([found.node_id_next, *(1 + node.node_id for node in found.nodes)])
 
 
 def id_in(data_dir: Path) -> int | None:
-    """Return the id that a data directory has, None if it has none yet."""
+    """Return the node id stored in a data directory, or None."""
     try:
         text = (data_dir / _IDENTITY_FILE).read_text(encoding="utf-8")
         return int(json.loads(text)["node_id"])
@@ -164,28 +177,28 @@ def id_in(data_dir: Path) -> int | None:
 
 
 def toml_of(flags: Mapping[str, str | bool | None]) -> str:
-    """Return what was said as a configuration file."""
+    """Render settings with dotted keys as TOML."""
     tables: dict[str, list[str]] = {"": []}
     for key, value in flags.items():
         if value is None:
             continue
         section, _, leaf = key.rpartition(".")
         number = isinstance(value, str) and value.isdigit() and key in ("node.id", "listen.port")
-        # JSON's strings are TOML's.
+        # JSON string syntax is also valid in TOML.
         text = value if number else json.dumps(value)
         tables.setdefault(section, []).append(f"{leaf} = {text}")
     lines = [*tables.pop("")]
-    for section, said in tables.items():
-        lines += ["", f"[{section}]", *said]
+    for section, given in tables.items():
+        lines += ["", f"[{section}]", *given]
     return "\n".join(lines) + "\n"
 
 
 def write_new(file: Path, text: str, *, mode: int) -> None:
-    """Write a file that must not be there yet."""
+    """Create a file. Raises ConfigError if it exists."""
     try:
         number = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     except FileExistsError:
-        raise ConfigError(f"{file} is there already; name another file") from None
+        raise ConfigError(f"{file} already exists; choose another file") from None
     except OSError as error:
         raise ConfigError(f"cannot write {file}: {error.strerror}") from error
     with os.fdopen(number, "w", encoding="utf-8") as out:

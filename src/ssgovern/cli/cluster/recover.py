@@ -1,7 +1,7 @@
-"""`cluster recover` and `cluster rejoin`: what is left when a majority of candidates is lost.
+"""`cluster recover` and `cluster rejoin`: recover from losing a majority of the candidates.
 
-Both work on the data directory of a stopped node. The first makes one candidate decide alone; the
-second makes a candidate that was left behind an ordinary node, with all its data.
+Both work on a stopped node's data directory. `recover` makes one candidate the only voter; `rejoin`
+turns any other surviving candidate into an ordinary node that keeps its shard data.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from ssgovern.node.offline.repair import Repaired, forget_votes
 _ANSWER_S = 2.0
 
 _RECOVER_HELP = """\b
-Only when a majority of the candidates is lost for good, on ONE of those that are left:
-  1. stop it, and make sure that no other candidate runs or ever comes back as it was
+Use only when a majority of the candidates is permanently lost. On ONE surviving candidate:
+  1. stop it, and make sure that no other candidate runs or restarts with its old data
   2. ss-govern cluster recover --data-dir DIR
-  3. start it; the other nodes find it by themselves and register again
-  4. candidates that are left: ss-govern cluster rejoin --data-dir DIR, then start them
+  3. start it; the other nodes find it automatically and register again
+  4. on other survivors: ss-govern cluster rejoin --data-dir DIR, then start them
   5. ss-govern cluster candidates add NODE, until there are 3 again
-Decisions of the last moments may be lost, and with them, in rare cases, acknowledged writes.
+The latest metadata changes may be lost, and with them, in rare cases, acknowledged writes.
 """
 
 
@@ -39,36 +39,36 @@ Decisions of the last moments may be lost, and with them, in rare cases, acknowl
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path),
-    help="Of a candidate that does not run.",
+    help="Data directory of a stopped candidate.",
 )
 @click.option(
-    "--candidates", metavar="ID,…", help="Who votes from now on.  [default: this node alone]"
+    "--candidates", metavar="ID,…", help="Ids of the new candidates.  [default: this node alone]"
 )
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--yes", is_flag=True, help="Skip the confirmation.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def recover(
     data_dir: Path,
     candidates: str | None,
     yes: bool,
     as_json: bool,
-    debug: bool,  # noqa: ARG001 - read where failures end
+    debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
-    """Let one candidate decide without the majority that is lost for good. Last resort."""
+    """Last resort: rebuild the quorum from one candidate after permanently losing the majority."""
     with Stopped() as stopped:
         stopped.open_existing(data_dir)
         known = asyncio.run(look_at(stopped.open, str(data_dir)))
         voters = [known.me] if candidates is None else _ids(candidates)
         asyncio.run(_refuse_if_any_answers(known))
         click.echo(_warning(known), err=True)
-        if not yes and not click.confirm("Do it?", err=True):
+        if not yes and not click.confirm("Continue?", err=True):
             click.echo("Nothing was done.", err=True)
             return EXIT_FAILED
         done = asyncio.run(recover_alone(stopped.open, str(data_dir), stopped.runtime, voters))
     if as_json:
         print_json(_document(done))
     else:
-        for line in _said(done, known):
+        for line in _result_lines(done, known):
             click.echo(line)
     return EXIT_OK
 
@@ -79,19 +79,19 @@ def recover(
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path),
-    help="Of a candidate that does not run.",
+    help="Data directory of a stopped candidate.",
 )
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def rejoin(
     data_dir: Path,
-    debug: bool,  # noqa: ARG001 - read where failures end
+    debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
-    """After `recover` elsewhere: make this candidate an ordinary node, with all its data."""
+    """After `recover` on another node: make this candidate an ordinary node, keeping its shards."""
     with Stopped() as stopped:
         stopped.open_existing(data_dir)
         done: Repaired = asyncio.run(forget_votes(stopped.open, str(data_dir), stopped.runtime))
     click.echo(
-        f"It is an ordinary node now; what it had agreed on is kept in {done.aside}. Start it; "
+        f"It is an ordinary node now; its old metadata log is kept in {done.aside}. Start it; "
         "`ss-govern cluster candidates add` lets it vote again."
     )
     return EXIT_OK
@@ -101,13 +101,13 @@ def _ids(text: str) -> list[NodeId]:
     parts = [part.strip() for part in text.split(",")]
     if not all(part.isascii() and part.isdigit() and 0 < int(part) < 1 << 31 for part in parts):
         raise InvalidArgumentError(
-            f"{text!r}: say ids of nodes, separated by commas", field="candidates"
+            f"{text!r}: expected node ids, separated by commas", field="candidates"
         )
     return [NodeId(int(part)) for part in parts]
 
 
 async def _refuse_if_any_answers(known: Known) -> None:
-    """A candidate that runs may be of a majority that decides right now."""
+    """Refuse to recover while another candidate runs: it may be part of a working majority."""
     for other in known.voters:
         if other.node == known.me or not other.address:
             continue
@@ -120,7 +120,7 @@ async def _refuse_if_any_answers(known: Known) -> None:
         writer.close()
         raise ConfigError(
             f"node {other.node} answers at {other.address}: if a majority of candidates can be "
-            "brought back, nothing is to be recovered; if not, stop that node first"
+            "brought back, no recovery is needed; if not, stop that node first"
         )
 
 
@@ -128,29 +128,31 @@ def _warning(known: Known) -> str:
     others = [candidate.node for candidate in known.voters if candidate.node != known.me]
     names = ", ".join(map(str, others)) or "none"
     return (
-        f"Node {known.me} knows the cluster's metadata up to entry {known.index} of term "
-        f"{known.term}. What the others ({names}) agreed on after that is lost. Their data "
+        f"Node {known.me} has the metadata log up to entry {known.index} of term {known.term}. "
+        f"Later entries committed by the other candidates ({names}) will be lost. Their data "
         "directories must never be started again as they are: two clusters would serve the same "
-        "shards. `ss-govern cluster rejoin` makes ordinary nodes of them."
+        "shards. Run `ss-govern cluster rejoin` on them first."
     )
 
 
-def _said(done: Recovery, known: Known) -> list[str]:
+def _result_lines(done: Recovery, known: Known) -> list[str]:
     voters = ", ".join(map(str, done.voters))
-    said = [
-        f"Candidates are now: {voters}. The log goes on at entry {done.index} of term {done.term}.",
-        f"What was there before is kept in {done.aside}.",
-        "Start the node. Shards are served as soon as a node is there that had all of them.",
+    lines = [
+        f"Candidates are now: {voters}. The log resumes at entry {done.index} of term {done.term}.",
+        f"The old metadata log is kept in {done.aside}.",
+        "Start the node. Each shard is served again once a node with a complete copy is up.",
     ]
     if done.waiting:
-        said.append(
-            f"Of {counted(len(done.waiting), 'shard')} no node is known to have everything: "
-            "see `ss-govern cluster unclean`."
+        lines.append(
+            f"No complete copy is known for {counted(len(done.waiting), 'shard')}: see "
+            "`ss-govern cluster unclean`."
         )
     others = ", ".join(str(c.node) for c in known.voters if c.node not in done.voters)
     if others:
-        said.append(f"Of nodes {others}: `cluster rejoin` what is left, `cluster leave` the rest.")
-    return said
+        lines.append(
+            f"Nodes {others}: run `cluster rejoin` on survivors, and `cluster leave` for the rest."
+        )
+    return lines
 
 
 def _document(done: Recovery) -> dict[str, object]:

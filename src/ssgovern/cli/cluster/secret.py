@@ -1,8 +1,7 @@
-"""`cluster secret`: make the secret of a cluster, and change it while the cluster runs.
+"""`cluster secret`: generate a cluster secret, or guide its rotation in a running cluster.
 
-Each machine's file is the operator's: nothing is sent or written there. With --rotate all nodes are
-asked which secrets they accept, and what is to be done next follows from their answers alone, so
-the command may be run at any time, as often as one likes.
+The operator edits each node's secret file; this command never does. `--rotate` derives the next
+step only from the secrets that the nodes accept, so it is safe to run at any time, repeatedly.
 """
 
 from __future__ import annotations
@@ -25,33 +24,33 @@ from ssgovern.client.operating.access import AccessAdministration
 _SECRET_BYTES = 32
 _HELP = """\b
 Examples:
-  ss-govern cluster secret --file cluster.secret   a new one, for cluster.secret_file of every node
-  ss-govern cluster secret --rotate                change the one that a running cluster has
+  ss-govern cluster secret --file cluster.secret   generate one for cluster.secret_file
+  ss-govern cluster secret --rotate                rotate a running cluster's secret
 \b
 --rotate changes nothing by itself: it asks all nodes which secrets they accept, and says what to
-do next. There are two steps, and nodes talk to each other all the time:
+do next. There are two steps, and nodes stay connected throughout:
   1. Add the new secret to the file of every node, as a second line.
-  2. When every node accepts both, take the old one out of every file.
-Nodes read their files again within seconds; no restart is needed. Secrets are shown as six digits
-of a hash. Change the secret after a machine left the cluster for good, and if it may have leaked.
+  2. When every node accepts both, remove the old one from every file.
+Nodes reload the file within seconds; no restart is needed. Secrets are shown as six digits
+of a hash. Change the secret after a machine left the cluster permanently, or if it may have leaked.
 """
 
 
-class Asked(NamedTuple):
-    """What is known of one node."""
+class NodeSecrets(NamedTuple):
+    """The secrets that one node reports accepting."""
 
     node_id: int
     name: str
     accepts: tuple[str, ...] = ()
-    """Marks of secrets, the older one first."""
+    """Fingerprints of the secrets, oldest first."""
     file: str = ""
     fault: str = ""
     answered: bool = True
     accepts_older: bool = False
 
 
-class Step(NamedTuple):
-    """How far the change is: a word for programs, whom it still takes, sentences for people."""
+class RotationStep(NamedTuple):
+    """The next rotation step: its name for JSON, the nodes that need it, and instructions."""
 
     word: str
     nodes: tuple[int, ...]
@@ -59,13 +58,17 @@ class Step(NamedTuple):
 
 
 @click.command(epilog=_HELP)
-@click.option("--file", type=click.Path(path_type=Path), help="Write it there, for the owner only.")
-@click.option("--rotate", is_flag=True, help="Lead through changing the secret of a cluster.")
+@click.option(
+    "--file", type=click.Path(path_type=Path), help="Write the secret to this file (mode 0600)."
+)
+@click.option("--rotate", is_flag=True, help="Show the next step of rotating the secret.")
 @client_command
 async def secret(target: Target, file: Path | None, rotate: bool) -> int:
-    """Make a secret that the nodes of a cluster prove to each other, or change it."""
+    """Generate or rotate the secret with which nodes authenticate each other."""
     if rotate and file is not None:
-        raise click.UsageError("--rotate writes no file: make the new secret first, without it")
+        raise click.UsageError(
+            "--rotate writes no file: generate the new secret first, with --file alone"
+        )
     if rotate:
         return await _rotate(target)
     text = new_secret()
@@ -73,12 +76,12 @@ async def secret(target: Target, file: Path | None, rotate: bool) -> int:
         click.echo(text)
         return EXIT_OK
     write_new(file, text + "\n", mode=0o600)
-    click.echo(f"{file}: give it to every node, and name it as cluster.secret_file")
+    click.echo(f"{file}: copy it to every node, and set cluster.secret_file to its path")
     return EXIT_OK
 
 
 def new_secret() -> str:
-    """Return a secret that nobody can guess."""
+    """Return a cryptographically random secret."""
     return secrets.token_urlsafe(_SECRET_BYTES)
 
 
@@ -88,17 +91,17 @@ async def _rotate(target: Target) -> int:
         answers = await AccessAdministration(registry).secrets()
     nodes = []
     for node in status.nodes:
-        said = answers.get(node.node_id)
+        answer = answers.get(node.node_id)
         nodes.append(
-            Asked(node.node_id, node.name, answered=False)
-            if said is None
-            else Asked(
+            NodeSecrets(node.node_id, node.name, answered=False)
+            if answer is None
+            else NodeSecrets(
                 node.node_id,
                 node.name,
-                tuple(said.marks),
-                said.file,
-                said.fault,
-                accepts_older=said.accepts_older,
+                tuple(answer.marks),
+                answer.file,
+                answer.fault,
+                accepts_older=answer.accepts_older,
             )
         )
     step = next_step(nodes)
@@ -117,86 +120,88 @@ async def _rotate(target: Target) -> int:
     return EXIT_OK
 
 
-def _place(node: Asked) -> str:
+def _place(node: NodeSecrets) -> str:
     return node.file or ("its configuration" if node.accepts else "-")
 
 
-def _accepts(node: Asked) -> str:
+def _accepts(node: NodeSecrets) -> str:
     return " ".join(node.accepts) or ("no secret" if node.answered else "no answer")
 
 
-def next_step(nodes: Sequence[Asked]) -> Step:
-    """Return what is to be done next, by what nodes said."""
-    asked = [node for node in nodes if node.answered]
+def next_step(nodes: Sequence[NodeSecrets]) -> RotationStep:
+    """Derive the next rotation step from the nodes' reports."""
+    reachable = [node for node in nodes if node.answered]
     away = tuple(node.node_id for node in nodes if not node.answered)
-    known = {mark: None for node in asked for mark in node.accepts}
-    both = {node.accepts: None for node in asked if len(node.accepts) > 1}
+    known = {mark: None for node in reachable for mark in node.accepts}
+    both = {node.accepts: None for node in reachable if len(node.accepts) > 1}
     if not known:
-        return Step("none", (), ("The cluster has no secret: all of it is on one machine.",))
+        return RotationStep(
+            "none", (), ("The cluster has no secret: all its nodes are on one machine.",)
+        )
     if len(known) == 1:
-        return _begin(asked, away)
+        return _begin(reachable, away)
     if len(both) != 1 or len(known) > 2:
-        return _confused(asked, known)
+        return _disagreement(reachable, known)
     old, new = next(iter(both))
-    lacking = [node for node in asked if new not in node.accepts]
+    lacking = [node for node in reachable if new not in node.accepts]
     if lacking:
         lines = (
             (
                 f"Step 1 of 2: {_named(lacking)} {_verb(lacking, 'lacks', 'lack')} the new secret, "
-                f"{new}. Leave the old one everywhere."
+                f"{new}. Keep the old one everywhere."
             ),
             *_add(lacking),
         )
-        return Step("add", _ids(lacking), (*lines, *_of_away(away)))
-    keeping = [node for node in asked if old in node.accepts]
+        return RotationStep("add", _ids(lacking), (*lines, *_unreachable_note(away)))
+    keeping = [node for node in reachable if old in node.accepts]
     lines = (
         f"Step 2 of 2: all nodes that answer accept the new secret, {new}.",
-        f"Take the old one, {old}, away from {_named(keeping)}:",
+        f"Remove the old one, {old}, from {_named(keeping)}:",
         *_by_place(keeping, "cat new.secret > {file}", 'secret = "NEW"'),
     )
-    return Step("remove", _ids(keeping), (*lines, *_of_away(away)))
+    return RotationStep("remove", _ids(keeping), (*lines, *_unreachable_note(away)))
 
 
-def _begin(asked: Sequence[Asked], away: Sequence[int]) -> Step:
-    (mark,) = {mark: None for node in asked for mark in node.accepts}
+def _begin(reachable: Sequence[NodeSecrets], away: Sequence[int]) -> RotationStep:
+    (mark,) = {mark: None for node in reachable for mark in node.accepts}
     done = (
         f"Every node accepts {mark} and no other secret. If you were changing it, that is done: "
         "delete the copies of new.secret."
     )
-    older = [node for node in asked if node.accepts_older]
+    older = [node for node in reachable if node.accepts_older]
     if older:
         why = "Before you change it, upgrade all nodes: the first version cannot accept two."
-        return Step("upgrade", _ids(older), (done, why))
+        return RotationStep("upgrade", _ids(older), (done, why))
     lines = (
         done,
         "",
-        "To change it, step 1 of 2: make a new one, here and once,",
+        "To change it, step 1 of 2: generate a new one, once,",
         "  ss-govern cluster secret --file new.secret",
         "and copy new.secret to the machine of every node.",
-        *_add(asked),
+        *_add(reachable),
     )
-    return Step("begin", _ids(asked), (*lines, *_of_away(away)))
+    return RotationStep("begin", _ids(reachable), (*lines, *_unreachable_note(away)))
 
 
-def _confused(asked: Sequence[Asked], known: Mapping[str, None]) -> Step:
+def _disagreement(reachable: Sequence[NodeSecrets], known: Mapping[str, None]) -> RotationStep:
     lines = (
         f"The nodes do not agree: they accept {', '.join(known)}.",
-        "Nodes without a secret in common do not talk to each other. Give every node the same two,",
+        "Nodes without a secret in common cannot connect. Give every node the same two,",
         "the old one first, and restart those that are cut off. Then run this again.",
     )
-    return Step("disagree", _ids(asked), lines)
+    return RotationStep("disagree", _ids(reachable), lines)
 
 
-def _add(nodes: Sequence[Asked]) -> tuple[str, ...]:
+def _add(nodes: Sequence[NodeSecrets]) -> tuple[str, ...]:
     return (
         "There, add it as a second line:",
         *_by_place(nodes, "(echo; cat new.secret) >> {file}", 'secret = "OLD NEW"'),
-        "Nodes read it within seconds. Then run this again: it says who has it.",
+        "Nodes reload it within seconds. Then run this command again to see the next step.",
     )
 
 
-def _by_place(nodes: Sequence[Asked], command: str, line: str) -> list[str]:
-    """Return what to do on each machine: the same for those that have the same file."""
+def _by_place(nodes: Sequence[NodeSecrets], command: str, line: str) -> list[str]:
+    """Return one instruction for each group of nodes with the same secret file path."""
     lines = []
     for file in dict.fromkeys(node.file for node in nodes):
         there = _named([node for node in nodes if node.file == file])
@@ -207,7 +212,7 @@ def _by_place(nodes: Sequence[Asked], command: str, line: str) -> list[str]:
     return lines
 
 
-def _of_away(away: Sequence[int]) -> tuple[str, ...]:
+def _unreachable_note(away: Sequence[int]) -> tuple[str, ...]:
     if not away:
         return ()
     which = ", ".join(map(str, away))
@@ -216,13 +221,13 @@ def _of_away(away: Sequence[int]) -> tuple[str, ...]:
     )
 
 
-def _ids(nodes: Sequence[Asked]) -> tuple[int, ...]:
+def _ids(nodes: Sequence[NodeSecrets]) -> tuple[int, ...]:
     return tuple(node.node_id for node in nodes)
 
 
-def _named(nodes: Sequence[Asked]) -> str:
+def _named(nodes: Sequence[NodeSecrets]) -> str:
     return f"{_verb(nodes, 'node', 'nodes')} {', '.join(map(str, _ids(nodes)))}"
 
 
-def _verb(nodes: Sequence[Asked], one: str, several: str) -> str:
+def _verb(nodes: Sequence[NodeSecrets], one: str, several: str) -> str:
     return one if len(nodes) == 1 else several

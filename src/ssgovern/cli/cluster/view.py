@@ -1,7 +1,7 @@
-"""How a cluster looks: its health in a sentence, its nodes and shards, and what to do.
+"""Formats a cluster's status: health summary, advice, and tables of nodes and shards.
 
-Pure: a status goes in, cells and sentences come out. Everything is judged from what one node
-answered, so the view says which node that was and whether it hears a controller.
+Pure. The status comes from a single node, so the output names that node and shows whether it is in
+contact with a controller.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ NODE_NUMBERS = ("ID", "PRIMARIES", "REPLICAS")
 SHARD_COLUMNS = ("COUNT", "STATE", "PRIMARY", "REPLICAS", "IN SYNC", "SHARDS")
 
 
-class Health(NamedTuple):
-    """One word for programs, one sentence for people, and what to do about it."""
+class HealthSummary(NamedTuple):
+    """A cluster's health: a stable keyword, a readable summary, and advice."""
 
     word: str
     sentence: str
@@ -32,10 +32,10 @@ class Health(NamedTuple):
         return Cell(f"{self.word.upper()}: {self.sentence}", tones[self.word])
 
 
-def health_of(status: ClusterStatus) -> Health:
-    """Judge: bad if something is refused, degraded if the next failure could do that.
+def health_of(status: ClusterStatus) -> HealthSummary:
+    """Rate a cluster: bad if it rejects requests, degraded if one more failure could cause that.
 
-    Whether writes are, only the shards tell: ask for them.
+    Rejected writes are detected only if `status` was fetched with `shards=True`.
     """
     missing = [node for node in status.awaited if not node.live]
     if missing:
@@ -47,9 +47,7 @@ def health_of(status: ClusterStatus) -> Health:
         advice.append(_advice_without_controller(status))
     if not status.map_version:
         bad.append("no shard has been placed yet")
-        advice.append(
-            "that takes a moment after the founding, and all candidates have to be there."
-        )
+        advice.append("shards are placed shortly after the founding, once all candidates are up.")
     if status.shards_unavailable:
         bad.append(f"{_shards(status.shards_unavailable)} served by nobody")
         advice.append(_advice_unavailable(away))
@@ -70,39 +68,41 @@ def health_of(status: ClusterStatus) -> Health:
         degraded.append(f"{counted(len(status.candidates), 'candidate')}")
         advice.append(few)
     if bad:
-        return Health("bad", ", ".join([*bad, *degraded]), tuple(advice))
+        return HealthSummary("bad", ", ".join([*bad, *degraded]), tuple(advice))
     if degraded:
-        return Health("degraded", ", ".join(degraded), tuple(advice))
-    return Health("good", f"all {status.shards_total} shards are served, in {_copies(status)}")
+        return HealthSummary("degraded", ", ".join(degraded), tuple(advice))
+    return HealthSummary(
+        "good", f"all {status.shards_total} shards are served, in {_copies(status)}"
+    )
 
 
-def _not_founded(missing: Sequence[ClusterNode]) -> Health:
-    """Judge a cluster that waits for some of its candidates."""
+def _not_founded(missing: Sequence[ClusterNode]) -> HealthSummary:
+    """Return the health of a cluster that still needs candidates for its founding."""
     names = ", ".join(f"{node.node_id} ({node.address})" for node in missing)
     noun = "candidate" if len(missing) == 1 else "candidates"
     advice = (
         f"start {noun} {', '.join(str(node.node_id) for node in missing)}, with the same"
         " cluster.candidates and cluster.secret: a cluster is founded by all its candidates"
-        " together. If they run, see their logs: can all of them reach each other?"
+        " together. If they are up, check their logs: can all of them reach each other?"
     )
-    return Health("bad", f"not founded yet, {noun} {names} missing", (advice,))
+    return HealthSummary("bad", f"not founded yet, {noun} {names} missing", (advice,))
 
 
 def _too_few_candidates(status: ClusterStatus) -> str:
-    """Return what to do if one failure less is survived than these nodes could; empty: nothing.
+    """Return advice if another number of candidates would tolerate more failures, else "".
 
-    Of two nodes one alone votes: that is as good as it gets, and two would be worse.
+    With two nodes, one candidate is best: two candidates would both have to be up.
     """
     count = len(status.candidates)
     able = [n.node_id for n in status.nodes if n.live and not n.leaving and not n.candidate]
     add = f"`ss-govern cluster candidates add {able[0] if able else 'NODE'}`"
     if count and count % 2 == 0:
-        return f"an even number of candidates survives no more than one less: {add}, or remove one."
+        return f"an even number of candidates adds no fault tolerance: {add}, or remove one."
     if count == 1 and _staying(status) > 2:
         alone = status.candidates[0]
         return (
-            f"node {alone} decides alone, and without it nobody does: {add}, and one more:"
-            " three candidates survive the loss of one."
+            f"node {alone} is the only candidate, a single point of failure: {add}, and one "
+            "more: three candidates survive the loss of one."
         )
     return ""
 
@@ -124,7 +124,7 @@ def _advice_without_controller(status: ClusterStatus) -> str:
     names = ", ".join(f"{node.node_id} ({node.address})" for node in status.nodes if node.candidate)
     return (
         f"{needed} of the {counted(len(status.candidates), 'candidate')} must run and reach each"
-        f" other: {names or 'see cluster.candidates'}. Until then reads go on, and nothing moves."
+        f" other: {names or 'see cluster.candidates'}. Until then reads work, but no shard moves."
         f" If they do, only node {status.node_id} is cut off: ask another one with --server."
     )
 
@@ -133,8 +133,9 @@ def _advice_unavailable(away: Sequence[ClusterNode]) -> str:
     if not away:
         return "a shard without a primary gets one within seconds; `cluster shards` shows which"
     return (
-        f"start {_named(away)} again: only there is what was acknowledged last. If it is gone for"
-        " good, `ss-govern cluster unclean` promotes who is left, and says what may be lost."
+        f"start {_named(away)} again: no other node has the latest acknowledged writes. If it is "
+        "permanently lost, `ss-govern cluster unclean` shows the risk and promotes a remaining "
+        "node."
     )
 
 
@@ -143,13 +144,13 @@ def _advice_away(node: ClusterNode) -> str:
     lost = " Its shards are being copied to others." if node.lost else ""
     if not node.candidate:
         return (
-            f"{name} may come back: it then takes up what it had.{lost} If it never does:"
+            f"{name} may come back: it then resumes its shards.{lost} If it never does:"
             f" `ss-govern cluster leave {node.node_id}`."
         )
     return (
-        f"{name} votes, so as long as it is away one vote less may be lost.{lost} If it never comes"
-        " back: give its vote to another one, `ss-govern cluster candidates add NODE` and"
-        f" `remove {node.node_id}`, then `ss-govern cluster leave {node.node_id}`."
+        f"{name} is a candidate, so the cluster tolerates one failure fewer while it is "
+        f"down.{lost} If it never comes back, replace it: `ss-govern cluster candidates add "
+        f"NODE` and `remove {node.node_id}`, then `ss-govern cluster leave {node.node_id}`."
     )
 
 
@@ -160,24 +161,24 @@ def _advice_below(status: ClusterStatus) -> str:
         if staying < status.min_in_sync:
             fewer += f" --min-in-sync {staying}"
         return (
-            f"{_copies(status)} need as many nodes, {staying} can take them: start another one"
+            f"{_copies(status)} need as many nodes, {staying} available: start another one"
             f" (`ss-govern cluster join`), or `ss-govern cluster settings {fewer}`."
         )
-    return "copies are being made; `ss-govern cluster status` again in a moment."
+    return "copies are being made; run `ss-govern cluster status` again in a moment."
 
 
 def _named(nodes: Sequence[ClusterNode]) -> str:
     return " or ".join(f"node {node.node_id} ({node.name})" for node in nodes)
 
 
-# --- one screen ------------------------------------------------------------------------------
+# --- summary ---------------------------------------------------------------------------------
 
 
 def facts_of(status: ClusterStatus) -> dict[str, str | Cell]:
-    """Return what stands above the table of nodes."""
+    """Return the summary printed above the node table."""
     controller = next((n for n in status.nodes if n.node_id == status.controller_id), None)
     if not status.controller_heard:
-        who = Cell("not heard", "bad")
+        who = Cell("unreachable", "bad")
     elif controller is None:
         who = Cell(f"node {status.controller_id}, term {status.term}")
     else:
@@ -210,7 +211,7 @@ def node_rows(status: ClusterStatus) -> list[list[str | Cell]]:
 
 
 def candidate_rows(status: ClusterStatus) -> list[list[str | Cell]]:
-    """Return the same table of those that vote."""
+    """Return the node table for the candidates only."""
     return _node_rows(status, [n for n in status.nodes if n.node_id in status.candidates])
 
 
@@ -237,7 +238,7 @@ def _role(node: ClusterNode, status: ClusterStatus) -> Cell:
 
 
 def node_state(node: ClusterNode) -> Cell:
-    """Return how a node is, in a word or two."""
+    """Return a node's state as a table cell."""
     if node.lost:
         state = Cell("lost", "bad")
     elif not node.live:
@@ -253,16 +254,16 @@ def node_state(node: ClusterNode) -> Cell:
 
 
 def shard_rows(status: ClusterStatus) -> list[list[str | Cell]]:
-    """Return the shards in groups of the same fate: what needs attention comes first."""
-    groups: dict[_Fate, list[ShardRow]] = {}
+    """Return one row per group of shards with equal state and placement, most urgent first."""
+    groups: dict[_RowKey, list[ShardRow]] = {}
     for shard in status.shards:
-        groups.setdefault(_fate(shard, status.copies), []).append(shard)
+        groups.setdefault(_row_key(shard, status.copies), []).append(shard)
     ordered = sorted(groups.items(), key=lambda item: (item[0].urgency, item[1][0].shard))
     return [_shard_row(shards, status.copies) for _, shards in ordered]
 
 
-class _Fate(NamedTuple):
-    """What shards in one line of the table have in common."""
+class _RowKey(NamedTuple):
+    """The state and placement shared by the shards in one table row."""
 
     urgency: int
     state: str
@@ -271,14 +272,14 @@ class _Fate(NamedTuple):
     in_sync: tuple[int, ...]
 
 
-def _fate(shard: ShardRow, copies: int) -> _Fate:
+def _row_key(shard: ShardRow, copies: int) -> _RowKey:
     urgency, text, _ = _shard_state(shard, copies)
     holders, in_sync = tuple(sorted(shard.holders)), tuple(sorted(shard.in_sync))
-    return _Fate(urgency, text, shard.primary, holders, in_sync)
+    return _RowKey(urgency, text, shard.primary, holders, in_sync)
 
 
 def _shard_state(shard: ShardRow, copies: int) -> tuple[int, str, str]:
-    """Return how urgent it is (0: most), what it is, and its tone."""
+    """Return a shard's urgency (0 is highest), state text and colour tone."""
     motion = []
     if shard.incoming or shard.outgoing:
         motion.append(f"moving {shard.outgoing or '+'} -> {shard.incoming or '-'}")
@@ -308,7 +309,7 @@ def _shard_row(shards: Sequence[ShardRow], copies: int) -> list[str | Cell]:
 
 
 def ranges(numbers: Iterable[int]) -> str:
-    """Return `0-3 7 9-12`."""
+    """Format numbers as ranges: `0-3 7 9-12`."""
     runs: list[tuple[int, int]] = []
     for number in sorted(numbers):
         if runs and runs[-1][1] == number - 1:
@@ -318,11 +319,11 @@ def ranges(numbers: Iterable[int]) -> str:
     return " ".join(f"{low}" if low == high else f"{low}-{high}" for low, high in runs)
 
 
-# --- for programs ----------------------------------------------------------------------------
+# --- JSON ------------------------------------------------------------------------------------
 
 
 def status_document(status: ClusterStatus) -> dict[str, object]:
-    """Return a status as JSON shows it. Keys are stable."""
+    """Return the status as a JSON object. Keys are stable."""
     health = health_of(status)
     document: dict[str, object] = dataclasses.asdict(status)
     document["cluster_id"] = status.cluster_id.hex()
@@ -333,7 +334,7 @@ def status_document(status: ClusterStatus) -> dict[str, object]:
 
 
 def nodes_document(status: ClusterStatus) -> list[dict[str, object]]:
-    """Return the nodes as JSON shows them."""
+    """Return the nodes as JSON objects."""
     return [
         {**dataclasses.asdict(node), "controller": node.node_id == status.controller_id}
         for node in status.nodes

@@ -1,4 +1,4 @@
-"""Processes that the demonstration starts, kills and looks after."""
+"""Child processes of the demonstration."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _POLL_S = 0.02
 
 
 class Child:
-    """One process of ours, in a session of its own: Ctrl-C reaches it through us only."""
+    """A child process, in its own session so that the terminal's Ctrl-C does not reach it."""
 
     def __init__(self, name: str, arguments: Sequence[str], log: Path) -> None:
         self.name = name
@@ -39,7 +39,7 @@ class Child:
         return self._process is not None and self._process.returncode is None
 
     async def start(self) -> None:
-        """Start `ss-govern` with the arguments; what it says goes to the log."""
+        """Start `ss-govern` with the arguments, sending its output to the log file."""
         environ = {k: v for k, v in os.environ.items() if not k.startswith("SS_GOVERN_")}
         with self.log.open("ab") as output:
             self._process = await asyncio.create_subprocess_exec(
@@ -55,7 +55,7 @@ class Child:
             )
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal, if the process is there."""
+        """Send a signal if the process is running."""
         if self._process is not None and self._process.returncode is None:
             with contextlib.suppress(ProcessLookupError):
                 self._process.send_signal(number)
@@ -66,12 +66,12 @@ class Child:
         return await self._process.wait()
 
     async def kill(self) -> None:
-        """Kill it the hard way (SIGKILL) and wait until it is gone."""
+        """Send SIGKILL and wait for the process to exit."""
         self.send(signal.SIGKILL)
         await self.gone()
 
     async def stop(self) -> None:
-        """Ask it to stop; kill it if it does not."""
+        """Send SIGTERM, then SIGKILL after a timeout."""
         if not self.is_alive:
             return
         self.send(signal.SIGTERM)
@@ -81,7 +81,7 @@ class Child:
             await self.kill()
 
     async def listening(self, host: str, port: int, timeout_s: float) -> None:
-        """Wait until somebody accepts connections there; raise if the process ends before."""
+        """Wait until the port accepts connections; raise on timeout or if the process exits."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + timeout_s
         while True:
@@ -90,11 +90,11 @@ class Child:
             except OSError:
                 if not self.is_alive:
                     raise UnavailableError(
-                        f"{self.name} did not start:\n{self.last_words()}"
+                        f"{self.name} did not start:\n{self.log_tail()}"
                     ) from None
                 if loop.time() > deadline:
                     raise UnavailableError(
-                        f"{self.name} does not answer after {timeout_s:g} s:\n{self.last_words()}"
+                        f"{self.name} does not answer after {timeout_s:g} s:\n{self.log_tail()}"
                     ) from None
                 await asyncio.sleep(_POLL_S)
                 continue
@@ -103,7 +103,7 @@ class Child:
                 await writer.wait_closed()
             return
 
-    def last_words(self, lines: int = 12) -> str:
+    def log_tail(self, lines: int = 12) -> str:
         """Return the end of the log."""
         text = self.log.read_text(encoding="utf-8", errors="replace")
         return "\n".join(f"    {line}" for line in text.splitlines()[-lines:])

@@ -1,4 +1,4 @@
-"""The demonstration of a cluster: a primary is killed, and what was there stays there."""
+"""The cluster demonstration: kills a primary and shows that nothing is lost."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from ssgovern.cli.demo.children import Child
 from ssgovern.cli.demo.steps import (
     HOST,
     Demonstration,
+    all_instances,
     command,
     console_port,
-    everything,
+    print_result,
     program,
-    say,
     show_services,
     step,
 )
@@ -57,8 +57,8 @@ class ClusterDemonstration(Demonstration):
         ]
         super().__init__(directory, nodes, ",".join(f"{HOST}:{port}" for port in ports))
 
-    async def _tell(self) -> int:
-        step(f"1. Start {len(self._nodes)} nodes, each with a configuration of its own")
+    async def _run_steps(self) -> int:
+        step(f"1. Start {len(self._nodes)} nodes, each with its own configuration")
         began = asyncio.get_running_loop().time()
         for node in self._nodes:
             command(node.arguments)
@@ -66,15 +66,17 @@ class ClusterDemonstration(Demonstration):
         async with self._connected() as registry:
             found = await self._until(registry, self._is_served, "form a cluster")
             seconds = asyncio.get_running_loop().time() - began
-            say(f"They are a cluster after {seconds:.1f} s.")
+            print_result(f"The cluster formed in {seconds:.1f} s.")
             if not self._is_whole(found):
-                say(f"Copying {found.shards_below_copies} shards to the nodes that joined.")
+                print_result(
+                    f"Copying {found.shards_below_copies} shards to the nodes that joined."
+                )
                 found = await self._until(registry, self._is_whole, "copy every shard")
             seconds = asyncio.get_running_loop().time() - began
-            say(f"Every shard is in {found.copies} copies after {seconds:.1f} s.")
+            print_result(f"Every shard has {found.copies} copies after {seconds:.1f} s.")
             click.echo()
             show_status(found)
-            step("2. Register five instances of three services, each a process of its own")
+            step("2. Register five instances of three services, each in its own process")
             await self._register(registry)
             await self._kill_one(registry, 3)
             code = await self._kill_primary(registry)
@@ -96,40 +98,40 @@ class ClusterDemonstration(Demonstration):
         return self._is_served(found) and not found.shards_below_copies
 
     async def _until(
-        self, registry: Registry, is_so: Callable[[ClusterStatus], bool], what: str
+        self, registry: Registry, condition: Callable[[ClusterStatus], bool], what: str
     ) -> ClusterStatus:
-        """Ask until the cluster is as wanted. Raises with the nodes' last words."""
+        """Poll the status until the condition holds. Errors include the tails of the node logs."""
         problem = ""
         try:
             async with asyncio.timeout(_UNTIL_TIMEOUT_S):
                 while True:
                     for node in self._nodes:
                         if not node.is_alive:
-                            raise click.ClickException(f"{node.name} ended:\n{node.last_words()}")
+                            raise click.ClickException(f"{node.name} ended:\n{node.log_tail()}")
                     try:
                         found = await registry.cluster_status(shards=True, timeout=2.0)
                     except SsGovernError as error:
                         problem = error.message
                     else:
-                        problem = f"{sum(node.live for node in found.nodes)} nodes are there"
-                        if is_so(found):
+                        problem = f"{sum(node.live for node in found.nodes)} nodes are live"
+                        if condition(found):
                             return found
                     await asyncio.sleep(_POLL_S)
         except TimeoutError:
-            words = "\n".join(f"  {node.name}:\n{node.last_words(4)}" for node in self._nodes)
+            words = "\n".join(f"  {node.name}:\n{node.log_tail(4)}" for node in self._nodes)
             raise click.ClickException(
-                f"they did not {what} within {_UNTIL_TIMEOUT_S:g} s ({problem}):\n{words}"
+                f"the nodes did not {what} within {_UNTIL_TIMEOUT_S:g} s ({problem}):\n{words}"
             ) from None
 
     async def _chosen(self, registry: Registry) -> tuple[int, Child]:
-        """Return the shard of a service and its primary, one that the cluster can do without."""
+        """Return the service's shard and its primary, first making sure that it can be killed."""
         shard = shard_of(DEFAULT_NAMESPACE, DEFAULT_GROUP, _SERVICE)
         found = await registry.cluster_status(shards=True)
         primary = _primary(found, shard)
         if len(found.candidates) == 1 and primary in found.candidates:
-            # Whoever has the only vote is needed to decide who takes over.
+            # The only candidate must survive to choose the next primary.
             (other,) = (node.node_id for node in found.nodes if node.node_id != primary)
-            say(await registry.cluster_transfer(shard, other))
+            print_result(await registry.cluster_transfer(shard, other))
             found = await self._until(
                 registry, lambda seen: _primary(seen, shard) == other, "hand the shard over"
             )
@@ -141,12 +143,12 @@ class ClusterDemonstration(Demonstration):
     async def _kill_primary(self, registry: Registry) -> int:
         step(f"4. Kill a node with SIGKILL: the primary of the shard that has {_SERVICE}")
         shard, victim = await self._chosen(registry)
-        before = await everything(registry)
+        before = await all_instances(registry)
         loop = asyncio.get_running_loop()
         async with registry.subscribe(_SERVICE) as view:
             seen = _Seen(view)
             listening = asyncio.create_task(seen.listen())
-            say(
+            print_result(
                 f"{victim.name} is the primary of shard {shard}; a watcher sees"
                 f" {len(view.instances)} instances. kill -9 {victim.pid}"
             )
@@ -156,31 +158,33 @@ class ClusterDemonstration(Demonstration):
                 _SERVICE, host=HOST, port=_NEW_PORT, timeout=_WRITE_TIMEOUT_S
             )
             seconds = loop.time() - began
-            say(
+            print_result(
                 f"A new instance of {_SERVICE} was registered after"
                 f" {toned(f'{seconds:.1f} s', 'good', sys.stdout)}: another node took over."
             )
             await new.deregister(timeout=_WRITE_TIMEOUT_S)
-            survived = await everything(registry)
-            say(f"{victim.name} is started again.")
+            survived = await all_instances(registry)
+            print_result(f"{victim.name} is started again.")
             began = loop.time()
             await victim.start()
-            await self._until(registry, self._is_whole, "become whole again")
-            say(f"After {loop.time() - began:.1f} s it has caught up: every shard is in sync.")
+            await self._until(registry, self._is_whole, "get back in sync")
+            print_result(
+                f"After {loop.time() - began:.1f} s it has caught up: every shard is in sync."
+            )
         await listening
         lost = [change for change in seen.changes if seen.is_loss(change)]
-        after = await everything(registry)
+        after = await all_instances(registry)
         if not before == survived == after or lost or not seen.least:
             click.echo(
-                f"Error: before {before}, then {survived}, after {after}; the watcher was told"
+                f"Error: before {before}, then {survived}, after {after}; the watcher received"
                 f" {lost}, its shortest list had {seen.least} instances.",
                 err=True,
             )
             return EXIT_FAILED
-        say(
+        print_result(
             toned("Nothing was lost", "good", sys.stdout)
             + f": {len(after)} instances as before. The watcher never saw fewer than {seen.least};"
-            " it was told of the new instance, and nothing else."
+            " it was notified only of the new instance."
         )
         return EXIT_OK
 
@@ -195,7 +199,7 @@ class ClusterDemonstration(Demonstration):
             f"{own} cluster join --to {first} --port {self._ports[-1] + 10}"
             f" --data-dir {self._directory / f'node-{more}'}   one more node"
         )
-        yield f"{own} cluster leave {more} --wait{server}        and away again"
+        yield f"{own} cluster leave {more} --wait{server}        remove it again"
         yield f"{own} watch orders{server}                 while you"
         last = self._nodes[-1]
         yield f"kill -9 {last.pid}                         that is {last.name}, and"
@@ -207,7 +211,7 @@ def _primary(found: ClusterStatus, shard: int) -> int:
 
 
 class _Seen:
-    """What a watcher of one service was told."""
+    """The changes that a watcher of one service received."""
 
     def __init__(self, view: Subscription) -> None:
         self._view = view
@@ -215,22 +219,22 @@ class _Seen:
         self.least = len(view.instances)
 
     async def listen(self) -> None:
-        """Write down every change until the subscription is closed."""
+        """Record every change until the subscription is closed."""
         async for change in self._view:
             self.changes.append(change)
             self.least = min(self.least, len(self._view.instances))
 
     def is_loss(self, change: Change) -> bool:
-        """Whether something went that nobody had taken away."""
+        """Whether the change removes an instance that the demonstration did not deregister."""
         return any(gone.port != _NEW_PORT for gone in change.removed)
 
 
 def configurations(directory: Path, ports: Sequence[int]) -> Iterator[str]:
-    """Yield a configuration for each node: three candidates if there are as many, else one."""
+    """Yield each node's configuration: three candidates, or one with fewer than three nodes."""
     votes = 3 if len(ports) >= 3 else 1
     candidates = ",".join(f"{n}@{HOST}:{port}" for n, port in enumerate(ports[:votes], start=1))
     for number, port in enumerate(ports, start=1):
-        told = (
+        membership = (
             f'candidates = "{candidates}"'
             if number <= votes
             else f'join = "{",".join(f"{HOST}:{port}" for port in ports[:votes])}"'
@@ -239,6 +243,10 @@ def configurations(directory: Path, ports: Sequence[int]) -> Iterator[str]:
             f"data_dir = {json.dumps(str(directory / f'node-{number}'))}\n"
             f'\n[node]\nname = "node-{number}"\nid = {number}\n'
             f'\n[listen]\nhost = "{HOST}"\nport = {port}\n'
-            f"\n[cluster]\n{told}\n"
-            + (f"\n[http]\nport = {behind}\n" if (behind := console_port(port, ports)) else "")
+            f"\n[cluster]\n{membership}\n"
+            + (
+                f"\n[http]\nport = {http_port}\n"
+                if (http_port := console_port(port, ports))
+                else ""
+            )
         )

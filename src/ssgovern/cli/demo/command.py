@@ -1,4 +1,4 @@
-"""`demo`: a registry at work in half a minute, with real processes that are really killed."""
+"""`demo`: a short demonstration of the registry that starts and kills real processes."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from ssgovern.cli.demo.steps import (
     HOST,
     START_TIMEOUT_S,
     Demonstration,
+    all_instances,
     command,
     console_port,
     empty,
-    everything,
     free_ports,
+    print_result,
     program,
-    say,
     show_services,
     step,
 )
@@ -34,10 +34,10 @@ from ssgovern.client.values import Change
 
 _HELP = """\b
 Examples:
-  ss-govern demo                   stays at the end, for you to try things; Ctrl-C stops all
+  ss-govern demo                   keeps running so you can experiment; Ctrl-C stops it
   ss-govern demo --nodes 3         a cluster: one of its nodes is killed, and nothing is lost
-  ss-govern demo --exit            leaves by itself
-Everything it makes is in --data-dir, which it empties when it starts.
+  ss-govern demo --exit            exits when done
+All files go into --data-dir, which is emptied at the start.
 """
 
 
@@ -48,23 +48,23 @@ Everything it makes is in --data-dir, which it empties when it starts.
     type=click.Path(path_type=Path),
     default=Path("ss-govern-demo"),
     show_default=True,
-    help="Where the nodes' data and the logs go.",
+    help="Directory for the nodes' data and logs.",
 )
 @click.option(
     "--nodes",
     type=click.IntRange(1, NODES_MAX),
     default=1,
     show_default=True,
-    help="How many nodes; with two or more they are a cluster.",
+    help="Number of nodes; two or more form a cluster.",
 )
 @click.option(
     "-p",
     "--port",
     type=click.IntRange(0, 65535),
-    help="Of the first node, each further one 10 higher.  [default: 7420, or free ones]",
+    help="Port of the first node; each further node adds 10.  [default: 7420, or free ports]",
 )
-@click.option("--exit", "leave", is_flag=True, help="Leave at the end instead of staying.")
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--exit", "leave", is_flag=True, help="Exit when the demonstration ends.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def demo(
     data_dir: Path,
     nodes: int,
@@ -72,7 +72,7 @@ def demo(
     leave: bool,
     debug: bool,
 ) -> int:
-    """Show in a minute what a node does: register, kill, be told, kill the node, lose nothing."""
+    """Run a one-minute demonstration: register instances, kill one, kill a node, lose nothing."""
     log_for(debug=debug)
     empty(data_dir)
     ports = free_ports(port, nodes)
@@ -94,10 +94,10 @@ class _NodeDemonstration(Demonstration):
         self._node = Child("the node", tuple(arguments), directory / "node.log")
         super().__init__(directory, [self._node], f"{HOST}:{port}")
 
-    async def _tell(self) -> int:
+    async def _run_steps(self) -> int:
         await self._start_node()
         async with self._connected() as registry:
-            step("2. Register five instances of three services, each a process of its own")
+            step("2. Register five instances of three services, each in its own process")
             await self._register(registry)
             await self._kill_one(registry, 3)
             return await self._kill_node(registry)
@@ -106,7 +106,7 @@ class _NodeDemonstration(Demonstration):
         step("1. Start a node")
         command(self._node.arguments)
         seconds = await self._serving()
-        say(f"It serves after {seconds:.2f} s: process {self._node.pid}, log {self._node.log}")
+        print_result(f"Ready after {seconds:.2f} s: process {self._node.pid}, log {self._node.log}")
 
     async def _serving(self) -> float:
         loop = asyncio.get_running_loop()
@@ -117,34 +117,36 @@ class _NodeDemonstration(Demonstration):
 
     async def _kill_node(self, registry: Registry) -> int:
         step("4. Kill the node itself with SIGKILL, and start it again")
-        before = await everything(registry)
-        told: list[Change] = []
+        before = await all_instances(registry)
+        changes: list[Change] = []
 
         async def listen(view: PrefixSubscription) -> None:
             async for change in view:
-                told.append(change)  # noqa: PERF401 - looked at before the end
+                changes.append(change)  # noqa: PERF401 - read while the loop runs
 
         async with registry.subscribe_prefix("") as view:
             listening = asyncio.create_task(listen(view))
-            say(f"there are {len(before)} instances, and a watcher. kill -9 {self._node.pid}")
+            print_result(
+                f"there are {len(before)} instances, and a watcher. kill -9 {self._node.pid}"
+            )
             await self._node.kill()
             seconds = await self._serving()
-            say(f"started again, it serves after {seconds:.2f} s")
+            print_result(f"restarted, ready after {seconds:.2f} s")
             async with asyncio.timeout(START_TIMEOUT_S):
-                # All processes and this one: each with the session it had.
+                # Wait for every service process, and this one, to resume its session.
                 while (await registry.status()).connections < len(before) + 1:
                     await asyncio.sleep(0.05)
                 while not view.is_current:
                     await asyncio.sleep(0.05)
-            after = await everything(registry)
+            after = await all_instances(registry)
         await listening
-        if after != before or told:
-            click.echo(f"Error: before {before}, after {after}, told {told}.", err=True)
+        if after != before or changes:
+            click.echo(f"Error: before {before}, after {after}, changes {changes}.", err=True)
             return EXIT_FAILED
-        say(
+        print_result(
             toned("Everything is still there", "good", sys.stdout)
-            + f": {len(after)} instances, and the dead one stayed dead. The processes are"
-            " connected again by themselves; the watcher was told nothing, for nothing changed."
+            + f": {len(after)} instances, and the dead one stayed dead. The processes reconnected "
+            "automatically; the watcher saw no change."
         )
         await show_services(registry)
         return EXIT_OK

@@ -1,7 +1,7 @@
-"""What every demonstration shares: the processes it registers, its steps, its way of speaking.
+"""The service processes, steps and output functions shared by both demonstrations.
 
-A demonstration prints the command a user would type and what came of it, and checks what it
-claims: an instance that is lost, or a dead one that comes back, ends it with exit code 1.
+A demonstration prints each command that a user would type, and its result. It verifies its claims:
+if an instance is lost or a dead one reappears, it exits with code 1.
 """
 
 from __future__ import annotations
@@ -30,14 +30,14 @@ from ssgovern.runtime.tasks import TaskGroup
 
 HOST = "127.0.0.1"
 START_TIMEOUT_S = 60.0
-_TOLD_TIMEOUT_S = 15.0
+_NOTIFY_TIMEOUT_S = 15.0
 _MARKER = ".ss-govern-demo"
 _PORT = 7420
 _PORT_STEP = 10
 
 
 @dataclass(frozen=True, slots=True)
-class Service:
+class DemoService:
     """One process that registers itself."""
 
     service: str
@@ -46,17 +46,17 @@ class Service:
 
 
 SERVICES = (
-    Service("orders", 8080, ("--meta", "lane=gray")),
-    Service("orders", 8081),
-    Service("orders", 8082, ("--weight", "50")),
-    Service("payments", 9090, ("--zone", "eu-1")),
-    Service("users", 9191, ("--version", "2.1.0")),
+    DemoService("orders", 8080, ("--meta", "lane=gray")),
+    DemoService("orders", 8081),
+    DemoService("orders", 8082, ("--weight", "50")),
+    DemoService("payments", 9090, ("--zone", "eu-1")),
+    DemoService("users", 9191, ("--version", "2.1.0")),
 )
 _VICTIM = 1
 
 
 class Demonstration(ABC):
-    """Processes, and a story told with them. `run` it once."""
+    """A scripted demonstration and its child processes. Call `run` once."""
 
     def __init__(self, directory: Path, nodes: Sequence[Child], address: str) -> None:
         self._directory = directory
@@ -75,18 +75,18 @@ class Demonstration(ABC):
         ]
 
     console_port = 0
-    """Where the first node has its console; 0: nowhere."""
+    """The first node's console port; 0 if it has no console."""
 
     @abstractmethod
-    async def _tell(self) -> int:
-        """Tell the story up to its end; return the exit code."""
+    async def _run_steps(self) -> int:
+        """Run all steps; return the exit code."""
 
     @abstractmethod
     def _suggestions(self) -> Iterator[str]:
-        """Yield what to try while everything keeps running."""
+        """Yield commands for the user to try afterwards."""
 
     async def run(self, *, leave: bool) -> int:
-        """Tell the story, stay unless told to leave, and stop every process."""
+        """Run the steps, wait for Ctrl-C unless `leave` is set, then stop every process."""
         async with stop_requested() as stop:
             try:
                 story = asyncio.create_task(self._story(leave=leave))
@@ -100,7 +100,7 @@ class Demonstration(ABC):
                     return EXIT_OK
                 return story.result()
             finally:
-                say("Stopping everything.")
+                print_result("Stopping everything.")
                 await self._stop()
 
     async def _stop(self) -> None:
@@ -110,7 +110,7 @@ class Demonstration(ABC):
                     tasks.create_task(child.stop())
 
     async def _story(self, *, leave: bool) -> int:
-        code = await self._tell()
+        code = await self._run_steps()
         if code == EXIT_OK and not leave:
             await self._stay()
         return code
@@ -121,7 +121,7 @@ class Demonstration(ABC):
     # --- steps -----------------------------------------------------------------------------
 
     async def _register(self, registry: Registry) -> None:
-        """Start the processes that register, and show what there is then."""
+        """Start the service processes and print their registrations."""
         for child in self._services:
             command(child.arguments)
             await child.start()
@@ -137,13 +137,13 @@ class Demonstration(ABC):
         print_instances(await registry.get("orders"))
 
     async def _kill_one(self, registry: Registry, number: int) -> None:
-        """Kill one of the processes; a watcher has to be told."""
+        """Kill one service process and wait until a watcher is notified."""
         child, victim = self._services[_VICTIM], SERVICES[_VICTIM]
         step(f"{number}. Kill one of them with SIGKILL: {victim.service} on port {victim.port}")
         loop = asyncio.get_running_loop()
-        async with registry.subscribe(victim.service) as view, asyncio.timeout(_TOLD_TIMEOUT_S):
-            say(f"watching {victim.service}: {len(view.instances)} instances")
-            say(f"kill -9 {child.pid}")
+        async with registry.subscribe(victim.service) as view, asyncio.timeout(_NOTIFY_TIMEOUT_S):
+            print_result(f"watching {victim.service}: {len(view.instances)} instances")
+            print_result(f"kill -9 {child.pid}")
             began = loop.time()
             await child.kill()
             async for change in view:
@@ -151,8 +151,8 @@ class Demonstration(ABC):
                     break
             ms = (loop.time() - began) * 1000
             left = ", ".join(instance.id for instance in view.instances)
-        say(
-            f"The watcher was told after {toned(f'{ms:.0f} ms', 'good', sys.stdout)}"
+        print_result(
+            f"The watcher was notified after {toned(f'{ms:.0f} ms', 'good', sys.stdout)}"
             f" (a lost connection has 1 s to come back). Left: {left}"
         )
 
@@ -161,28 +161,28 @@ class Demonstration(ABC):
             step("It keeps running. Open the console in a browser:")
             click.echo(f"    {toned(f'http://{HOST}:{self.console_port}/', 'strong', sys.stdout)}")
             click.echo()
-            say("And try, in another terminal:")
+            print_result("And try, in another terminal:")
         else:
             step("It keeps running. Try, in another terminal:")
         for line in self._suggestions():
             click.echo(f"    {line}")
-        say("Ctrl-C stops everything.")
+        print_result("Ctrl-C stops everything.")
         async with TaskGroup() as tasks:
             for child in (*self._nodes, *self._services):
                 if child.is_alive:
                     tasks.create_task(_report_end(child))
-        say("All processes have ended.")
+        print_result("All processes have ended.")
 
 
 async def _report_end(child: Child) -> None:
     pid = child.pid
     code = await child.gone()
     how = f"signal {-code}" if code < 0 else f"exit code {code}"
-    say(f"{child.name} (process {pid}) has ended: {how}")
+    print_result(f"{child.name} (process {pid}) has ended: {how}")
 
 
-async def everything(registry: Registry) -> list[str]:
-    """Return all instances of the demonstration, as they are answered."""
+async def all_instances(registry: Registry) -> list[str]:
+    """Return the demonstration's registered instances as sorted `service/id` strings."""
     return [
         f"{name}/{instance.id}"
         for name in sorted({s.service for s in SERVICES})
@@ -202,14 +202,14 @@ async def show_services(registry: Registry) -> None:
     )
 
 
-# --- around it -----------------------------------------------------------------------------
+# --- setup and output ----------------------------------------------------------------------
 
 
 def empty(directory: Path) -> None:
-    """Make the directory, or empty it if a demonstration made it."""
+    """Create the directory, or empty it if an earlier demonstration created it."""
     if directory.exists() and any(directory.iterdir()) and not (directory / _MARKER).exists():
         raise ConfigError(
-            f"{directory} holds what no demonstration made; name another --data-dir",
+            f"{directory} is not empty and was not created by a demo; choose another --data-dir",
             path=str(directory),
         )
     shutil.rmtree(directory, ignore_errors=True)
@@ -218,25 +218,26 @@ def empty(directory: Path) -> None:
 
 
 def free_ports(wanted: int | None, count: int) -> list[int]:
-    """Return ports for the nodes: those that were asked for, the usual ones, or any."""
+    """Return ports for the nodes: from `wanted` if given, else the defaults or any free ones."""
     for first in (_PORT, 0) if wanted is None else (wanted,):
         numbers = [first + number * _PORT_STEP if first else 0 for number in range(count)]
         with contextlib.ExitStack() as probes:
             try:
-                # All at once: the system must not give the same free port twice.
+                # Keep all sockets open, so that the OS cannot return a port twice.
                 return [_bound(probes.enter_context(socket.socket()), port) for port in numbers]
             except (OSError, OverflowError):
                 continue
     raise ConfigError(
-        f"port {wanted} is in use, or one of the {count - 1} behind it; name another --port or none"
+        f"port {wanted} is in use, or one of the {count - 1} further node ports; choose another "
+        "--port or omit it"
         if count > 1
-        else f"port {wanted} is in use; name another --port or none",
+        else f"port {wanted} is in use; choose another --port or omit it",
         port=str(wanted),
     )
 
 
 def console_port(port: int, others: Sequence[int] = ()) -> int:
-    """Return where a node's console goes: the port behind its own; 0, for none, if it is taken."""
+    """Return the console port for a node: its own port plus one, or 0 if that is in use."""
     if port + 1 in others:
         return 0
     with socket.socket() as probe:
@@ -247,14 +248,14 @@ def console_port(port: int, others: Sequence[int] = ()) -> int:
 
 
 def _bound(probe: socket.socket, port: int) -> int:
-    # As the node will: a port in TIME_WAIT is free.
+    # Bind like the node does, so that a port in TIME_WAIT counts as free.
     probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     probe.bind((HOST, port))
     return int(probe.getsockname()[1])
 
 
 def program() -> str:
-    """Return how the user can call us from here."""
+    """Return the command that runs `ss-govern` from the current directory."""
     if shutil.which("ss-govern"):
         return "ss-govern"
     script = Path(sys.argv[0])
@@ -273,6 +274,6 @@ def command(arguments: Sequence[str]) -> None:
     click.echo(f"  {toned('$', 'dim', sys.stdout)} ss-govern {' '.join(arguments)}")
 
 
-def say(text: str) -> None:
-    """Print what came of it."""
+def print_result(text: str) -> None:
+    """Print an indented result line."""
     click.echo(f"  {text}")

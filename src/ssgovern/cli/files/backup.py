@@ -1,4 +1,4 @@
-"""`backup` and `restore`: all that is registered in one file, and a node made from it."""
+"""`backup` and `restore`: save all shards to one file, and create a data directory from it."""
 
 from __future__ import annotations
 
@@ -38,29 +38,29 @@ from ssgovern.node.shards.recovery import StartProgress
 from ssgovern.storage.backup import Backup, BackupWriter, Manifest, remove_leftovers
 
 _SHARD_TIMEOUT_S = 60.0
-"""So long a shard may be without a primary, or on its way, before a backup is given up."""
+"""How long to retry a shard that is moving or has no primary before the backup fails."""
 _RETRY_PAUSE_S = 0.2
 
 _BACKUP_HELP = """\b
 Examples:
   ss-govern backup monday.ssgb                          of a running node or cluster
   ss-govern backup monday.ssgb --server 10.0.0.1:7420
-  ss-govern backup monday.ssgb --data-dir ss-govern-data        of a node that does not run
+  ss-govern backup monday.ssgb --data-dir ss-govern-data        of a stopped node
   ss-govern backup all.ssgb --data-dir n1 --data-dir n2         of several nodes of a cluster
   ss-govern backup monday.ssgb --verify                 read it back, change nothing
-Every shard is taken as it was at one committed revision; not all shards at the same moment.
-Users, tokens and roles are in it if who takes it may administer (the role admin): passwords and
-tokens as hashes. Only the owner of the file may read it; one that is there is never replaced.
+Each shard is a snapshot at one committed revision; shards are read at different times.
+Users, tokens and roles are included if you have the admin right, with passwords and
+tokens as hashes. Only its owner can read the file. An existing file is never overwritten.
 """
 
 _RESTORE_HELP = """\b
 Examples:
   ss-govern restore monday.ssgb --data-dir new-data
   ss-govern server --data-dir new-data
-The directory becomes that of a single node, which may then become the first of a cluster. It
-gets a new cluster id and new epochs, so that clients take nothing that they know for current.
-Users, tokens and roles are again what they were then: revoke again what was revoked since.
-Instances whose processes do not come back expire after the usual time.
+Creates the data directory of a single node, which you can then grow into a cluster. It
+gets a new cluster id and new epochs, so that clients treat their cached state as stale.
+Users, tokens and roles revert to the backup: repeat any revocations made since.
+Instances whose processes do not come back expire after their time to live.
 """
 
 
@@ -72,12 +72,12 @@ Instances whose processes do not come back expire after the usual time.
     "data_dirs",
     multiple=True,
     type=click.Path(path_type=Path),
-    help="Of a node that does not run; several for nodes of one cluster.",
+    help="Read a stopped node's data directory; repeat for several nodes of one cluster.",
 )
-@click.option("--verify", is_flag=True, help="Read the backup FILE, and say what is in it.")
+@click.option("--verify", is_flag=True, help="Verify the existing backup FILE and summarize it.")
 @client_command
 async def backup(target: Target, file: Path, data_dirs: tuple[Path, ...], verify: bool) -> int:
-    """Write all that is registered into FILE."""
+    """Back up a node or cluster to FILE."""
     with_progress = ProgressLine(sys.stderr)
     stopped = Stopped()
     began_s = time.monotonic()
@@ -110,7 +110,7 @@ def open_backup(stopped: Stopped, file: Path) -> Backup:
 
 
 def facts_of(file: Path, manifest: Manifest, size_bytes: int) -> dict[str, str | Cell]:
-    """Describe a backup for people."""
+    """Return a backup's summary as labelled values."""
     taken = datetime.fromtimestamp(manifest.taken_at_ms / 1000, UTC)
     missing = SHARDS - len(manifest.shards)
     return {
@@ -124,13 +124,13 @@ def facts_of(file: Path, manifest: Manifest, size_bytes: int) -> dict[str, str |
 
 
 def access_text(manifest: Manifest) -> str:
-    """Say which users, tokens and roles a backup has, or why it has none."""
+    """Summarize a backup's users, tokens and roles, or explain why they are missing."""
     saved = manifest.access
     if saved is None:
         why = manifest.access_missing or "an older version took the backup"
         return f"users, tokens and roles are NOT in it: {why}"
     if not saved.users and not saved.tokens:
-        return "nobody was set up"
+        return "no users or tokens"
     counts = ((saved.users, "user"), (saved.tokens, "token"), (saved.roles, "role"))
     return ", ".join(counted(*each) for each in counts)
 
@@ -141,7 +141,7 @@ async def _write(
     if not file.parent.is_dir():
         raise ConfigError(f"there is no directory {file.parent}")
     if file.exists():
-        raise ConfigError(f"{file} is there already: a backup replaces nothing")
+        raise ConfigError(f"{file} already exists; choose another file")
     runtime = stopped.runtime
     disk = stopped.open_for_backup(file.parent)
     await remove_leftovers(disk, disk.is_being_written)
@@ -151,7 +151,7 @@ async def _write(
             manifest = await _of_directories(data_dirs, writer, stopped, line)
         else:
             async with connected(target) as registry:
-                manifest = await back_up(registry, writer, runtime.wall_ms(), line.say)
+                manifest = await back_up(registry, writer, runtime.wall_ms(), line.show)
     except (SsGovernError, asyncio.CancelledError):
         await writer.give_up()
         raise
@@ -166,7 +166,7 @@ async def _of_directories(
 
         def on_progress(progress: StartProgress, path: Path = path) -> None:
             share = f" {100 * progress.done // progress.total} %" if progress.total else ""
-            line.say(f"reading {progress.what} of {path}{share}")
+            line.show(f"reading {progress.what} of {path}{share}")
 
         read.append(
             await read_directory(
@@ -182,19 +182,19 @@ async def _of_directories(
         longest_of(read),
         latest_of(access),
         stopped.runtime.wall_ms(),
-        lambda done, total: line.say(f"{done} of {total} shards written"),
+        lambda done, total: line.show(f"{done} of {total} shards written"),
     )
 
 
-# --- of a running node or cluster ------------------------------------------------------------
+# --- online backup ---------------------------------------------------------------------------
 
 
 async def back_up(
-    registry: Registry, writer: BackupWriter, taken_at_ms: int, say: Callable[[str], None]
+    registry: Registry, writer: BackupWriter, taken_at_ms: int, show: Callable[[str], None]
 ) -> Manifest:
-    """Write a backup of whatever a client is connected to; return its manifest.
+    """Back up the node or cluster that `registry` is connected to; return the manifest.
 
-    Each shard is read from its primary; if that fails on the way, it is begun again.
+    Each shard is read from its primary, and restarted from the beginning if the read fails.
     """
     await writer.begin()
     access = await _access(registry)
@@ -205,7 +205,7 @@ async def back_up(
     for shard in range(SHARDS):
         instances += await read_shard(registry, writer, shard)
         size = bytes_text(writer.size_bytes)
-        say(f"{shard + 1} of {SHARDS} shards, {counted(instances, 'instance')}, {size}")
+        show(f"{shard + 1} of {SHARDS} shards, {counted(instances, 'instance')}, {size}")
     of = (
         "a single node"
         if cluster is None
@@ -236,12 +236,12 @@ async def _cluster(registry: Registry) -> ClusterStatus | None:
     try:
         return await registry.cluster_status(shards=True)
     except InvalidArgumentError:
-        # It stands alone.
+        # A single node has no cluster status.
         return None
 
 
 async def read_shard(registry: Registry, writer: BackupWriter, shard: int) -> int:
-    """Write one shard, from its beginning again if it moves; return how many instances it has."""
+    """Copy one shard into the backup, restarting if it moves; return its instance count."""
     deadline = time.monotonic() + _SHARD_TIMEOUT_S
     while True:
         instances = 0
@@ -254,7 +254,7 @@ async def read_shard(registry: Registry, writer: BackupWriter, shard: int) -> in
                 await writer.add(piece.chunk)
         except SsGovernError as error:
             await writer.drop_shard()
-            if not _may_pass(error) or time.monotonic() >= deadline:
+            if not _is_retryable(error) or time.monotonic() >= deadline:
                 raise
             await asyncio.sleep(_RETRY_PAUSE_S)
         else:
@@ -262,10 +262,10 @@ async def read_shard(registry: Registry, writer: BackupWriter, shard: int) -> in
             return instances
 
 
-def _may_pass(error: SsGovernError) -> bool:
-    """Tell whether a shard may be read if it is begun again."""
+def _is_retryable(error: SsGovernError) -> bool:
+    """Return whether reading the shard again may succeed."""
     if isinstance(error, DiskFullError):
-        # That is the disk of the backup.
+        # The full disk is the backup's, not the node's.
         return False
     return error.retry is not Retry.NEVER or isinstance(error, NotFoundError)
 
@@ -293,19 +293,25 @@ def _cluster_document(status: ClusterStatus) -> dict[str, object]:
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path),
-    help="The directory to make; it must not have anything in it.",
+    help="The data directory to create; must be empty if it exists.",
 )
-@click.option("--node-id", type=click.IntRange(1, 2**31 - 1), default=1, show_default=True)
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option(
+    "--node-id",
+    type=click.IntRange(1, 2**31 - 1),
+    default=1,
+    show_default=True,
+    help="Id of the new node.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def restore(
     file: Path,
     data_dir: Path,
     node_id: int,
     as_json: bool,
-    debug: bool,  # noqa: ARG001 - read where failures end
+    debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
-    """Make the data directory of a new node from the backup FILE."""
+    """Create the data directory of a new node from the backup FILE."""
     line = ProgressLine(sys.stderr)
     with Stopped() as stopped:
         found = open_backup(stopped, file)
@@ -317,7 +323,7 @@ def restore(
                     str(data_dir),
                     NodeId(node_id),
                     stopped.runtime,
-                    lambda done, total: line.say(f"{done} of {total} shards"),
+                    lambda done, total: line.show(f"{done} of {total} shards"),
                 )
             )
         finally:
@@ -339,14 +345,14 @@ def restore(
     facts = facts_of(file, found.manifest, found.size_bytes)
     facts["restored"] = f"into {data_dir}, for node {node_id}"
     facts["cluster"] = f"{restored.identity.cluster_id.hex()} (new)"
-    facts["epochs"] = f"go on from {restored.epoch}; no client takes what it knows for current"
+    facts["epochs"] = f"continue from {restored.epoch}; clients treat their cached state as stale"
     if restored.missing:
         lacking = f"{counted(len(restored.missing), 'shard')} not in the backup: they are empty"
         facts["missing"] = Cell(lacking, "warn")
     if restored.access:
-        facts["access"] = f"{access_text(found.manifest)}, as they were then"
+        facts["access"] = f"{access_text(found.manifest)}, as of the backup"
     print_facts(facts)
     if not restored.access:
-        click.echo(f"Before others may use it: ss-govern access init --data-dir {data_dir}")
+        click.echo(f"Set up access control: ss-govern access init --data-dir {data_dir}")
     click.echo(f"Start it: ss-govern server --data-dir {data_dir} --node-id {node_id}")
     return EXIT_OK

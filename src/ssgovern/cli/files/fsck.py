@@ -1,4 +1,4 @@
-"""`fsck`: whether a data directory is whole, what damage means, and the repair that is safe."""
+"""`fsck`: check a data directory, explain any damage, and repair it safely."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from ssgovern.storage.salvage import Salvage
 
 _HELP = """\b
 Examples:
-  ss-govern fsck --data-dir ss-govern-data             look, change nothing
+  ss-govern fsck --data-dir ss-govern-data             check only
   ss-govern fsck --data-dir ss-govern-data --repair
-The node must not run. Exit code 1 if something is damaged. A repair keeps every byte it takes
-away in a folder set-aside-… in the data directory. A node of a cluster fetches what it lost from
+Stop the node first. Exit code 1 if something is damaged. A repair deletes nothing: removed data
+goes into a folder set-aside-… in the data directory. A cluster node refetches lost data from
 the others; a single node cannot, so its repair needs --accept-loss. Never delete a data
 directory to make an error go away.
 """
@@ -33,20 +33,20 @@ directory to make an error go away.
     "--data-dir",
     required=True,
     type=click.Path(path_type=Path),
-    help="Of a node that does not run.",
+    help="Data directory of a stopped node.",
 )
-@click.option("--repair", "do_repair", is_flag=True, help="Make it one the node can start on.")
-@click.option("--accept-loss", is_flag=True, help="Of a single node: go on without what is lost.")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON.")
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--repair", "do_repair", is_flag=True, help="Repair it so the node can start.")
+@click.option("--accept-loss", is_flag=True, help="Let the repair of a single node lose data.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def fsck(
     data_dir: Path,
     do_repair: bool,
     accept_loss: bool,
     as_json: bool,
-    debug: bool,  # noqa: ARG001 - read where failures end
+    debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
-    """Check a data directory, and repair it if asked to."""
+    """Check a data directory and, with --repair, repair it."""
     line = ProgressLine(sys.stderr)
     with Stopped() as stopped:
         try:
@@ -67,17 +67,17 @@ def fsck(
 async def _run(
     stopped: Stopped, data_dir: Path, line: ProgressLine, *, do_repair: bool, accept_loss: bool
 ) -> tuple[Report, Repaired | str | None]:
-    # The lock tells that the node does not run.
+    # Acquiring the lock proves that the node is stopped.
     stopped.open_existing(data_dir)
 
     def on_progress(progress: StartProgress) -> None:
         share = f" {100 * progress.done // progress.total} %" if progress.total else ""
-        line.say(f"reading {progress.what}{share}")
+        line.show(f"reading {progress.what}{share}")
 
     report = await check(lambda name: stopped.look_into(_in(data_dir, name)), on_progress)
     if not do_repair or not report.can_be_repaired:
         return report, None
-    # Opened again, to write.
+    # Close the read-only handles; the repair reopens them for writing.
     await stopped.close()
     if report.unfinished:
         return report, await finish_repair(stopped.open, str(data_dir))
@@ -107,16 +107,22 @@ def _show(finding: Finding) -> None:
 
 def _conclusion(report: Report, done: Repaired | str | None) -> str:
     if isinstance(done, str):
-        return f"The repair is finished. What it took out is in {done}."
+        return f"The repair is finished. Removed data is in {done}."
     if done is not None:
-        said = [f"Repaired. What was taken out is in {done.aside}."]
+        sentences = [f"Repaired. Removed data is in {done.aside}."]
         if done.shards and done.refetched:
-            said.append(f"Start the node: it fetches {len(done.shards)} shards from the others.")
+            sentences.append(
+                f"Start the node: it fetches {len(done.shards)} shards from the others."
+            )
         elif done.shards:
-            said.append("The node begins a new life (new cluster id): clients take whole lists.")
+            sentences.append(
+                "The node gets a new cluster id, so clients will fetch full lists again."
+            )
         if done.votes:
-            said.append("It is no candidate until it was removed as one and added again.")
-        return " ".join(said)
+            sentences.append(
+                "To let it vote again, remove and re-add it with `ss-govern cluster candidates`."
+            )
+        return " ".join(sentences)
     if not report.is_damaged:
         return "Nothing is damaged."
     return "Nothing was changed."

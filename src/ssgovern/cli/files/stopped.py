@@ -1,7 +1,7 @@
-"""Directories that commands work on without a server: data directories of stopped nodes, backups.
+"""Opens directories for offline commands: data directories of stopped nodes, and backups.
 
-Whoever opens one has it to himself: the lock on a data directory is what tells that its node does
-not run. Foreign errors become sentences here.
+A data directory is locked exclusively, which proves that its node is stopped. OS errors are
+converted to ConfigError here.
 """
 
 from __future__ import annotations
@@ -38,28 +38,27 @@ class Stopped:
         asyncio.run(self.close())
 
     async def close(self) -> None:
-        """Give all directories back."""
+        """Close all directories and release their locks."""
         for disk in self._disks.values():
             await disk.close()
         self._disks.clear()
 
     def open(self, path: str | Path) -> Disk:
-        """Open a directory for this command alone, creating it. Raises ConfigError."""
+        """Open and lock a directory, creating it if needed. Raises ConfigError."""
         return self._open(Path(path), read_only=False)
 
     def open_for_backup(self, path: Path) -> RealDisk:
-        """Open a directory into which others may write files of their own; what is made there is
-        for its owner only. Raises ConfigError."""
+        """Open a shared directory, creating files with owner-only access. Raises ConfigError."""
         return self._open(path, read_only=False, for_backup=True)
 
     def open_existing(self, path: Path) -> Disk:
-        """Open a directory that is there. Raises ConfigError."""
+        """Open and lock an existing directory. Raises ConfigError."""
         if not path.is_dir():
             raise ConfigError(f"there is no directory {path}")
         return self._open(path, read_only=False)
 
     def look_into(self, path: Path) -> Disk:
-        """Open a directory to read; what is not there is as good as empty. Raises ConfigError."""
+        """Open a directory read-only; a missing one appears empty. Raises ConfigError."""
         return self._open(path, read_only=True) if path.is_dir() else OverlayDisk(None)
 
     def _open(self, path: Path, *, read_only: bool, for_backup: bool = False) -> RealDisk:
@@ -79,15 +78,15 @@ class Stopped:
 
 
 class ProgressLine:
-    """Says how far something is: in place on a terminal, else a line every few seconds."""
+    """Prints progress: in place on a terminal, otherwise one line every few seconds."""
 
     def __init__(self, out: TextIO) -> None:
         self._out = out
         self._in_place = is_terminal(out)
         self._next_s = time.monotonic() + 1.0
 
-    def say(self, text: str) -> None:
-        """Show it, unless something was shown a moment ago."""
+    def show(self, text: str) -> None:
+        """Print the text, subject to the rate limit."""
         now_s = time.monotonic()
         if now_s < self._next_s:
             return
@@ -96,7 +95,7 @@ class ProgressLine:
         self._out.flush()
 
     def end(self) -> None:
-        """Take the line away."""
+        """Clear the line."""
         if self._in_place:
             self._out.write("\r\x1b[K")
             self._out.flush()

@@ -1,4 +1,4 @@
-"""`wal inspect`: what is in a data directory, read without touching it."""
+"""`wal inspect`: print a node's write-ahead log without modifying it."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ Examples:
   ss-govern wal inspect ss-govern-data --records --service orders
   ss-govern wal inspect /backup/wal --records --json | jq .
 Works on the log of a running node, on a copy and on a damaged log. Exit code 1 if there is no
-log, or if it is corrupt; a torn end is what a crash leaves, and no fault.
+log, or if it is corrupt; a torn tail is normal after a crash and is not an error.
 """
 
 _NO_LOG = EndSeen(Verdict.CLEAN, "", 0, "there is no log")
@@ -36,7 +36,7 @@ _TONES = {Verdict.CLEAN: "good", Verdict.TORN: "warn", Verdict.CORRUPT: "bad"}
 
 @click.group()
 def wal() -> None:
-    """Look into the data directory of a node."""
+    """Inspect a node's write-ahead log."""
 
 
 @wal.command(epilog=_INSPECT_HELP)
@@ -44,17 +44,17 @@ def wal() -> None:
 @click.option("--records", is_flag=True, help="Show every record.")
 @click.option("--shard", type=int, help="Only records of this shard.")
 @click.option("--service", help="Only records that name this service.")
-@click.option("--json", "as_json", is_flag=True, help="Answer in JSON (records: one per line).")
-@click.option("--debug", is_flag=True, help="Show where a failure came from.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON (records: one per line).")
+@click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 def inspect(
     directory: Path,
     records: bool,
     shard: int | None,
     service: str | None,
     as_json: bool,
-    debug: bool,  # noqa: ARG001 - read where failures end
+    debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
-    """Show the segments of the log in DIRECTORY, how it ends, and what is in it."""
+    """Show the segments, record counts and tail state of the log in DIRECTORY."""
     wanted = _filter(shard, service)
     seen = _Seen()
     disk = RealDisk(str(_log_directory(directory)), read_only=True)
@@ -92,7 +92,7 @@ def _log_directory(directory: Path) -> Path:
     """Return the directory of the segments: the one named, or `wal` in it."""
     if not directory.is_dir():
         raise InvalidArgumentError(
-            f"there is no directory {directory}; name the data_dir of a node", field="directory"
+            f"there is no directory {directory}; pass the data_dir of a node", field="directory"
         )
     inner = directory / "wal"
     return inner if inner.is_dir() else directory
@@ -225,7 +225,7 @@ def _described(change: log_pb2.Record) -> Described:
 
 
 def _story(change: log_pb2.Record) -> str:
-    """Say what an entry did, in one line."""
+    """Describe a log entry in one line."""
     kind = change.WhichOneof("change")
     match kind:
         case "registered":

@@ -1,7 +1,7 @@
-"""Finds out whether the program of `run` can take calls: its port answers, and its check succeeds.
+"""Readiness checks for the program that `run` starts: a TCP connect or an HTTP GET.
 
-This module knows no registry. Invariants: a check ends within its time, whatever the program does;
-a program that has answered once is taken out of traffic only after several failures in a row.
+Independent of the registry. Invariants: a check never exceeds its timeout; a program that has been
+ready is taken out of traffic only after several consecutive failures.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class HttpCheck(NamedTuple):
     """A GET that succeeds with a status from 200 to 399."""
 
     host: str
-    """Empty: whichever local address answers."""
+    """If empty, the local addresses are tried in turn."""
     port: int
     target: str
     is_tls: bool = False
@@ -56,16 +56,16 @@ def parse_check(text: str, port: int) -> HttpCheck:
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """How to find out whether the program can take calls."""
+    """Checks whether the program is ready for requests."""
 
     port: int
     host: str | None
-    """The host that callers get, if it was given."""
+    """The registered host, if --host was given."""
     check: HttpCheck | None
     timeout_s: float
 
     async def fault(self) -> str:
-        """Return why the program cannot take calls; empty: it can."""
+        """Return why the program is not ready, or "" if it is."""
         try:
             async with asyncio.timeout(self.timeout_s):
                 if self.check is None:
@@ -75,14 +75,14 @@ class Readiness:
             return f"no answer within {self.timeout_s:g} s"
 
     async def listens_at(self, host: str) -> bool:
-        """Tell whether the program answers at a host, as far as that can be seen from here."""
+        """Return False only if `host` refuses connections to the program's port."""
         try:
             async with asyncio.timeout(self.timeout_s):
                 _, writer = await asyncio.open_connection(host, self.port)
         except ConnectionRefusedError:
             return False
         except OSError:
-            # Calls from elsewhere may get through all the same: not every router leads back to us.
+            # Remote callers may still get through: not every router supports hairpin NAT.
             return True
         writer.close()
         return True
@@ -90,17 +90,17 @@ class Readiness:
     async def _connect(
         self, host: str, port: int, context: ssl.SSLContext | None = None
     ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter] | str:
-        # The program may listen at one address only, and does not say which.
+        # The program may listen on only one of these addresses.
         hosts = (host,) if host else (*_LOCAL, *((self.host,) if self.host else ()))
         fault = ""
         for each in hosts:
             try:
                 return await asyncio.open_connection(each, port, ssl=context, limit=_LINE_BYTES_MAX)
             except UnicodeError:
-                # A part of the name is empty or too long.
-                return f"{each!r} cannot be the name of a host"
+                # A DNS label is empty or too long.
+                return f"{each!r} is not a valid host name"
             except OSError as error:
-                # asyncio's own words repeat the address.
+                # asyncio's message would repeat the address.
                 reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
                 fault = fault or f"port {port}: {reason}"
         return fault
@@ -131,7 +131,7 @@ class Readiness:
             )
             line = (await reader.readline()).decode("latin-1").strip()
             with suppress(TimeoutError):
-                # Read the rest, so that the program sees no error; some answers never end.
+                # Drain the response so that the program sees no reset; it may be endless.
                 async with asyncio.timeout(_REST_S):
                     while await reader.read(_LINE_BYTES_MAX):
                         pass
@@ -141,12 +141,12 @@ class Readiness:
             writer.close()
         version, _, status = line.partition(" ")
         if not version.startswith("HTTP/"):
-            return f"GET {check.target}: no answer in HTTP"
+            return f"GET {check.target}: the response is not HTTP"
         return "" if status[:1] in ("2", "3") else f"GET {check.target}: {status}"
 
 
 @dataclass(frozen=True, slots=True)
-class Pace:
+class CheckSchedule:
     """How often to check, and when to act on failures."""
 
     interval_s: float
@@ -155,36 +155,36 @@ class Pace:
     first_s: float = 0.2
     """Time between two checks until the program has answered once."""
     patience_s: float = 10.0
-    """The time without an answer after which that is reported."""
+    """How long to wait for the first success before warning."""
 
 
 async def follow(
     readiness: Readiness,
-    pace: Pace,
+    schedule: CheckSchedule,
     on_change: Callable[[str], None],
     on_silence: Callable[[str], None],
 ) -> None:
     """Call `on_change` with each new fault, or with '' when there is none. Runs until cancelled."""
     loop = asyncio.get_running_loop()
-    speak_s = loop.time() + pace.patience_s
+    warn_at_s = loop.time() + schedule.patience_s
     while fault := await readiness.fault():
-        if loop.time() >= speak_s:
+        if loop.time() >= warn_at_s:
             on_silence(fault)
-            speak_s = float("inf")
-        await asyncio.sleep(pace.first_s)
+            warn_at_s = float("inf")
+        await asyncio.sleep(schedule.first_s)
     on_change("")
     if readiness.check is None:
         # Once the port has answered it is left alone, because many programs log each connection.
         await loop.create_future()
     failures = 0
     while True:
-        await asyncio.sleep(pace.interval_s)
+        await asyncio.sleep(schedule.interval_s)
         fault = await readiness.fault()
         if not fault:
-            if failures >= pace.failures:
+            if failures >= schedule.failures:
                 on_change("")
             failures = 0
         else:
             failures += 1
-            if failures == pace.failures:
+            if failures == schedule.failures:
                 on_change(fault)

@@ -1,4 +1,4 @@
-"""`run`: runs a program that is registered while it can take calls, and drained before it ends."""
+"""`run`: start a program, keep it registered while it is ready, and drain it before it stops."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from ssgovern.capabilities.configuration.commands.files import ConfigFile, Confi
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, visible
-from ssgovern.cli.run.checks import Pace, Readiness, follow, parse_check
+from ssgovern.cli.run.checks import CheckSchedule, Readiness, follow, parse_check
 from ssgovern.cli.run.program import Program
 from ssgovern.cli.services.instances import instance_options
 from ssgovern.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
@@ -30,23 +30,25 @@ Examples:
   ss-govern run payments -p 8000 --config payments.yaml:/etc/payments.yaml -- ./payments
   ss-govern run payments -p 443 --check https://localhost:8443/healthz -- ./payments
 It is registered when the port answers and the check succeeds. SIGTERM, SIGQUIT and Ctrl-C first
-take it out of traffic; the program gets the signal when every subscriber knows. A second one
-does not wait for that. Other signals are passed on at once.
+take it out of traffic; the program gets the signal once all subscribers have applied that.
+A second signal skips the wait. Other signals are forwarded immediately.
 \b
-The exit code is the program's; 128 and the signal's number if one ended it; 127 if there is no
+The exit code is the program's; 128 + N if signal N killed it; 127 if there is no
 such program, 126 if it cannot be run. With systemd set KillMode=mixed, or the program gets the
-signal before anybody knows.
+signal before it is drained.
 """
 
 
 class _RunCommand(click.Command):
-    """Explains where the program's own options belong."""
+    """Adds a hint about `--` to errors for unknown options."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption as error:
-            hint = f"{error.option_name} is no option of `ss-govern run`: if it is the program's,"
+            hint = (
+                f"{error.option_name} is not an option of `ss-govern run`: if it is the program's,"
+            )
             example = "ss-govern run payments --port 8000 -- gunicorn app:app --workers 4"
             raise click.UsageError(f"{hint} put `--` before the program: {example}", ctx) from error
 
@@ -58,7 +60,7 @@ class _RunCommand(click.Command):
 @click.option(
     "--check",
     metavar="PATH|URL",
-    help="Out of traffic while a GET of this fails.  [default: none, the port is enough]",
+    help="HTTP health check; no traffic while it fails.  [default: only wait for the port]",
 )
 @click.option(
     "--check-interval",
@@ -67,7 +69,7 @@ class _RunCommand(click.Command):
     default=2.0,
     show_default=True,
     metavar="SECONDS",
-    help="Time between two checks, and for each of them.",
+    help="Interval between checks, and the timeout of each.",
 )
 @click.option(
     "--check-failures",
@@ -93,7 +95,7 @@ class _RunCommand(click.Command):
     default=GRACE_S,
     show_default=True,
     metavar="SECONDS",
-    help="After that, time for calls that are on their way.",
+    help="Extra time after --wait for requests in flight.",
 )
 @click.option(
     "--config",
@@ -101,13 +103,13 @@ class _RunCommand(click.Command):
     multiple=True,
     callback=config_files,
     metavar="ITEM:FILE",
-    help="Write the text of an item to FILE first, and again whenever it changes. Repeatable.",
+    help="Write a configuration item to FILE before the start and on every change. Repeatable.",
 )
 @click.option(
     "--config-signal",
     "signal_name",
     type=click.Choice(["HUP", "USR1", "USR2"]),
-    help="Tell the program so when a file has changed.",
+    help="Signal to send to the program when a --config file changes.",
 )
 @client_command
 async def run(
@@ -134,15 +136,15 @@ async def run(
     readiness = Readiness(port, place.get("host"), parsed, timeout_s=interval_s)
 
     def tell(sentence: str) -> None:
-        # Standard output is the program's. If nobody reads the log any more, the program still
-        # has to run, and to be stopped.
+        # Standard output belongs to the program. A closed standard error must not keep us from
+        # supervising it.
         with suppress(OSError):
             if target.json:
                 print_json({"ss-govern": sentence}, stream=sys.stderr)
             else:
                 click.echo(f"ss-govern: {visible(sentence)}", err=True)
 
-    report = ConnectionReport("the program runs on", tell)
+    report = ConnectionReport("the program keeps running", tell)
     place["group"] = target.group_name
     registry = connected(target, report.tell)
     presence = Presence(
@@ -162,7 +164,7 @@ async def run(
     def on_silence(fault: str) -> None:
         tell(
             f"{service} is not registered, because it does not answer yet: {fault}. It is"
-            " registered as soon as it does; --port and --check say where it is asked"
+            " registered as soon as it does; verify --port and --check"
         )
 
     def on_written() -> None:
@@ -178,11 +180,13 @@ async def run(
             missing = isinstance(error, FileNotFoundError)
             return _EXIT_NOT_FOUND if missing else _EXIT_NOT_EXECUTABLE
         with report.while_needed():
-            following = follow(readiness, Pace(interval_s, failures), on_change, on_silence)
-            await _first(following, program.ended.wait(), program.asked_to_end.wait())
+            following = follow(
+                readiness, CheckSchedule(interval_s, failures), on_change, on_silence
+            )
+            await _first(following, program.ended.wait(), program.stop_requested.wait())
             if not program.ended.is_set():
                 draining = presence.drain(timeout=wait_s, grace=grace_s)
-                await _first(draining, program.ended.wait(), program.hurried.wait())
+                await _first(draining, program.ended.wait(), program.stop_forced.wait())
                 program.end()
                 await program.ended.wait()
     return program.code

@@ -1,8 +1,8 @@
-"""Runs the program of `run` and passes signals on to it.
+"""Supervises the program that `run` starts, and forwards signals to it.
 
-This module knows no registry. Signals that end a program are held until `end`; others are passed on
-at once. Invariants: the program has the caller's standard streams; every child that ends is reaped,
-also those that the first process of a container inherits.
+Independent of the registry. Termination signals are held until `end`; others are forwarded
+immediately. Invariants: the program inherits the standard streams; every child is reaped, including
+orphans inherited as PID 1 of a container.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from types import TracebackType
 from typing import Self
 
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
-"""SIGQUIT tells nginx and others to finish their calls and end."""
+"""Includes SIGQUIT, which nginx and others use for graceful shutdown."""
 _PASSED_ON = (
     signal.SIGHUP,
     signal.SIGUSR1,
@@ -28,17 +28,17 @@ _PASSED_ON = (
 
 
 class Program:
-    """One program, from its start until it has ended. `async with` it, in the main thread."""
+    """A supervised child process. Use with `async with`, in the main thread."""
 
     def __init__(self, command: Sequence[str]) -> None:
         self._command = command
         self._process: subprocess.Popen[bytes] | None = None
         self._held: signal.Signals | None = None
         self._is_ending = False
-        self.asked_to_end = asyncio.Event()
-        """A signal to end has come; `end` passes it on."""
-        self.hurried = asyncio.Event()
-        """A second signal to end has come."""
+        self.stop_requested = asyncio.Event()
+        """Set by the first termination signal, which `end` forwards."""
+        self.stop_forced = asyncio.Event()
+        """Set by a second termination signal."""
         self.ended = asyncio.Event()
         self.code = 0
         """Its exit code; if a signal ended it, 128 plus the signal's number."""
@@ -56,9 +56,9 @@ class Program:
         return self
 
     def start(self) -> None:
-        """Start the program. Raises OSError if it cannot be."""
-        # In a session of its own: a terminal's Ctrl-C comes to us alone, and the program can
-        # still read from the terminal.
+        """Start the program. Raises OSError."""
+        # In a new session the program does not receive the terminal's Ctrl-C, but can still read
+        # from the terminal.
         self._process = subprocess.Popen(self._command, start_new_session=True)
 
     def send_signal(self, number: signal.Signals) -> None:
@@ -77,8 +77,8 @@ class Program:
             loop.remove_signal_handler(number)
 
     def end(self) -> None:
-        """Pass on the signal that was held; further ones are passed on at once."""
-        assert self._held is not None, "nobody asked for it"
+        """Forward the held signal, and forward later ones immediately."""
+        assert self._held is not None, "end() requires a held termination signal"
         self._is_ending = True
         self._send(self._held)
 
@@ -87,10 +87,10 @@ class Program:
             self._send(number)
         elif self._held is None:
             self._held = number
-            self.asked_to_end.set()
+            self.stop_requested.set()
         else:
             self._held = number
-            self.hurried.set()
+            self.stop_forced.set()
 
     def _send(self, number: signal.Signals) -> None:
         process = self._process
@@ -98,7 +98,7 @@ class Program:
             return
         # The process is not reaped yet, so its id still belongs to this program.
         if number is signal.SIGINT:
-            # As a terminal does: to the processes that the program started, too.
+            # Signal the whole process group, as a terminal does.
             os.killpg(process.pid, number)
         else:
             os.kill(process.pid, number)

@@ -1,4 +1,4 @@
-"""`subscribers`, `drain` and `deregister --wait`: what subscribers have applied so far."""
+"""`subscribers`, `drain` and `deregister --wait`: track changes reaching subscribers."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ _DRAIN_HELP = """\b
 Examples:
   ss-govern drain orders 10.0.0.7:8080                  then it is safe to restart it
   ss-govern drain orders 10.0.0.7:8080 --deregister --grace 10
-The instance is put out of service, which stays so when it registers again: `ss-govern update
-orders 10.0.0.7:8080 --enable` puts it back. Exit code 1 if some subscriber did not know in
-time, or if it registered again meanwhile; it is then not deregistered.
+The instance is disabled, and stays disabled when it registers again: `ss-govern update
+orders 10.0.0.7:8080 --enable` puts it back. Exit code 1 if a subscriber did not confirm in
+time, or if the instance registered again meanwhile; it is then not deregistered.
 """
 
 
@@ -44,7 +44,7 @@ async def subscribers(target: Target, service: str) -> int:
 
 
 def show_subscribers(target: Target, kind: str, name: str, found: ServiceSubscribers) -> int:
-    """Print who follows a service or an item, and what each has."""
+    """Print the subscribers of a service or item, and the revision each has applied."""
     revision = 0 if found.position is None else found.position.revision
     if target.json:
         print_json(
@@ -65,8 +65,8 @@ def show_subscribers(target: Target, kind: str, name: str, found: ServiceSubscri
             right=("REVISION", "BEHIND"),
         )
     else:
-        click.echo(f"Nobody follows {name}.", err=True)
-    _say_unanswered(found.unanswered)
+        click.echo(f"{name} has no subscribers.", err=True)
+    _print_unanswered(found.unanswered)
     return EXIT_OK
 
 
@@ -103,14 +103,14 @@ def _document(each: Subscriber) -> dict[str, object]:
 @click.argument("service")
 @click.argument("instance_id", metavar="INSTANCE")
 @click.option(
-    "--deregister", is_flag=True, help="Then remove it, and wait until subscribers know that, too."
+    "--deregister", is_flag=True, help="Then deregister it, and wait for subscribers again."
 )
 @click.option(
     "--grace",
     type=click.FloatRange(min=0.0),
     default=0.0,
     metavar="SECONDS",
-    help="Time to finish its calls before it is removed.",
+    help="Time for requests in flight before the instance is deregistered.",
 )
 @click.option(
     "--wait",
@@ -125,7 +125,7 @@ def _document(each: Subscriber) -> dict[str, object]:
 async def drain(
     target: Target, service: str, instance_id: str, deregister: bool, grace: float, wait_s: float
 ) -> int:
-    """Take INSTANCE of SERVICE out of traffic; return when every subscriber knows."""
+    """Take INSTANCE of SERVICE out of traffic, and wait until all subscribers have applied that."""
     async with connected(target) as registry:
         release = await registry.drain(
             service,
@@ -161,7 +161,7 @@ async def release_instance(
 
 
 def report(target: Target, release: Release) -> int:
-    """Print the result and the subscribers that do not know yet; return the exit code."""
+    """Print the result and any lagging subscribers; return the exit code."""
     known = release.complete
     asked_to_remove = release.gone is not None
     if target.json:
@@ -178,7 +178,7 @@ def report(target: Target, release: Release) -> int:
         return EXIT_OK if known and (release.removed or not asked_to_remove) else EXIT_FAILED
     place = f"{release.key.service} {visible(release.instance_id)}"
     delivery = release.gone or release.drained
-    assert delivery is not None, "one of the two was asked for"
+    assert delivery is not None, "a release drains, removes or does both"
     if asked_to_remove and not release.removed:
         click.echo(f"There is no instance {place}.", err=True)
         return EXIT_FAILED
@@ -188,7 +188,7 @@ def report(target: Target, release: Release) -> int:
         click.echo(f"{done} {place}; {count} know" + ("s" if delivery.subscribers == 1 else ""))
     else:
         click.echo(f"{done} {place}", err=True)
-        click.echo(f"Not everybody knows: {missing(delivery)}.", err=True)
+        click.echo(f"Not confirmed by all subscribers: {missing(delivery)}.", err=True)
     if release.drained is not None and not release.removed:
         click.echo(
             "It stays out of service when it registers again, until"
@@ -197,8 +197,8 @@ def report(target: Target, release: Release) -> int:
         )
     if delivery.silent_total:
         click.echo(
-            f"{counted(delivery.silent_total, 'client')} of an older version cannot say whether"
-            f" they know: {_names(delivery.silent, delivery.silent_total)}.",
+            f"{counted(delivery.silent_total, 'client')} of an older version cannot confirm the "
+            f"change: {_names(delivery.silent, delivery.silent_total)}.",
             err=True,
         )
     return EXIT_OK if known else EXIT_FAILED
@@ -220,13 +220,13 @@ def _delivery_document(delivery: Delivery | None) -> dict[str, object] | None:
 
 
 def tell_missing(delivery: Delivery) -> None:
-    """Say who does not know yet."""
+    """Print the subscribers and nodes that have not confirmed yet."""
     if delivery.lacking_total or delivery.unanswered:
         click.echo(f"waiting: {missing(delivery)}", err=True)
 
 
 def missing(delivery: Delivery) -> str:
-    """Return who does not know yet, for people."""
+    """Describe the subscribers and nodes that have not confirmed yet."""
     parts = []
     if delivery.lacking_total:
         who = _names(delivery.lacking, delivery.lacking_total)
@@ -234,7 +234,7 @@ def missing(delivery: Delivery) -> str:
     if delivery.unanswered:
         nodes = ", ".join(map(str, delivery.unanswered))
         parts.append(f"no answer from node {nodes}")
-    return "; ".join(parts) or "nodes came and went meanwhile"
+    return "; ".join(parts) or "the set of live nodes changed during the wait"
 
 
 def _names(rows: tuple[Subscriber, ...], total: int) -> str:
@@ -243,7 +243,7 @@ def _names(rows: tuple[Subscriber, ...], total: int) -> str:
     return ", ".join(named) + (f" and {more} more" if more > 0 else "")
 
 
-def _say_unanswered(nodes: tuple[int, ...]) -> None:
+def _print_unanswered(nodes: tuple[int, ...]) -> None:
     if nodes:
         listed = ", ".join(map(str, nodes))
-        click.echo(f"No answer from node {listed}: who is connected there is missing.", err=True)
+        click.echo(f"No answer from node {listed}: its subscribers are not listed.", err=True)

@@ -1,4 +1,4 @@
-"""`register`, `deregister` and `update`: one instance."""
+"""`register`, `deregister` and `update`: commands that change one instance."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ Examples:
   ss-govern register orders --port 8080 --meta lane=gray
   ss-govern register orders -p 8080 --host 10.0.0.7 --weight 50 --zone eu-1
   ss-govern register users -p 9000 --persistent
-The command stays, sends heartbeats, and survives restarts of the server. Ctrl-C or SIGTERM
-deregisters and exits with 0. If it is killed, the server finds out by itself.
+The command keeps running, sends heartbeats, and survives restarts of the server. Ctrl-C or SIGTERM
+deregisters and exits with 0. If it is killed, its session expires.
 """
 
 _DEREGISTER_HELP = """\b
 Examples:
   ss-govern deregister orders 10.0.0.7:8080
-  ss-govern deregister orders 10.0.0.7:8080 --wait 30   until every subscriber knows
+  ss-govern deregister orders 10.0.0.7:8080 --wait 30   wait for all subscribers
 `ss-govern get SERVICE` shows the ids. An instance whose process is alive and registered with
-the SDK stays away until that process registers again. Exit code 1 if there was none.
+the SDK stays removed until that process registers again. Exit code 1 if it did not exist.
 """
 
 _UPDATE_HELP = """\b
@@ -47,13 +47,13 @@ Examples:
   ss-govern update orders 10.0.0.7:8080 --meta lane=blue --unset beta
   ss-govern update orders 10.0.0.7:8080 --disable      take it out of traffic
   ss-govern update orders 10.0.0.7:8080 --enable
-  ss-govern update orders 10.0.0.7:8080 --reset        its own weight and metadata again
-What you set holds until you take it back, also when the instance registers again.
+  ss-govern update orders 10.0.0.7:8080 --reset        restore its own weight and metadata
+Weight, metadata and --disable persist until you undo them, even if the instance registers again.
 """
 
 
 def instance_options(function: Callable[..., T]) -> Callable[..., T]:
-    """Give a command the options that describe an instance, as its `port` and its `place`."""
+    """Add the options that describe an instance; the command receives `port` and `place`."""
 
     @functools.wraps(function)
     def placed(
@@ -86,7 +86,9 @@ def instance_options(function: Callable[..., T]) -> Callable[..., T]:
             click.option(
                 "--weight", type=float, default=100.0, show_default=True, help="Share of traffic."
             ),
-            click.option("--zone", default="", help="For callers that prefer near instances."),
+            click.option(
+                "--zone", default="", help="Zone, for callers that prefer nearby instances."
+            ),
             click.option("--version", default="", help="Version of the software."),
             click.option(
                 "-m",
@@ -94,7 +96,7 @@ def instance_options(function: Callable[..., T]) -> Callable[..., T]:
                 multiple=True,
                 callback=pairs,
                 metavar="KEY=VALUE",
-                help="May be repeated.",
+                help="Metadata entry; may be repeated.",
             ),
         )
     ):
@@ -105,7 +107,7 @@ def instance_options(function: Callable[..., T]) -> Callable[..., T]:
 @click.command(epilog=_REGISTER_HELP)
 @click.argument("service")
 @instance_options
-@click.option("--persistent", is_flag=True, help="Stays, unhealthy, after this command ended.")
+@click.option("--persistent", is_flag=True, help="Keep the instance, marked unhealthy, after exit.")
 @client_command
 async def register(target: Target, service: str, port: int, place: Place, persistent: bool) -> int:
     """Register an instance of SERVICE and keep it alive until Ctrl-C."""
@@ -116,21 +118,21 @@ async def register(target: Target, service: str, port: int, place: Place, persis
             registration = await registry.register(service, port=port, **place)
             name = registration.instance.id
             async with stop_requested() as stop:
-                _say(target, "registered", service, name, "stays until Ctrl-C")
+                _print_event(target, "registered", service, name, "stays until Ctrl-C")
                 await stop.wait()
-                # Without a server it goes by itself: its session expires.
+                # If disconnected, leave the removal to session expiry.
                 stays = persistent or not registry.connection.connected
                 if not stays:
                     try:
                         await registration.deregister()
                     except SsGovernError:
-                        # It goes with the session, or is another process's by now.
+                        # The instance ends with the session, or another process owns it by now.
                         stays = True
-    _say(target, "left" if stays else "deregistered", service, name, "")
+    _print_event(target, "left" if stays else "deregistered", service, name, "")
     return EXIT_OK
 
 
-def _say(target: Target, event: str, service: str, instance_id: str, hint: str) -> None:
+def _print_event(target: Target, event: str, service: str, instance_id: str, hint: str) -> None:
     if target.json:
         print_json({"event": event, "service": service, "instance": instance_id})
         return
@@ -152,15 +154,15 @@ def _say(target: Target, event: str, service: str, instance_id: str, hint: str) 
     flag_value=WAIT_S,
     default=None,
     metavar="[SECONDS]",
-    help=f"Return when every subscriber knows, or after so long.  [with no number: {WAIT_S:g}]",
+    help=f"Wait up to this long for all subscribers to confirm.  [with no number: {WAIT_S:g}]",
 )
 @client_command
 async def deregister(
     target: Target, service: str, instance_id: str, if_revision: int, wait_s: float | None
 ) -> int:
-    """Remove INSTANCE of SERVICE, whoever registered it."""
+    """Remove INSTANCE of SERVICE, regardless of its owner."""
     if wait_s is not None and if_revision:
-        raise click.UsageError("--wait and --if-revision do not go together")
+        raise click.UsageError("--wait and --if-revision cannot be combined")
     async with connected(target) as registry:
         if wait_s is not None:
             return await release_instance(target, registry, service, instance_id, wait_s)
@@ -178,7 +180,7 @@ async def deregister(
     else:
         click.echo(
             f"There is no instance {visible(instance_id)} of {service};"
-            f" `ss-govern get {service}` shows what there is.",
+            f" `ss-govern get {service}` lists the ids.",
             err=True,
         )
     return EXIT_OK if removed else EXIT_FAILED
@@ -187,21 +189,19 @@ async def deregister(
 @click.command(epilog=_UPDATE_HELP)
 @click.argument("service")
 @click.argument("instance_id", metavar="INSTANCE")
-@click.option("--weight", type=float, help="Share of traffic; 0 takes none.")
+@click.option("--weight", type=float, help="Share of traffic; 0 means none.")
 @click.option(
     "--status",
     type=click.Choice(_STATUSES, case_sensitive=False),
-    help="What it says of itself.",
+    help="Set the status that the instance normally reports itself.",
 )
-@click.option("--enable/--disable", "enabled", default=None, help="The operator's switch.")
+@click.option("--enable/--disable", "enabled", default=None, help="Put it into or out of traffic.")
 @click.option(
-    "-m", "--meta", multiple=True, callback=pairs, metavar="KEY=VALUE", help="Set a pair."
+    "-m", "--meta", multiple=True, callback=pairs, metavar="KEY=VALUE", help="Set a metadata entry."
 )
-@click.option("--unset", multiple=True, metavar="KEY", help="Remove a pair.")
-@click.option("--clear-meta", is_flag=True, help="Remove all pairs first.")
-@click.option(
-    "--reset", is_flag=True, help="Take back what operators decided of weight and metadata."
-)
+@click.option("--unset", multiple=True, metavar="KEY", help="Remove a metadata entry.")
+@click.option("--clear-meta", is_flag=True, help="Remove all metadata first.")
+@click.option("--reset", is_flag=True, help="Undo operators' changes to weight and metadata.")
 @click.option("--if-revision", type=int, default=0, help="Only if last changed at this revision.")
 @client_command
 async def update(
@@ -217,13 +217,10 @@ async def update(
     reset: bool,
     if_revision: int,
 ) -> int:
-    """Change fields of INSTANCE of SERVICE; what is not named stays.
-
-    Weight, metadata and the switch hold also when the instance registers again.
-    """
-    said = (weight, status, enabled)
-    if all(each is None for each in said) and not (meta or unset or clear_meta or reset):
-        raise click.UsageError("nothing to change: name at least one of the options")
+    """Change the given fields of INSTANCE of SERVICE."""
+    given = (weight, status, enabled)
+    if all(each is None for each in given) and not (meta or unset or clear_meta or reset):
+        raise click.UsageError("nothing to change: pass at least one of the options")
     async with connected(target) as registry:
         instance = await registry.update(
             service,
@@ -240,7 +237,7 @@ async def update(
             if_revision=if_revision,
         )
     if not instance.host:
-        # Without the right to read, the node tells no more.
+        # Without read permission, the node returns only these fields.
         known = {"id": instance.id, "revision": instance.revision, "lease_ms": instance.lease_ms}
         if target.json:
             print_json({"service": service, "instance": known})

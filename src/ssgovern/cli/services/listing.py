@@ -1,4 +1,4 @@
-"""`services` and `get`: what is registered."""
+"""`services` and `get`: list services and their instances."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ssgovern.cli.services.shapes import instance_document, print_instances
 
 _SERVICES_HELP = """\b
 Examples:
-  ss-govern services                      all of the namespace, in all groups
+  ss-govern services                      all groups of the namespace
   ss-govern services pay                  those whose names start with pay
   ss-govern services -n prod -g shop
   ss-govern services --json | jq '.services[] | select(.available == 0)'
@@ -79,7 +79,7 @@ def _available(available: int, instances: int) -> Cell:
 
 @click.command(epilog=_GET_HELP)
 @click.argument("service")
-@click.option("--available", is_flag=True, help="Only those that take traffic.")
+@click.option("--available", is_flag=True, help="Only instances that can receive traffic.")
 @client_command
 async def get(target: Target, service: str, available: bool) -> int:
     """Show the instances of SERVICE."""
@@ -99,9 +99,9 @@ async def get(target: Target, service: str, available: bool) -> int:
         return code
     if not instances:
         click.echo(
-            f"No {'available ' if available else ''}instances of {service} in namespace"
-            f" {target.namespace}, group {target.group_name}; `ss-govern services` lists what"
-            " there is.",
+            f"No {'available ' if available else ''}instances of {service} in namespace "
+            f"{target.namespace}, group {target.group_name}; check the name with `ss-govern "
+            "services`.",
             err=True,
         )
         return code

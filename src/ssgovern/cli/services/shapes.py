@@ -1,4 +1,4 @@
-"""How instances look: a row for people, an object for programs."""
+"""Formats instances as table rows and JSON objects."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ssgovern.model import Instance
 
 
 def instance_document(instance: Instance) -> dict[str, object]:
-    """Return an instance as JSON shows it. Keys are stable."""
+    """Return an instance as a JSON object. Keys are stable."""
     return {
         "id": instance.id,
         "host": instance.host,
@@ -29,7 +29,7 @@ def instance_document(instance: Instance) -> dict[str, object]:
 
 
 def print_instances(instances: Sequence[Instance]) -> None:
-    """Show instances as a table. Addresses have a column of their own if ids do not tell them."""
+    """Print instances as a table, omitting the address column if every id equals its address."""
     with_address = any(instance.id != instance.address for instance in instances)
     columns = ["INSTANCE", "ADDRESS", "STATE", "WEIGHT", "ZONE", "VERSION", "METADATA"]
     rows = [_row(instance) for instance in instances]
@@ -53,7 +53,7 @@ def _row(instance: Instance) -> list[str | Cell]:
 
 
 def state(instance: Instance) -> Cell:
-    """Return why an instance takes traffic or does not, all reasons together."""
+    """Return "up", or every reason why the instance receives no traffic."""
     reasons = []
     if not instance.enabled:
         reasons.append("disabled")
@@ -74,7 +74,7 @@ def metadata_text(metadata: Mapping[str, str]) -> str:
 
 
 def difference(old: Instance, new: Instance) -> str:
-    """Say in words what became of an instance: `weight 100 -> 50, lane=gray -> lane=blue`."""
+    """Describe how an instance changed: `weight 100 -> 50, lane=gray -> blue`."""
     parts = [
         f"{name} {before or '-'} -> {after or '-'}"
         for name, before, after in (

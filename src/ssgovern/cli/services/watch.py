@@ -1,4 +1,4 @@
-"""`watch`: changes as they happen."""
+"""`watch`: print instance changes as they happen."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ Examples:
   ss-govern watch orders
   ss-govern watch 'pay*'              all services whose names start with pay
   ss-govern watch '*' -n prod --json | jq .
-  ss-govern watch orders --changes 1  leave after the first change
-Shows the present list, then: + added, ~ changed, - removed. With --json one object per line:
-first {"event": "list"} for each service, then {"event": "change"}. It lives through restarts
-of the server. Ctrl-C ends it, with 130; so does closing the pipe it writes to, with 0.
+  ss-govern watch orders --changes 1  exit after the first change
+Shows the current list, then: + added, ~ changed, - removed. With --json one object per line:
+first {"event": "list"} for each service, then {"event": "change"}. It survives restarts
+of the server. The exit code is 130 after Ctrl-C, and 0 if the output pipe is closed.
 """
 
 _SIGNS = {"added": ("+", "good"), "changed": ("~", "warn"), "removed": ("-", "bad")}
@@ -34,7 +34,7 @@ _SIGNS = {"added": ("+", "good"), "changed": ("~", "warn"), "removed": ("-", "ba
 
 @click.command(epilog=_WATCH_HELP)
 @click.argument("pattern", metavar="SERVICE|PREFIX*")
-@click.option("--changes", type=click.IntRange(min=1), help="Leave after so many changes.")
+@click.option("--changes", type=click.IntRange(min=1), help="Exit after this many changes.")
 @client_command
 async def watch(target: Target, pattern: str, changes: int | None) -> int:
     """Show the instances of SERVICE, or of all that start with PREFIX, and every change."""
@@ -57,7 +57,7 @@ async def watch(target: Target, pattern: str, changes: int | None) -> int:
 
 
 class _Follower:
-    """Shows what changed, by what was there before."""
+    """Prints each change relative to the instance's previous state."""
 
     def __init__(self, target: Target, services: tuple[str, ...]) -> None:
         self._json = target.json
@@ -68,7 +68,7 @@ class _Follower:
             click.echo(f"watching {visible(names)}; Ctrl-C ends it", err=True)
 
     def show_list(self, service: str, instances: tuple[Instance, ...]) -> None:
-        """Show the list at the beginning."""
+        """Print the initial list."""
         self._before |= {(service, instance.id): instance for instance in instances}
         if self._json:
             listed = [instance_document(instance) for instance in instances]
@@ -83,7 +83,7 @@ class _Follower:
     async def follow(
         self, subscription: Subscription | PrefixSubscription, changes: int | None
     ) -> int:
-        """Show changes until there were enough, or until asked to stop."""
+        """Print changes until `changes` is reached or a signal arrives."""
         return await until_stopped(self._show_changes(subscription, changes))
 
     async def _show_changes(
@@ -139,7 +139,7 @@ class _Follower:
 
 
 def _line(service: str, instance: Instance) -> str:
-    """Return an instance on one line, without what is as usual."""
+    """Format an instance on one line, omitting default values."""
     shown = state(instance)
     parts = [
         f"{visible(service)} {toned(instance.id, 'strong', sys.stdout)}",
