@@ -1,1 +1,1 @@
-"""One shard's log, as its primary and its replicas keep it. Pure."""
+"""Replication of one shard's log: the pure primary and replica state machines."""

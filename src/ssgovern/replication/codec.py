@@ -1,10 +1,10 @@
-"""What primaries and replicas say to each other, as bytes and back. The layout is `peer.proto`.
+"""Encode and decode replication messages. The layout is `peer.proto`.
 
-Bodies of entries pass through as they are. Nothing is known here of links, frames or who is
-primary of what; what was said long ago is told from what is new by the cores.
+Entry bodies are opaque. Links, frames and shard ownership are handled elsewhere, and the cores
+detect stale messages.
 
-Invariant: what is returned is well-formed (entries follow `prev` and each other, epochs never
-fall, all numbers fit on disk), whoever made the bytes; all else is a `RemoteProtocolError`.
+Invariant: decoded messages are well-formed (entries are contiguous after `prev`, epochs never
+decrease, all numbers fit the disk format). Any other input raises `RemoteProtocolError`.
 """
 
 from __future__ import annotations
@@ -34,22 +34,22 @@ _REVISION_MAX: Final = limits.REVISION_MAX
 _ENTRIES_MAX: Final = limits.BATCH_ENTRIES_MAX
 _BODY_BYTES_MAX: Final = limits.WAL_RECORD_BYTES_MAX
 _NO_PIECE: Final = (1 << 32) - 1
-"""More than a snapshot has."""
+"""A piece number that no snapshot reaches."""
 
 
 EncodedAppends = dict[ShardId, tuple[AppendEntries, bytes]]
-"""The newest append of each shard and its bytes, for batches to other nodes that hold it too."""
+"""The last encoded append of each shard, reused in batches to its other replicas."""
 
 
 def encode_batch(
     node_epoch: int, messages: Sequence[Message], encoded: EncodedAppends | None = None
 ) -> bytes:
-    """Return a batch of messages to one node. `node_epoch`: which life of the sender it is.
+    """Encode a batch of messages for one node. `node_epoch` is the sender's node session.
 
-    All but `InstallSnapshot`, which travels in pieces (`encode_snapshot_pieces`).
+    `InstallSnapshot` is not allowed here: use `encode_snapshot_pieces`.
     """
-    # The hottest loop of replication. Made by hand, an append costs a third of what building
-    # the message costs; the rare kinds follow as protobuf writes them.
+    # Hot path: encoding an append directly takes a third of the time of building the protobuf
+    # message. The rare message types use protobuf.
     parts = [replication_batch(node_epoch)]
     rare = peer_pb2.ReplicationBatch()
     for message in messages:
@@ -73,14 +73,14 @@ def encode_batch(
                 version=message.version,
             )
         else:
-            assert type(message) is Fenced, f"{message!r} travels in pieces"
+            assert type(message) is Fenced, f"{message!r} cannot be batched"
             rare.fenced.add(shard=message.shard, epoch=message.epoch)
     parts.append(rare.SerializeToString())
     return b"".join(parts)
 
 
 def decode_batch(source: NodeId, body: bytes) -> list[Message]:
-    """Return the messages of a batch, those of one kind and shard in their order.
+    """Decode a batch. Order is preserved per message type and shard.
 
     Raises RemoteProtocolError.
     """
@@ -127,7 +127,7 @@ def decode_batch(source: NodeId, body: bytes) -> list[Message]:
 
 def _append_to_wire(message: AppendEntries) -> bytes:
     entries, epoch = message.entries, message.epoch
-    # Epochs never fall within a log: if the first is the newest, all are.
+    # Epochs never decrease, so if the first entry is in the current epoch, all are.
     mixed = bool(entries) and entries[0].epoch != epoch
     return append_entries(
         message.shard,
@@ -202,7 +202,7 @@ def _position_from_wire(wire: peer_pb2.Position) -> LogPosition:
     return LogPosition(wire.epoch, wire.revision)
 
 
-# --- a shard's whole state ------------------------------------------------------------------
+# --- snapshots ------------------------------------------------------------------------------
 
 
 def encode_snapshot_pieces(
@@ -214,9 +214,9 @@ def encode_snapshot_pieces(
     *,
     transfer: int,
 ) -> Iterator[bytes]:
-    """Yield the pieces of a snapshot, one per chunk, as they are asked for.
+    """Lazily yield the pieces of a snapshot, one per chunk.
 
-    `transfer` rises with each snapshot that is sent to the same node.
+    `transfer` increases with each snapshot sent to the same node.
     """
     waiting: bytes | None = None
     number = 0
@@ -244,9 +244,9 @@ def encode_snapshot_pieces(
 
 
 def encode_snapshot_end(shard: ShardId, epoch: int, *, transfer: int) -> bytes:
-    """Return the piece after which a transfer that was begun comes to nothing.
+    """Return a piece that aborts a transfer.
 
-    It follows no other piece, so that who has some of them lets go of them.
+    Its number is out of sequence, so the receiver discards the pieces it has.
     """
     return peer_pb2.ShardSnapshot(
         shard=shard, epoch=epoch, transfer=transfer, number=_NO_PIECE
@@ -254,7 +254,7 @@ def encode_snapshot_end(shard: ShardId, epoch: int, *, transfer: int) -> bytes:
 
 
 class _Arriving:
-    """The snapshot of one shard that is being put together."""
+    """A partly received snapshot of one shard."""
 
     __slots__ = ("epoch", "parts", "position", "replaces", "size_bytes", "transfer")
 
@@ -270,7 +270,7 @@ class _Arriving:
         self.position = position
         self.replaces = replaces
         self.parts: list[bytes] = []
-        """Of each piece: its length, its bytes."""
+        """Two items per piece: length prefix and payload."""
         self.size_bytes = 0
 
     @property
@@ -279,12 +279,11 @@ class _Arriving:
 
 
 class SnapshotAssembler:
-    """Puts the snapshots that one node sends together, within bounded memory.
+    """Reassembles the snapshots from one node in bounded memory.
 
-    A first piece begins its transfer, in place of what was arriving for the shard unless that is
-    of a newer epoch. (The number of a transfer does not outlive who counts, so a lower one may
-    well be newer.) A piece that does not follow the last one ends the transfer, as does one for
-    which there is no room: who sent it sends the snapshot again.
+    Piece 0 starts a transfer and replaces the shard's current one, unless that has a newer epoch.
+    Transfer numbers restart with the sender, so they cannot order transfers. A piece that is out of
+    sequence or exceeds the memory limit aborts the transfer, and the sender retries.
     """
 
     __slots__ = ("_arriving", "_bytes_max", "_size_bytes", "_source", "dropped")
@@ -292,13 +291,13 @@ class SnapshotAssembler:
     def __init__(
         self, source: NodeId, *, bytes_max: int = limits.REPLICATION_SNAPSHOT_BYTES_MAX
     ) -> None:
-        """`bytes_max` is for all shards together."""
+        """`bytes_max` limits the total over all shards."""
         self._source = source
         self._bytes_max = bytes_max
         self._arriving: dict[ShardId, _Arriving] = {}
         self._size_bytes = 0
         self.dropped = 0
-        """Transfers given up because there was no room for them."""
+        """Number of transfers aborted by the memory limit."""
 
     def __repr__(self) -> str:
         return (
@@ -307,7 +306,7 @@ class SnapshotAssembler:
         )
 
     def add(self, body: bytes) -> InstallSnapshot | None:
-        """Take a piece; return the snapshot if it was the last. Raises RemoteProtocolError."""
+        """Add a piece and return the snapshot once complete. Raises RemoteProtocolError."""
         try:
             piece = peer_pb2.ShardSnapshot.FromString(body)
         except MALFORMED:
@@ -359,7 +358,7 @@ class SnapshotAssembler:
 
 
 def state_of(chunks: Iterable[bytes]) -> bytes:
-    """Return chunks as the one `state` of an `InstallSnapshot`."""
+    """Join chunks into the `state` of an `InstallSnapshot`."""
     parts: list[bytes] = []
     for chunk in chunks:
         parts += (len(chunk).to_bytes(_LENGTH_BYTES, "big"), chunk)
@@ -372,5 +371,5 @@ def chunks_of(state: bytes) -> Iterator[bytes]:
     while start < size:
         chunk = start + _LENGTH_BYTES
         start = chunk + int.from_bytes(state[start:chunk], "big")
-        assert start <= size, "made by the assembler, which knows the lengths"
+        assert start <= size, "chunk length exceeds the locally assembled state"
         yield state[chunk:start]

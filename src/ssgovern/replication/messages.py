@@ -1,12 +1,10 @@
-"""What goes into the replication cores and what comes out of them.
+"""Events and effects of the replication cores, independent of the wire format.
 
-Events are requests of peers and of the controller; effects are deeds for the driver, to be done
-in the order in which they are listed. A message is an event at its receiver and travels in a
-`Send`. Refuses to know how any of it looks on the wire.
+Events come from peers and the controller. The driver must perform effects in list order. A message
+leaves in a `Send` effect and is an event at its receiver.
 
-Invariant: whatever a node says carries the epoch it said it in; what a replica says also
-carries its node epoch (which of its lives it is), so that nothing of an earlier life counts
-for a later one.
+Invariant: every message carries the sender's shard epoch. A replica's responses also carry its node
+epoch (its node session), so responses from before a restart do not count after it.
 """
 
 from __future__ import annotations
@@ -20,7 +18,7 @@ from ssgovern.replication.primary import Proposal
 
 
 class LogItem(Protocol):
-    """An entry as the log keeps it; a `Proposal` is one too."""
+    """A log entry: a `ShardEntry` or a `Proposal`."""
 
     @property
     def epoch(self) -> int: ...
@@ -31,7 +29,7 @@ class LogItem(Protocol):
 
 
 class ShardEntry:
-    """An entry as a replica gets it: bytes whose meaning only `registry` knows."""
+    """An entry received by a replica. Only `registry` interprets the body."""
 
     __slots__ = ("body", "epoch", "revision")
 
@@ -45,7 +43,7 @@ class ShardEntry:
 
 
 class Member(NamedTuple):
-    """A node in one of its lives: a restart gives it a new node epoch."""
+    """One incarnation of a node: a restart gives it a new node epoch."""
 
     node: NodeId
     node_epoch: int
@@ -56,9 +54,9 @@ class Member(NamedTuple):
 
 @dataclass(slots=True)
 class Assigned:
-    """The shard's row of the shard map. `version` rises with every change of the row.
+    """The shard's row in the shard map. `version` increases with every change of the row.
 
-    `replicas` are all nodes that keep the shard, the primary left out; `in_sync` includes it.
+    `replicas` excludes the primary; `in_sync` includes it.
     """
 
     shard: ShardId
@@ -71,7 +69,7 @@ class Assigned:
 
 @dataclass(slots=True)
 class InSyncRefused:
-    """The controller did not take a proposed in-sync set; another may be proposed."""
+    """The controller rejected a proposed in-sync set; the primary may propose another."""
 
     shard: ShardId
     epoch: int
@@ -95,10 +93,10 @@ class AppendEntries:
 
 @dataclass(slots=True)
 class InstallSnapshot:
-    """The shard's whole state at a committed position, put together again by the driver.
+    """The shard's whole state at a committed position, reassembled by the driver.
 
-    `replaces`: the commit position of the replica that the primary's log contradicts, or None.
-    Only with acknowledgements by fewer than all can there be one.
+    `replaces` is the replica's commit position if it conflicts with the primary's log, else None.
+    Such a conflict is impossible with `ACKS_ALL`.
     """
 
     shard: ShardId
@@ -114,7 +112,7 @@ class InstallSnapshot:
 
 @dataclass(slots=True)
 class Appended:
-    """The replica has all up to `held` on disk, equal to the primary's log of this epoch."""
+    """The replica's log is durable and matches this epoch's primary up to `held`."""
 
     shard: ShardId
     source: NodeId
@@ -122,15 +120,16 @@ class Appended:
     epoch: int
     held: int
     version: int = 0
-    """Of the row that the replica followed when it said so: which of its copies it speaks of, if
-    the shard was taken from it and given back."""
+    """The replica's row version at send time. Distinguishes its current copy from an earlier one if
+    the shard was moved away and back.
+    """
 
 
 @dataclass(slots=True)
 class Mismatch:
-    """The replica does not have `prev`. `hint`: its highest position that may agree.
+    """The replica does not have `prev`. `hint` is its highest position that may match.
 
-    `floor` is its commit position: what is at or below it cannot be truncated.
+    `floor` is its commit position: entries up to it cannot be truncated.
     """
 
     shard: ShardId
@@ -145,7 +144,7 @@ class Mismatch:
 
 @dataclass(slots=True)
 class Fenced:
-    """The replica obeys `epoch` and refuses all older ones."""
+    """The replica has adopted `epoch` and rejects older ones."""
 
     shard: ShardId
     source: NodeId
@@ -166,7 +165,7 @@ class Send:
 
 @dataclass(slots=True)
 class SendSnapshot:
-    """Take the shard's state at the commit position and send it as an `InstallSnapshot`."""
+    """Capture the shard's state at the commit position and send it as an `InstallSnapshot`."""
 
     target: NodeId
     shard: ShardId
@@ -176,10 +175,11 @@ class SendSnapshot:
 
 @dataclass(slots=True)
 class Persist:
-    """Write and sync, before any later effect: promise, then cut, then entries.
+    """Write the epoch promise, the truncation and the entries in that order, and sync them before
+    any later effect.
 
-    `epoch` 0: no promise. `keep` is the last revision that stays, None: nothing is cut.
-    `on_persisted(mark)` of the core says that it is done.
+    `epoch` is 0 if there is no promise. `keep` is the last revision to keep, or None for no
+    truncation. The driver reports completion with `on_persisted(mark)`.
     """
 
     shard: ShardId
@@ -191,14 +191,14 @@ class Persist:
 
 @dataclass(slots=True)
 class Install:
-    """Replace state and log of the shard by a snapshot, durably."""
+    """Durably replace the shard's state and log with a snapshot."""
 
     snapshot: InstallSnapshot
 
 
 @dataclass(slots=True)
 class Apply:
-    """These entries are committed: apply them, in order. Nothing of it needs a sync."""
+    """Apply these committed entries in order. No sync is needed."""
 
     shard: ShardId
     entries: Sequence[LogItem]
@@ -206,7 +206,7 @@ class Apply:
 
 @dataclass(slots=True)
 class Commit:
-    """What this primary proposed is committed: apply, then answer who waits."""
+    """Apply these committed proposals, then notify their waiters."""
 
     shard: ShardId
     proposals: Sequence[Proposal]
@@ -214,7 +214,7 @@ class Commit:
 
 @dataclass(slots=True)
 class StepDown:
-    """No longer the primary. Whether `unknown` commit under another epoch nobody can tell."""
+    """Stop acting as primary. The `unknown` proposals may still commit in a later epoch."""
 
     shard: ShardId
     epoch: int
@@ -235,10 +235,8 @@ class ProposeInSync:
 
 @dataclass(slots=True)
 class Resign:
-    """Ask the controller for another epoch: the node it names does not lead this one any more.
-
-    Sent by the driver, again and again, while the shard map names its node for an epoch that
-    it has led and left.
+    """A node's request for a new epoch, repeated while the shard map names it primary of an epoch
+    from which it has stepped down.
     """
 
     shard: ShardId

@@ -1,12 +1,11 @@
-"""The log of one shard, as its primary keeps it.
+"""The primary's side of one shard's log. Pure.
 
-Pure. Proposals get their log position here and wait until every member of the in-sync set has
-them on disk (PacificA, KIP-966); then they are committed, in order, and only then may anyone
-see what they did. This node is a member like any other: what it proposed counts as held by it
-only when its own disk says so.
+A proposal gets its log position here and waits until every member of the in-sync set has it on disk
+(PacificA, KIP-966). Proposals commit in order and become visible only then. The primary counts like
+any other member: it holds an entry only after its own disk write.
 
-Invariants: `committed <= persisted by each member <= tail`; waiting proposals are exactly those
-in `(committed, tail]`.
+Invariants: `committed <= persisted by each member <= tail`; waiting proposals are exactly those in
+`(committed, tail]`.
 """
 
 from __future__ import annotations
@@ -19,24 +18,24 @@ from ssgovern.wire.records import Record
 
 
 class Waiter(Protocol):
-    """Who proposed something and wants to know what became of it."""
+    """Receives the outcome of a proposal."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
-        """The proposal was committed and applied, or `outcome.error` says why it never will."""
+        """Handle the result: the proposal was applied, or failed with `outcome.error`."""
 
 
 class _Nobody:
-    """Waits for an entry whose proposer is gone, or was answered."""
+    """Placeholder for a waiter that is gone or was already notified."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
-        """Nobody listens."""
+        """Discard the outcome."""
 
 
 NOBODY_WAITS = _Nobody()
 
 
 class Proposal:
-    """An entry on its way into the log. Also what storage writes: shard, position, body."""
+    """A proposed log entry. Storage writes its shard, position and body."""
 
     __slots__ = ("body", "epoch", "record", "revision", "shard", "waiter")
 
@@ -57,7 +56,7 @@ class Proposal:
         self.waiter = waiter
 
     def answer(self, outcome: Outcome) -> None:
-        """Tell who waits. The entry may stay in the log for long: who was told does not."""
+        """Notify the waiter and release it, since the entry may stay in the log for a long time."""
         waiter, self.waiter = self.waiter, NOBODY_WAITS
         waiter.on_outcome(self, outcome)
 
@@ -90,14 +89,14 @@ class PrimaryLog:
         )
 
     def propose(self, body: bytes, record: Record, waiter: Waiter) -> Proposal:
-        """Give an entry the next position. The caller appends it to the log of the node."""
+        """Assign the next position to an entry. The caller appends it to the WAL."""
         self.tail += 1
         proposal = Proposal(self.shard, self.epoch, self.tail, body, record, waiter)
         self._waiting.append(proposal)
         return proposal
 
     def on_persisted(self, member: NodeId, revision: int) -> list[Proposal]:
-        """A member has everything up to `revision` on disk. Return what is committed by it."""
+        """Record that a member persisted up to `revision`. Return newly committed proposals."""
         persisted = self._persisted
         assert revision <= self.tail, f"{self!r}: {member} persisted {revision}, never proposed"
         if revision > persisted[member]:
@@ -111,14 +110,14 @@ class PrimaryLog:
         return committed
 
     def on_append_failed(self, member: NodeId) -> list[Proposal]:
-        """This node's disk refused what it had not persisted yet; nobody has seen any of it.
+        """Withdraw and return the unpersisted proposals after a failed local write.
 
-        Return the proposals withdrawn. Their revisions are given out again, which is safe
-        because only a member that persisted an entry could ever have counted for it.
+        Their revisions are reused. That is safe because no member has persisted them and no client
+        has seen them.
         """
         held = self._persisted[member]
         assert all(revision <= held for revision in self._persisted.values()), (
-            f"{self!r}: another member holds what this node could not write"
+            f"{self!r}: another member holds entries that this node failed to write"
         )
         withdrawn = []
         while self._waiting and self._waiting[-1].revision > held:

@@ -1,8 +1,7 @@
-"""What a primary knows of one replica, and what it may send to it next.
+"""The primary's replication progress and flow control for one replica.
 
-Knows nothing of commit positions or in-sync sets. Invariants: `matched < next_revision`;
-`matched` never falls within one life of the replica; no more than the allowed number of
-appends are on their way.
+Commit decisions and in-sync sets are handled elsewhere. Invariants: `matched < next_revision`;
+`matched` never decreases until a reset; the number of appends in flight is bounded.
 """
 
 from __future__ import annotations
@@ -15,11 +14,11 @@ from ssgovern.model import LogPosition, NodeId
 
 class ReplicaMode(Enum):
     PROBE = "probe"
-    """Looking for where the logs agree: one append at a time."""
+    """Searching for the last matching entry, one append at a time."""
     STREAM = "stream"
-    """They agree: several appends on their way, each taken for granted."""
+    """The logs match: appends are pipelined optimistically."""
     SNAPSHOT = "snapshot"
-    """What the replica needs is gone from the log: a snapshot is on its way."""
+    """The entries that the replica needs were compacted: a snapshot is in flight."""
 
 
 class ReplicaProgress:
@@ -47,15 +46,14 @@ class ReplicaProgress:
     def __init__(self, node: NodeId, node_epoch: int, tail: int, now_ms: int, since: int) -> None:
         self.node = node
         self.since = since
-        """What it says without knowing a row of this version may be about a copy that was taken
-        from it."""
+        """Responses with a lower row version are ignored: they may describe a dropped copy."""
         self.goal = tail
-        """Where the log ended at `goal_ms`: a replica lags by the time since it was behind."""
+        """The log's tail at `goal_ms`. Lag is measured from then until the replica reaches it."""
         self.goal_ms = now_ms
         self.in_flight: deque[int] = deque()
-        """The last revision of each append on its way."""
+        """The last revision of each append in flight."""
         self.silent_ticks = 0
-        """Since it last said anything."""
+        """Ticks since the replica's last response."""
         self.begin_life(node_epoch, tail)
 
     def __repr__(self) -> str:
@@ -66,21 +64,21 @@ class ReplicaProgress:
         )
 
     def begin_life(self, node_epoch: int, tail: int) -> None:
-        """The node restarted: nothing that its earlier life acknowledged counts."""
+        """Discard all of the replica's acknowledgements, for example after it restarted."""
         self.node_epoch = node_epoch
         self.matched = 0
         self.confirmed = False
-        """`matched` was acknowledged by this life in this epoch."""
+        """Whether the replica has acknowledged `matched` since the last reset."""
         self.replaces: LogPosition | None = None
         self.probe(tail + 1)
 
     def probe(self, next_revision: int) -> None:
-        """Begin to look for where the logs agree, with the append of `next_revision`."""
+        """Enter probe mode, starting at `next_revision`."""
         self.mode = ReplicaMode.PROBE
         self.next_revision = next_revision
         self.probed = -1
         self.told = -1
-        """The commit position that the replica was last told."""
+        """The last commit position sent to the replica."""
         self.quiet_ticks = 0
         self.answered = False
         self.in_flight.clear()
@@ -99,7 +97,7 @@ class ReplicaProgress:
             self.probed = prev_revision
 
     def on_held(self, held: int) -> None:
-        """The replica has all up to `held`, equal to ours."""
+        """Record that the replica's log matches ours up to `held`."""
         self.answered = True
         self.confirmed = True
         self.matched = max(self.matched, held)
@@ -114,13 +112,13 @@ class ReplicaProgress:
             self.in_flight.popleft()
 
     def is_stale(self, prev_revision: int) -> bool:
-        """Tell whether a mismatch at `prev_revision` is about something no longer asked."""
+        """Whether a mismatch at `prev_revision` responds to an outdated append."""
         if self.mode is ReplicaMode.STREAM:
             return prev_revision <= self.matched
         return self.mode is ReplicaMode.SNAPSHOT or prev_revision != self.probed
 
     def on_tick(self, snapshot_ticks_max: int) -> None:
-        """Take what was not answered since the last tick for lost."""
+        """Treat messages in flight as lost if no response arrived since the last tick."""
         self.silent_ticks += 1
         if self.answered or not (self.in_flight or self.mode is ReplicaMode.SNAPSHOT):
             self.answered = False
@@ -133,7 +131,7 @@ class ReplicaProgress:
             self.probe(self.next_revision)
 
     def lag_ms(self, tail: int, now_ms: int) -> int:
-        """Return for how long the replica has not reached what was the tail (KIP-16)."""
+        """Return how long the replica has been behind an earlier tail of the log (KIP-16)."""
         if self.confirmed and self.matched >= self.goal:
             lag_ms = 0
             self.goal = tail

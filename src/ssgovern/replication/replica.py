@@ -1,15 +1,13 @@
-"""The log of one shard, as a replica keeps it.
+"""A replica's side of one shard's log.
 
-Pure: batches come in as events; disk writes and replies leave as effects. The fencing rule
-lives here, at the resource: what an older epoch sends is refused, whoever sends it and however
-sure it is of being the primary.
+Pure: batches come in as events; disk writes and replies leave as effects. Fencing is enforced here:
+messages from an older epoch are always rejected.
 
-Effects are done in their order; a reply never leaves before the `Persist` listed before it is
-on disk. The driver may sync several batches at once and then says so (`on_persisted`).
+Effects are performed in order, so a reply is sent only after the preceding `Persist` is durable.
+The driver may sync several batches together before it calls `on_persisted`.
 
-Invariants: `committed <= tail`; the epoch never falls; nothing at or below `committed` is ever
-cut (only a snapshot that the primary sends for that very reason replaces it, which takes
-acknowledgements by fewer than all to happen).
+Invariants: `committed <= tail`; the epoch never decreases; committed entries are never truncated.
+Only a snapshot with `replaces` overwrites them, which cannot happen with `ACKS_ALL`.
 """
 
 from __future__ import annotations
@@ -38,7 +36,7 @@ STORY_LINES = 32
 
 
 class _Write:
-    """A `Persist` on its way, and what was so before it, in case the disk refuses it."""
+    """A `Persist` in flight, with the state to roll back to if the write fails."""
 
     __slots__ = ("committed", "end", "mark", "promised")
 
@@ -78,17 +76,17 @@ class ReplicaLog:
         self.node = node
         self.node_epoch = node_epoch
         self.epoch = epoch
-        """The newest epoch heard of: older ones are refused."""
+        """The highest epoch seen; older ones are rejected."""
         self.log = log
         self.committed = committed
         self.version = 0
-        """Of the row that was followed last."""
+        """The highest row version seen."""
         self._promised = epoch
-        """What disk and every `Persist` on its way say of the epoch."""
+        """The highest epoch on disk or in a pending `Persist`."""
         self._synced = log.tail_revision
-        """Up to here the log on disk is the log here."""
+        """The log on disk matches the log in memory up to this revision."""
         self._cut = 0
-        """The mark of the newest `Persist` that cuts what is on disk."""
+        """The mark of the latest `Persist` that truncates entries on disk."""
         self._writes = 0
         self.persisted = 0
         """The mark of the newest `Persist` that is on disk."""
@@ -103,14 +101,14 @@ class ReplicaLog:
 
     @property
     def promised(self) -> int:
-        """The highest epoch promised, on disk once every `Persist` so far is."""
+        """The highest epoch promised; durable once all pending writes complete."""
         return self._promised
 
     @property
     def on_disk(self) -> int | None:
-        """Up to here the log on disk is the log here; None while a cut of it is on its way.
+        """The revision up to which disk matches memory, or None while a truncation is pending.
 
-        What is written before the cut follows what that takes away.
+        A record written before the truncation would refer to the entries being removed.
         """
         return None if self._cut > self.persisted else self._synced
 
@@ -120,26 +118,26 @@ class ReplicaLog:
         return self._writes
 
     def story(self) -> list[str]:
-        """Return the last unusual things that happened here, oldest first."""
+        """Return recent notable events, oldest first."""
         return list(self._story)
 
     # --- events ----------------------------------------------------------------------------
 
     def on_assigned(self, event: Assigned) -> list[Effect]:
-        """The controller granted an epoch: refuse older ones from now on."""
+        """Adopt the epoch that the controller granted and reject older ones from now on."""
         self.version = max(self.version, event.version)
         return self._adopt(event.epoch) if event.epoch > self.epoch else []
 
     def on_append(self, event: AppendEntries) -> list[Effect]:
         if event.epoch < self.epoch:
             return self._refuse(event.source, event.epoch)
-        # Hearing of an epoch is a promise to refuse all older ones: it has to be on disk
-        # before we answer anything, even if we refuse this very batch.
+        # Adopting an epoch is a promise to reject older ones. It must be durable before any reply,
+        # even one that rejects this batch.
         effects = self._adopt(event.epoch)
 
         entries = event.entries
         held = event.prev.revision + len(entries)
-        # Nearly always a batch follows on all there is, and then there is nothing to compare.
+        # Fast path: a batch that starts at our tail needs no comparison.
         if not self.log.ends_at(event.prev):
             unknown = self._unknown(event)
             if isinstance(unknown, Send):
@@ -148,14 +146,14 @@ class ReplicaLog:
         if entries:
             effects.append(self._take(entries))
         effects.append(self._appended(event.source, held))
-        # Bounded by what agrees with this primary: what lies beyond may be another's.
+        # Entries beyond `held` may come from another primary and must not be committed.
         committed = min(event.committed, held)
         if committed > self.committed:
             effects.append(self._commit(committed))
         return effects
 
     def on_snapshot(self, event: InstallSnapshot) -> list[Effect]:
-        """A snapshot has come. It replaces the log unless that holds its position already."""
+        """Replace the log with a snapshot, unless the log already contains its position."""
         if event.epoch < self.epoch:
             return self._refuse(event.source, event.epoch)
         effects = self._adopt(event.epoch)
@@ -163,17 +161,18 @@ class ReplicaLog:
         floor = self._floor()
         if event.replaces != floor:
             if self.log.position_at(position.revision) == position:
-                # Held, perhaps with more behind it, which stays.
+                # The log already covers the snapshot; keep any later entries.
                 effects.append(self._appended(event.source, position.revision))
                 if position.revision > self.committed:
                     effects.append(self._commit(position.revision))
                 return effects
             if position.revision <= floor.revision:
-                # Late: the commit position is beyond it.
+                # Stale snapshot: our commit position has already reached it.
                 return effects
         self._story.append(f"snapshot at {position} replaces {self.log!r}")
         if self._pending:
-            # The disk may refuse what is on its way yet, and the snapshot cannot be taken back.
+            # Pending writes may still fail and cannot be rolled back after the snapshot, so write
+            # the epoch promise again.
             self._promised = self._pending[0].promised
             effects = self._adopt(self.epoch)
         self.log.reset(position)
@@ -189,11 +188,11 @@ class ReplicaLog:
             self._synced = pending.popleft().end
 
     def on_append_failed(self) -> None:
-        """The disk refused every `Persist` not reported as done: as if never asked.
+        """Roll back every pending `Persist` after a failed write.
 
-        The driver drops these and every effect behind them. (With an `Install` among what is
-        dropped, it builds a new core from what is on disk.) A cut that the disk forgot and this
-        log did not is harmless: what was cut was not committed, and what comes replaces it.
+        The driver drops them and all later effects; if it drops an `Install`, it rebuilds the core
+        from disk. A truncation that happened only in memory is harmless: the entries were
+        uncommitted, and later appends overwrite them.
         """
         if not self._pending:
             return
@@ -203,14 +202,14 @@ class ReplicaLog:
         self.log.truncate(self._synced)
         self.committed = first.committed
         self._promised = first.promised
-        self._story.append(f"the disk refused entries; the tail is {self.log.tail} again")
+        self._story.append(f"write failed; tail rolled back to {self.log.tail}")
 
     def release(self, retain: int) -> None:
-        """Forget all but the last `retain` entries, and never one that may still be needed."""
+        """Compact the log to `retain` entries, keeping any needed for a commit or rollback."""
         safe = self._pending[0].committed if self._pending else self.committed
         self.log.release(min(safe, self.log.tail_revision - retain))
 
-    # --- inside ----------------------------------------------------------------------------
+    # --- internals -------------------------------------------------------------------------
 
     def _floor(self) -> LogPosition:
         floor = self.log.position_at(self.committed)
@@ -224,12 +223,12 @@ class ReplicaLog:
         return log.last_up_to(limit) or log.base
 
     def _unknown(self, event: AppendEntries) -> Sequence[LogItem] | Send:
-        """Return the entries that this log does not have, or the answer if it lacks `prev`."""
+        """Return the entries missing from this log, or a mismatch reply if it lacks `prev`."""
         prev, entries = event.prev, event.entries
         floor = self._floor()
         if prev.revision < floor.revision:
-            # What is committed here is neither compared entry by entry nor cut: the batch
-            # has to agree with us at the floor.
+            # Committed entries are never compared or truncated, so the batch only has to match at
+            # the commit position.
             skipped = floor.revision - prev.revision
             if skipped > len(entries) or entries[skipped - 1].epoch != floor.epoch:
                 return self._mismatch(event, floor, floor)
@@ -250,14 +249,14 @@ class ReplicaLog:
         return len(entries)
 
     def _take(self, entries: Sequence[LogItem]) -> Persist:
-        """Append entries that follow on what agrees; cut what they contradict."""
+        """Append entries after the matching prefix, truncating any conflicting suffix."""
         log = self.log
         keep = entries[0].revision - 1
         cut = keep < log.tail_revision
         if cut:
             if keep < self._synced:
                 self._cut = self._writes + 1
-            self._story.append(f"cut {log.tail_revision - keep} entries after {keep}")
+            self._story.append(f"truncated {log.tail_revision - keep} entries after {keep}")
             log.truncate(keep)
             self._synced = min(self._synced, keep)
             for write in self._pending:
@@ -271,12 +270,12 @@ class ReplicaLog:
         return Apply(self.shard, entries)
 
     def _refuse(self, source: NodeId, epoch: int) -> list[Effect]:
-        self._story.append(f"refused epoch {epoch} of node {source}: obeys {self.epoch}")
+        self._story.append(f"rejected epoch {epoch} of node {source}: now at {self.epoch}")
         return [*self._adopt(self.epoch), Send(source, Fenced(self.shard, self.node, self.epoch))]
 
     def _adopt(self, epoch: int) -> list[Effect]:
         if epoch > self.epoch:
-            self._story.append(f"obeys epoch {epoch} instead of {self.epoch}")
+            self._story.append(f"adopted epoch {epoch}, was {self.epoch}")
             self.epoch = epoch
         if self._promised >= self.epoch:
             return []

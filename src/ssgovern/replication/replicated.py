@@ -1,18 +1,18 @@
-"""The log of one shard, as a primary with replicas keeps it.
+"""The primary of a replicated shard.
 
-Pure: a `PrimaryLog` that sends what it is given and commits over the in-sync set (PacificA,
-KIP-966). Refuses to know what entries mean, how messages travel, and any clock: time is in the
-events and serves only reads, the lease and the judgement of lag. Writes are safe without it.
+A pure `PrimaryLog` that replicates its proposals and commits over the in-sync set (PacificA,
+KIP-966). Entries are opaque, and the driver delivers messages. Time comes with the events and is
+used only for reads, the lease and lag detection; write safety does not depend on it.
 
 Invariants:
-- An entry commits when every member of every in-sync set that may be in force holds it: the set
-  assigned, and each one proposed since, because the controller may have taken it already.
-- Nothing commits while the set assigned is smaller than `min_in_sync`: what the controller
-  believes of members it removed then stays true.
-- The commit position is good for reads only once the first entry of this epoch is committed:
-  before that, an earlier primary may have committed more than this one knows of.
-- A log position is given to one entry only. Where the own disk refuses what replicas may hold,
-  the primary steps down instead of giving the revisions out again.
+- An entry commits when every member of the maximal in-sync set holds it. That is the assigned set
+  plus every set proposed since, because the controller may already have accepted one.
+- Nothing commits while the assigned set is smaller than `min_in_sync`, so members that the
+  controller marked eligible still hold every committed entry.
+- Reads wait until the first entry of this epoch commits. Until then, an earlier primary may have
+  committed beyond this one's commit position.
+- A log position identifies one entry. If a local write fails for entries that were already sent,
+  the primary steps down instead of reusing their revisions.
 """
 
 from __future__ import annotations
@@ -51,27 +51,27 @@ from ssgovern.wire.records import Record
 
 STORY_LINES = 32
 _CATCHING_UP = 16
-"""So many times as many entries are kept for a replica that is behind."""
+"""Factor by which log retention may grow for a lagging replica."""
 
 
 class ReplicationSettings(NamedTuple):
-    """`acks`: how many of the in-sync set, this node included, or ACKS_ALL.
+    """`acks` is the number of in-sync members needed to commit, including this node, or ACKS_ALL.
 
-    Fewer than all is lossy: a promoted member may lack what was acknowledged.
+    Fewer than all can lose data: a promoted member may lack acknowledged writes.
     """
 
     acks: int = ACKS_ALL
     min_in_sync: int = 1
     in_flight_max: int = 8
-    """Appends on their way to one replica."""
+    """Appends in flight per replica."""
     append_entries_max: int = 512
     append_bytes_max: int = 256 << 10
     uncommitted_max: int = 65_536
     lag_ms_max: int = 4_000
-    """A member that has been behind for so long is to leave the in-sync set."""
+    """A member that lags for longer is removed from the in-sync set."""
     snapshot_ticks_max: int = 20
     catch_up_ticks_max: int = 120
-    """For a replica that said nothing for so long no more entries are kept than for others."""
+    """A replica that is silent for longer no longer extends log retention."""
 
 
 class ReplicatedPrimary(PrimaryLog):
@@ -107,10 +107,10 @@ class ReplicatedPrimary(PrimaryLog):
         now_ms: int,
         lives: Callable[[Member], bool] = lambda _: True,
     ) -> None:
-        """`inherited` are the entries after `committed`; all of `log` is on disk. `lives` tells
-        whether the controller still counts with a life of a node, as far as is known here.
+        """`inherited` are the entries after `committed`; all of `log` must be on disk. `lives`
+        returns whether a member's session is current according to the local metadata.
 
-        The first proposal has to be the record that starts the epoch.
+        The first proposal must be the record that starts the epoch.
         """
         assert assigned.primary == me.node, f"{me} is not the primary: {assigned}"
         super().__init__(log.shard, assigned.epoch, log.tail, (me.node,))
@@ -129,10 +129,10 @@ class ReplicatedPrimary(PrimaryLog):
         """Why this node is no longer the primary; empty while it is."""
         self.lease_until_ms = 0
         self._proposed: list[tuple[Member, ...]] = []
-        """In-sync sets asked for at this version: one of them may be in force already."""
+        """In-sync sets proposed at this row version; the controller may have accepted one."""
         self._asked: ProposeInSync | None = None
         self._counted: list[ReplicaProgress | None] | None = None
-        """All others that have to hold an entry before it commits; None: to be found anew."""
+        """Cache of the replicas that a commit waits for; None when invalidated."""
         self._sent = 0
         self._progress: dict[NodeId, ReplicaProgress] = {}
         self._story: deque[str] = deque(maxlen=STORY_LINES)
@@ -147,10 +147,10 @@ class ReplicatedPrimary(PrimaryLog):
         )
 
     def story(self) -> list[str]:
-        """Return the last unusual things that happened here, oldest first."""
+        """Return recent notable events, oldest first."""
         return list(self._story)
 
-    # --- what may be done now --------------------------------------------------------------
+    # --- status and admission --------------------------------------------------------------
 
     @property
     def has_begun(self) -> bool:
@@ -159,30 +159,31 @@ class ReplicatedPrimary(PrimaryLog):
 
     @property
     def serving(self) -> bool:
-        """Whether the commit position is known to cover all that was ever committed."""
+        """Whether the commit position covers every entry committed in earlier epochs."""
         return not self.deposed and self.committed >= self.epoch_start
 
     @property
     def awaited(self) -> int:
-        """How many entries are about to commit: none while too few are in sync for that."""
+        """The number of entries awaiting commit, or 0 while below `min_in_sync`."""
         return self.tail - self.committed if self._has_minimum() else 0
 
     @property
     def may_stop(self) -> bool:
-        """Whether all that it was given is committed, or nothing can be."""
+        """Whether every proposal has committed, or none can (below `min_in_sync`)."""
         return not self._has_minimum() or (self.serving and self.committed == self.tail)
 
     def may_read(self, now_ms: int) -> bool:
-        """Tell whether a read here and now is the newest: the lease keeps others from writing."""
+        """Whether a local read is up to date: the lease rules out another primary."""
         return self.serving and now_ms < self.lease_until_ms
 
     def refusal(self, now_ms: int) -> SsGovernError | None:
-        """Return why a write cannot be taken now, None if it can. Ask before `propose`."""
+        """Return the error to reject a write with, or None. Call before `propose`."""
         if self.deposed:
             return ShardMovedError(f"shard {self.shard} has moved: {self.deposed}")
         if now_ms >= self.lease_until_ms:
             return ShardUnavailableError(
-                f"the primary of shard {self.shard} has not heard from the controller in time",
+                f"the lease of the primary of shard {self.shard} was not renewed by the "
+                "controller in time",
                 shard=self.shard,
             )
         if not self._has_minimum():
@@ -196,9 +197,9 @@ class ReplicatedPrimary(PrimaryLog):
         return None
 
     def on_lease(self, until_ms: int) -> None:
-        """The controller answered: it promotes nobody before `until_ms` of this node's clock.
+        """Extend the lease: no other node is promoted before `until_ms` on the local clock.
 
-        Counted from when the question was sent, not from when the answer came.
+        The lease counts from when the heartbeat was sent, not from when the response arrived.
         """
         self.lease_until_ms = max(self.lease_until_ms, until_ms)
 
@@ -211,26 +212,26 @@ class ReplicatedPrimary(PrimaryLog):
         return proposal
 
     def on_persisted(self, member: NodeId, revision: int) -> list[Proposal]:
-        """This node's disk has everything up to `revision`. Return what is committed by it."""
-        assert member == self.node, f"{self!r}: replicas say what they hold by `on_appended`"
+        """Record that the local disk has reached `revision`. Return newly committed proposals."""
+        assert member == self.node, f"{self!r}: replicas acknowledge through `on_appended`"
         assert revision <= self.tail or self.deposed, f"{self!r}: {revision} was never proposed"
         self._persisted[member] = max(self._persisted[member], revision)
         return self._advance()
 
     @property
     def on_disk(self) -> int:
-        """Up to here this node's own disk has the log."""
+        """The last revision that is durable on the local disk."""
         return self._persisted[self.node]
 
     def on_append_failed(self, member: NodeId) -> list[Proposal]:
-        """This node's disk refused what it had not persisted yet. Return what is withdrawn.
+        """Withdraw and return the unpersisted proposals after a failed local write.
 
-        If any of it was sent, this primary is deposed: replicas may hold it, its revisions
-        cannot be given again, and of all that waits nobody can tell what becomes of it.
+        If any were already sent, this primary is deposed: replicas may hold them, so their
+        revisions cannot be reused and the outcome of every waiting proposal is unknown.
         """
         held = self._persisted[member]
         if self._sent > held:
-            self._depose("its disk refused entries that replicas may have")
+            self._depose("it failed to write entries that replicas may have")
         lowest = held if not self.deposed else self.committed
         withdrawn = [proposal for proposal in self._waiting if proposal.revision > lowest]
         for _ in withdrawn:
@@ -240,10 +241,10 @@ class ReplicatedPrimary(PrimaryLog):
         return withdrawn
 
     def replicate(self) -> list[Effect]:
-        """Send what can be sent. Once for a batch of proposals, and a moment after commits.
+        """Send pending entries. Call once per batch of proposals and shortly after commits.
 
-        May be done before the own disk has the batch: this node is a member like any other.
-        Without entries it says how far this primary has committed, to those who do not know.
+        This may run before the local write completes. If there are no new entries, replicas with an
+        outdated commit position get an empty append.
         """
         effects: list[Effect] = []
         if not self.deposed:
@@ -252,10 +253,10 @@ class ReplicatedPrimary(PrimaryLog):
         return effects
 
     def release(self, retain: int) -> None:
-        """Forget committed entries but the last `retain`; who needs older ones gets a snapshot.
+        """Compact committed entries except the last `retain`. Older ones need a snapshot.
 
-        For who is catching up more are kept. What follows its snapshot would be gone before it
-        has that, and as long as a shard is busy one snapshot would follow the other.
+        More are kept while a replica catches up. Otherwise a busy shard would compact the entries
+        after a snapshot before it is installed, and send snapshots forever.
         """
         following = [
             progress.matched
@@ -266,14 +267,14 @@ class ReplicatedPrimary(PrimaryLog):
         retain = max(retain, min(behind, _CATCHING_UP * retain))
         self._log.release(min(self.committed, self.tail - retain))
 
-    # --- what replicas say -----------------------------------------------------------------
+    # --- events from replicas --------------------------------------------------------------
 
     def on_appended(self, event: Appended) -> list[Effect]:
         progress = self._speaker(event)
         if progress is None:
             return self._maybe_outdated(event.epoch, event.source)
         if event.held > self.tail:
-            # Only what was sent can be held in this epoch.
+            # A replica cannot hold more than this primary sent.
             self._story.append(f"node {event.source} claims {event.held}, tail is {self.tail}")
             return []
         progress.on_held(event.held)
@@ -281,11 +282,11 @@ class ReplicatedPrimary(PrimaryLog):
         committed = self._advance()
         if committed:
             effects.append(Commit(self.shard, committed))
-        # That it is committed goes with the next entries, or with the owner's `replicate`: under
-        # load it would be as many messages again.
+        # The commit position is piggybacked on the next append or `replicate` call. Sending it now
+        # would double the number of messages under load.
         self._send_to(progress, effects, news=False)
         if self._asked is None and self._joins(progress):
-            # It may join now: a move waits for that, and so does a set below its minimum.
+            # Do not wait for the tick: a move, or a shard below `min_in_sync`, may be blocked.
             self._asked = self._ask((*self.in_sync, Member(progress.node, progress.node_epoch)))
             effects.append(self._asked)
         return effects
@@ -298,13 +299,13 @@ class ReplicatedPrimary(PrimaryLog):
         if progress.is_stale(event.prev.revision):
             return []
         if progress.confirmed and event.hint.revision < progress.matched:
-            self._story.append(f"node {event.source} gave up what it held")
+            self._story.append(f"node {event.source} lost acknowledged entries")
             progress.begin_life(progress.node_epoch, self.tail)
         log, floor = self._log, event.floor
         agreed = log.last_up_to(event.hint)
         if log.position_at(floor.revision) != floor:
-            # Either our log begins later, or (with acknowledgements by fewer than all) the
-            # replica committed what we never had.
+            # Either our log starts later, or (without ACKS_ALL) the replica committed entries that
+            # we never had.
             lacking = floor.revision < log.base.revision
             return [self._send_snapshot(progress, None if lacking else floor)]
         if agreed is None:
@@ -318,7 +319,7 @@ class ReplicatedPrimary(PrimaryLog):
         return self._maybe_outdated(event.epoch, event.source)
 
     def on_link(self, node: NodeId) -> list[Effect]:
-        """The link to a node was made anew: what was on its way is lost."""
+        """Probe a replica after its link reconnected: messages in flight were lost."""
         progress = self._progress.get(node)
         if progress is None or self.deposed:
             return []
@@ -327,7 +328,7 @@ class ReplicatedPrimary(PrimaryLog):
         self._send_to(progress, effects)
         return effects
 
-    # --- what the controller says ----------------------------------------------------------
+    # --- events from the controller --------------------------------------------------------
 
     def on_assigned(self, event: Assigned, now_ms: int) -> list[Effect]:
         if self.deposed or event.version <= self.version:
@@ -338,12 +339,12 @@ class ReplicatedPrimary(PrimaryLog):
         left = [member.node for member in self.in_sync if member not in event.in_sync]
         self.version = event.version
         self.in_sync = event.in_sync
-        # Whatever was asked for at an older version can no longer come into force.
+        # Proposals made at an older row version can no longer be accepted.
         self._proposed.clear()
         self._asked = None
         self._follow_row(event, now_ms)
         for progress in [self._progress[node] for node in left if node in self._progress]:
-            # It may be dead: it has to answer before it is asked for again.
+            # The node may be dead: require a new response before proposing it again.
             progress.begin_life(progress.node_epoch, self.tail)
         members = ",".join(str(member.node) for member in event.in_sync)
         self._story.append(f"in-sync set {members} at version {event.version}")
@@ -352,16 +353,16 @@ class ReplicatedPrimary(PrimaryLog):
         return effects + self.replicate()
 
     def on_settings(self, settings: ReplicationSettings) -> list[Effect]:
-        """Other settings hold. To be told before any row that was decided under them."""
+        """Apply new settings. Call before passing any row that was decided under them."""
         self._settings = settings
         committed = self._advance()
         return [Commit(self.shard, committed)] if committed else []
 
     def on_in_sync_refused(self, event: InSyncRefused) -> None:
-        """Another set may be asked for, and who was to join has to show that it lives.
+        """Allow a new in-sync proposal, and require new responses from joining replicas.
 
-        What was refused still counts until the version rises: a copy of the question may be on
-        its way and find the controller of another mind.
+        The rejected set still counts until the row version increases: the controller may yet accept
+        a duplicate of the request.
         """
         if self._asked is None or (event.epoch, event.version) != (self.epoch, self.version):
             return
@@ -372,14 +373,14 @@ class ReplicatedPrimary(PrimaryLog):
         self._asked = None
 
     def on_tick(self, now_ms: int) -> list[Effect]:
-        """Send again what seems lost, and ask for an in-sync set that fits how replicas do."""
+        """Retransmit lost messages and propose an in-sync set based on replica lag."""
         if self.deposed:
             return []
         effects: list[Effect] = []
         for progress in self._progress.values():
             progress.on_tick(self._settings.snapshot_ticks_max)
             if self._asked is None and self._is_outdated(progress):
-                # It may be back under another session. Having all there is, it says nothing.
+                # Probe for a new session: a replica that is up to date sends nothing by itself.
                 progress.begin_life(progress.node_epoch, self.tail)
             self._send_to(progress, effects)
         desired = self._desired_in_sync(now_ms)
@@ -389,7 +390,7 @@ class ReplicatedPrimary(PrimaryLog):
             effects.append(self._asked)
         return effects
 
-    # --- inside ----------------------------------------------------------------------------
+    # --- internals -------------------------------------------------------------------------
 
     def _follow_row(self, row: Assigned, now_ms: int) -> None:
         self._counted = None
@@ -401,8 +402,8 @@ class ReplicatedPrimary(PrimaryLog):
             progress = before.get(node)
             node_epoch = node_epochs.get(node, 0)
             if progress is None:
-                # Who is in sync has kept its copy since it joined; others may be about to drop
-                # theirs, for rows before this one that they have not heard of.
+                # An in-sync member has kept its copy since it joined. Other replicas may still drop
+                # theirs when they apply earlier rows.
                 since = 0 if node in node_epochs else row.version
                 progress = ReplicaProgress(node, node_epoch, self.tail, now_ms, since)
             elif node_epoch > progress.node_epoch:
@@ -410,7 +411,7 @@ class ReplicatedPrimary(PrimaryLog):
             self._progress[node] = progress
 
     def _speaker(self, event: Appended | Mismatch) -> ReplicaProgress | None:
-        """Return who said this, if it counts: in this epoch, by this life of a replica."""
+        """Return the sender's progress, or None if its epoch, session or row is not current."""
         if self.deposed or event.epoch != self.epoch:
             return None
         progress = self._progress.get(event.source)
@@ -427,7 +428,7 @@ class ReplicatedPrimary(PrimaryLog):
     def _maybe_outdated(self, epoch: int, source: NodeId) -> list[Effect]:
         if self.deposed or epoch <= self.epoch:
             return []
-        return self._step_down(f"node {source} obeys epoch {epoch}")
+        return self._step_down(f"node {source} is at epoch {epoch}")
 
     def _step_down(self, reason: str) -> list[Effect]:
         self._depose(reason)
@@ -442,7 +443,7 @@ class ReplicatedPrimary(PrimaryLog):
     def _send_to(
         self, progress: ReplicaProgress, effects: list[Effect], *, news: bool = True
     ) -> None:
-        """Send what can be sent; with `news`, also if it is the commit position alone."""
+        """Fill a replica's send window. `allow_empty` permits commit-only appends."""
         settings = self._settings
         while progress.mode is not ReplicaMode.SNAPSHOT:
             streaming = progress.mode is ReplicaMode.STREAM
@@ -461,10 +462,10 @@ class ReplicatedPrimary(PrimaryLog):
             effects.append(Send(progress.node, append))
 
     def _append_after(self, after: int, effects: Sequence[Effect]) -> AppendEntries | None:
-        """Return the append that follows a revision, None if the log has it no longer."""
+        """Return the append that follows a revision, or None if its entries were compacted."""
         before = effects[-1] if effects else None
         if isinstance(before, Send):
-            # Replicas in step are sent the same, which then is encoded once.
+            # Replicas at the same position share one message, so it is encoded once.
             same = before.message
             if isinstance(same, AppendEntries) and same.prev.revision == after:
                 return same
@@ -491,7 +492,7 @@ class ReplicatedPrimary(PrimaryLog):
         return committed
 
     def _reached(self) -> int:
-        """Return how far every set that may be in force holds the log."""
+        """Return the highest revision that can commit over the maximal in-sync set."""
         if self.deposed or not self._has_minimum():
             return self.committed
         own = self._persisted[self.node]
@@ -507,23 +508,24 @@ class ReplicatedPrimary(PrimaryLog):
         return len(self.in_sync) >= self._settings.min_in_sync
 
     def _held(self) -> list[int]:
-        """Return how far each of the others holds the log that has to, for it to commit."""
+        """Return the matched revision of each replica that a commit waits for."""
         counted = self._counted
         if counted is None:
             counted = self._counted = [self._in_life(member) for member in self._maximal()]
         return [0 if each is None or not each.confirmed else each.matched for each in counted]
 
     def _maximal(self) -> list[Member]:
-        """Return all others that are in an in-sync set that may be in force (KIP-966)."""
+        """Return the other members of the assigned and all proposed in-sync sets (KIP-966)."""
         members = [*self.in_sync]
         for proposed in self._proposed:
             members += proposed
         return [member for member in dict.fromkeys(members) if member.node != self.node]
 
     def _in_life(self, member: Member) -> ReplicaProgress | None:
-        """Return what is known of a member, None if it has restarted since.
+        """Return a member's progress, or None if it has restarted.
 
-        The controller has taken it out of the set before that, and may have let others go on.
+        The controller removes a restarted node from the set and may have promoted another primary,
+        so the new session's acknowledgements must not count.
         """
         progress = self._progress.get(member.node)
         return progress if progress and progress.node_epoch == member.node_epoch else None
@@ -541,7 +543,7 @@ class ReplicatedPrimary(PrimaryLog):
         return tuple(sorted(members))
 
     def _joins(self, progress: ReplicaProgress) -> bool:
-        """Tell whether a replica that is in no set in force or asked for may be in one."""
+        """Whether to propose adding this replica to the in-sync set now."""
         if self._counted is not None and progress in self._counted:
             return False
         return (
@@ -551,7 +553,7 @@ class ReplicatedPrimary(PrimaryLog):
         )
 
     def _ask(self, desired: Sequence[Member]) -> ProposeInSync:
-        """Ask for a set, which from now on may be in force."""
+        """Propose an in-sync set. Commits wait for its members from now on."""
         wanted = tuple(sorted(desired))
         if wanted not in self._proposed:
             self._proposed.append(wanted)
@@ -559,10 +561,9 @@ class ReplicatedPrimary(PrimaryLog):
         return ProposeInSync(self.shard, self.node, self.epoch, self.version, wanted)
 
     def _may_join(self, progress: ReplicaProgress) -> bool:
-        """Tell whether a replica has all that any primary can have committed, and lives.
+        """Whether a replica is live and has every entry that any primary may have committed.
 
-        The controller would refuse any other; until the next version no write could commit
-        without it.
+        A rejected proposal would make commits wait for the replica until the next row version.
         """
         return (
             progress.confirmed
@@ -571,7 +572,7 @@ class ReplicatedPrimary(PrimaryLog):
         )
 
     def _is_outdated(self, progress: ReplicaProgress) -> bool:
-        """Tell whether a replica in no set in force was last heard under a session that ended."""
+        """Whether an out-of-sync replica last responded in a session that has ended."""
         return (
             progress.confirmed
             and all(member.node != progress.node for member in self.in_sync)
@@ -579,11 +580,11 @@ class ReplicatedPrimary(PrimaryLog):
         )
 
     def replicates_to(self, node: NodeId) -> bool:
-        """Tell whether a node is to have what this primary has."""
+        """Whether this primary replicates to a node."""
         return not self.deposed and node in self._progress
 
     def lags(self) -> list[tuple[NodeId, int]]:
-        """Return how many entries each replica is not known to hold."""
+        """Return the number of unacknowledged entries per replica."""
         return [(node, self.tail - progress.matched) for node, progress in self._progress.items()]
 
     def validate(self) -> None:

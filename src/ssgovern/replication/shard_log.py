@@ -1,9 +1,9 @@
-"""The end of one shard's log in memory: what may have to be sent, compared or cut.
+"""The in-memory suffix of one shard's log: entries that may be sent, compared or truncated.
 
-Older entries live on only in the shard's state and its snapshots. The log goes with the shard
-from role to role: a replica that is promoted hands it to the primary it becomes.
+Older entries are reflected only in the shard's state and snapshots. The same object is kept across
+role changes between replica and primary.
 
-Invariants: revisions follow each other without a gap from `base` to `tail`; epochs never fall.
+Invariants: revisions are contiguous from `base` to `tail`; epochs never decrease.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ def _epoch_of(entry: LogItem) -> int:
 
 
 class ShardLog:
-    """Entries after `base`, the last position that is known only as a position."""
+    """The entries after `base`, the position of the last compacted entry."""
 
     __slots__ = ("_entries", "base", "shard")
 
@@ -45,14 +45,14 @@ class ShardLog:
         return self.base.revision + len(self._entries)
 
     def ends_at(self, position: LogPosition) -> bool:
-        """Tell whether this is the position of the last entry."""
+        """Whether this is the position of the last entry."""
         if not self._entries:
             return position == self.base
         last = self._entries[-1]
         return last.revision == position.revision and last.epoch == position.epoch
 
     def position_at(self, revision: int) -> LogPosition | None:
-        """Return the position of a revision, None if the log has it not or no longer."""
+        """Return the position of a revision, or None if it is outside `[base, tail]`."""
         index = revision - self.base.revision - 1
         if 0 <= index < len(self._entries):
             return LogPosition(self._entries[index].epoch, revision)
@@ -72,16 +72,16 @@ class ShardLog:
         return chosen
 
     def between(self, after: int, up_to: int) -> list[LogItem]:
-        """Return the entries in `(after, up_to]`, all of which are here."""
+        """Return the entries in `(after, up_to]`, which must be in memory."""
         start = after - self.base.revision
         assert start >= 0, f"{self!r}: entries after {after} are gone"
         return self._entries[start : up_to - self.base.revision]
 
     def last_up_to(self, limit: LogPosition) -> LogPosition | None:
-        """Return the last position of ours with neither epoch nor revision above `limit`.
+        """Return the last position whose epoch and revision are both within `limit`.
 
-        Where two logs differ, this is the last place at which they can agree (KIP-279).
-        None: it lies before `base`.
+        This is the last point at which two diverged logs can match (KIP-279). Returns None if it is
+        before `base`.
         """
         base = self.base
         if limit.epoch < base.epoch or limit.revision < base.revision:
@@ -96,19 +96,19 @@ class ShardLog:
         self._entries += entries
 
     def truncate(self, keep: int) -> None:
-        """Forget what follows revision `keep`."""
-        assert keep >= self.base.revision, f"{self!r}: cannot be cut to {keep}"
+        """Remove the entries after revision `keep`."""
+        assert keep >= self.base.revision, f"{self!r}: cannot truncate to {keep}"
         del self._entries[keep - self.base.revision :]
 
     def release(self, up_to: int) -> None:
-        """Forget entries up to a revision: nobody here needs their bytes any more."""
+        """Compact the log up to and including a revision."""
         position = self.position_at(up_to)
         if position is not None:
             del self._entries[: up_to - self.base.revision]
             self.base = position
 
     def reset(self, base: LogPosition) -> None:
-        """Start anew after a snapshot."""
+        """Empty the log and continue from a snapshot's position."""
         self._entries.clear()
         self.base = base
 
