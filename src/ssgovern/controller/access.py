@@ -1,11 +1,10 @@
-"""Who may do what, as data, and what may become of it.
+"""Users, tokens and roles, and the commands that change them.
 
-Pure, as all decisions: a command comes in, the change leaves; random ids, hashes and the time
-are handed in. Passwords and tokens are known here by their hashes alone. A cluster keeps this in
-its metadata log, a node by itself in a file of its data directory.
+Pure: a command comes in and a change comes out. The caller supplies random ids, hashes and the
+time. Passwords and tokens are stored only as hashes.
 
-Invariant: once anybody is set up, somebody is left who may administer access (`check_governed`),
-so that no change locks everybody out.
+Invariant: once access control is set up, at least one admin remains (`check_governed`), so no
+change can lock everyone out.
 """
 
 from __future__ import annotations
@@ -22,21 +21,21 @@ from ssgovern.model import check_text
 
 ADMIN = "admin"
 ACTIONS = (*(action for each in capabilities().values() for action in each.actions), ADMIN)
-"""In the order in which people read them; none of them contains another."""
+"""In display order. No action implies another."""
 ANY = "*"
 TOKEN_HASH_BYTES = 32
 _PER_PART = 100
-"""Users or tokens, of at most 2 KiB each."""
+"""Users or tokens per log entry; each takes at most 2 KiB."""
 _ROLES_BYTES_PER_PART = 192 << 10
 _ROLE_BYTES_BESIDE_PATTERNS = 2 << 10
-"""At most: its name, and the actions of its grants."""
+"""Upper bound for a role's name and the actions of its grants."""
 
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Actions, for the services that both patterns match."""
+    """Permits actions on the services that match both patterns."""
 
     namespace: str
     service: str
@@ -74,7 +73,7 @@ class Token:
     revoked: bool = False
 
     def is_over(self, now_ms: int) -> bool:
-        """Whether it is good for nothing any more."""
+        """Whether the token is revoked or expired."""
         return self.revoked or bool(self.expires_at_ms and now_ms >= self.expires_at_ms)
 
 
@@ -95,12 +94,12 @@ BUILT_IN: Mapping[str, Role] = MappingProxyType(
         )
     }
 )
-"""Roles there are without anybody having made them; they cannot be changed."""
+"""Predefined, immutable roles."""
 
 
 @dataclass(frozen=True, slots=True)
 class AccessChange:
-    """What changed: each written out as it is afterwards."""
+    """Upserts, each with its full new value, and removals."""
 
     users: tuple[User, ...] = ()
     tokens: tuple[Token, ...] = ()
@@ -111,7 +110,7 @@ class AccessChange:
 
 
 class AccessState:
-    """All users, tokens and roles. Never changed: `changed` makes another one."""
+    """All users, tokens and roles. Immutable: `changed` returns a new state."""
 
     __slots__ = ("roles", "tokens", "users")
 
@@ -129,11 +128,11 @@ class AccessState:
         return f"<AccessState {len(self.users)} users, {len(self.tokens)} tokens>"
 
     def __bool__(self) -> bool:
-        """Whether anybody is set up."""
+        """Whether any user or token exists."""
         return bool(self.users or self.tokens)
 
     def changed(self, change: AccessChange) -> AccessState:
-        """Return what a change leads to. Decides nothing, never fails."""
+        """Return the state after a change. Never fails."""
         return AccessState(
             _merged(self.users, {user.name: user for user in change.users}, change.removed_users),
             _merged(self.tokens, {each.id: each for each in change.tokens}, change.removed_tokens),
@@ -141,7 +140,7 @@ class AccessState:
         )
 
     def whole(self) -> AccessChange:
-        """Return all there is, as the change that makes it from nothing."""
+        """Return the change that rebuilds this state from an empty one."""
         return AccessChange(
             tuple(self.users[name] for name in sorted(self.users)),
             tuple(self.tokens[id_] for id_ in sorted(self.tokens)),
@@ -149,11 +148,11 @@ class AccessState:
         )
 
     def role(self, name: str) -> Role | None:
-        """Return a role, built in or made."""
+        """Return a built-in or custom role."""
         return BUILT_IN.get(name) or self.roles.get(name)
 
     def roles_of(self, token: Token) -> tuple[str, ...]:
-        """Return the roles a token has now: with an owner, none that the owner has not."""
+        """Return a token's effective roles, limited to its owner's rights if it has an owner."""
         if not token.owner:
             return token.roles
         owner = self.users.get(token.owner)
@@ -166,7 +165,7 @@ class AccessState:
         return tuple(role for role in token.roles if role in owner.roles)
 
     def in_parts(self) -> Iterator[AccessChange]:
-        """Yield all there is as changes that fit into an entry of the metadata log each."""
+        """Yield the whole state as changes that each fit into one metadata log entry."""
         whole = self.whole()
         roles: list[Role] = []
         size_bytes = 0
@@ -204,7 +203,7 @@ def _merged(
 
 @dataclass(frozen=True, slots=True)
 class SetUser:
-    """Make a user, or change one. None: what it was."""
+    """Create or update a user. Fields that are None keep their value."""
 
     name: str
     create: bool = False
@@ -212,7 +211,7 @@ class SetUser:
     roles: tuple[str, ...] | None = None
     disabled: bool | None = None
     if_password_hash: str | None = field(default=None, repr=False)
-    """Only while this is the hash."""
+    """Apply only if the current password hash equals this one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -245,14 +244,14 @@ AccessCommand = SetUser | RemoveUser | AddToken | RevokeToken | SetRole | Remove
 
 @dataclass(frozen=True, slots=True)
 class ChangeAccess:
-    """A command about access, as the controller is asked it."""
+    """An access command as a request to the controller."""
 
     command: AccessCommand
     time_ms: int
 
 
 class AccessDecision(NamedTuple):
-    """What changes, None if nothing does, and a sentence about it."""
+    """The resulting change, or None for a no-op, and a one-sentence summary."""
 
     change: AccessChange | None
     sentence: str
@@ -261,14 +260,14 @@ class AccessDecision(NamedTuple):
 def decide_access(state: AccessState, command: AccessCommand, now_ms: int) -> AccessDecision:
     """Decide a command. Raises InvalidArgumentError, NotFoundError, LimitExceededError.
 
-    `now_ms` is wall time: it says which tokens are over and might be forgotten.
+    `now_ms` is the wall time, used to find expired tokens.
     """
     decision = _decide(state, command, now_ms)
     if decision.change is not None:
         if not state and not _has_admin(state.changed(decision.change)):
             raise InvalidArgumentError(
-                "nobody is set up here yet: `ss-govern access init` makes an admin's token first; "
-                "from then on every program and command has to show one",
+                "access control is not set up: run `ss-govern access init` to create an admin "
+                "token; after that, every program and command needs a token",
                 field="roles",
                 needed=ADMIN,
             )
@@ -293,10 +292,10 @@ def _decide(state: AccessState, command: AccessCommand, now_ms: int) -> AccessDe
 
 
 def check_governed(state: AccessState) -> None:
-    """Raise InvalidArgumentError if nobody would be left who may administer access."""
+    """Raise InvalidArgumentError if the state has no admin."""
     if not state:
         raise InvalidArgumentError(
-            "nobody would be left who may do anything: access control cannot be taken away so"
+            "cannot remove the last user or token: this does not turn access control off"
         )
     if not _has_admin(state):
         raise InvalidArgumentError(
@@ -308,7 +307,7 @@ def check_governed(state: AccessState) -> None:
 
 
 def _has_admin(state: AccessState) -> bool:
-    """Tell whether somebody may administer access, and will for ever."""
+    """Whether an admin exists whose credentials do not expire."""
     users = (
         ADMIN in user.roles and user.password_hash and not user.disabled
         for user in state.users.values()
@@ -323,7 +322,7 @@ def _has_admin(state: AccessState) -> bool:
 def _set_user(state: AccessState, wanted: SetUser) -> AccessDecision:
     _check_name("user", wanted.name)
     before = state.users.get(wanted.name)
-    # With its salt, a hash is made once: whoever brings the same asks again.
+    # Salted hashes are unique, so an equal hash means a retry.
     asked_again = before is not None and before.password_hash == (wanted.password_hash or None)
     if wanted.create and before is not None and not asked_again:
         raise InvalidArgumentError(
@@ -346,7 +345,7 @@ def _set_user(state: AccessState, wanted: SetUser) -> AccessDecision:
     if wanted.disabled is not None:
         user = replace(user, disabled=wanted.disabled)
     if user == before:
-        return AccessDecision(None, f"User {user.name} is as it was.")
+        return AccessDecision(None, f"User {user.name} is unchanged.")
     verb = "Changed" if before else "Made"
     return AccessDecision(AccessChange(users=(user,)), f"{verb} user {user.name}.")
 
@@ -365,7 +364,7 @@ def _remove_user(state: AccessState, name: str) -> AccessDecision:
 def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
     _check_name("token id", token.id)
     if "_" in token.id:
-        raise InvalidArgumentError("a token's id ends where the first '_' is", field="id")
+        raise InvalidArgumentError("a token id must not contain '_'", field="id")
     if len(token.hash) != TOKEN_HASH_BYTES:
         raise InvalidArgumentError(f"a token's hash has {TOKEN_HASH_BYTES} bytes", field="hash")
     before = state.tokens.get(token.id)
@@ -386,7 +385,7 @@ def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
         raise InvalidArgumentError("the token would have expired already", field="expires_at_ms")
     if token.expires_at_ms > now_ms + limits.ACCESS_TOKEN_LIFE_MS_MAX:
         raise InvalidArgumentError(
-            "a token lasts a hundred years at most, or for ever if no end is said",
+            "a token must expire within a hundred years, or have no expiry",
             field="expires_at_ms",
         )
     over: tuple[str, ...] = ()
@@ -394,8 +393,7 @@ def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
         over = tuple(old.id for old in state.tokens.values() if old.is_over(now_ms))
         if not over:
             raise LimitExceededError(
-                f"there are {limits.ACCESS_TOKENS_MAX} tokens already, the most there may be: "
-                "revoke some",
+                f"the limit of {limits.ACCESS_TOKENS_MAX} tokens is reached: revoke some",
                 limit=limits.ACCESS_TOKENS_MAX,
             )
         over = over[: limits.ACCESS_TOKENS_FORGOTTEN_MAX]
@@ -407,10 +405,11 @@ def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
 def _revoke_token(state: AccessState, id_: str) -> AccessDecision:
     token = state.tokens.get(id_)
     if token is None:
-        # Who looks for one that leaked must not take this for good news.
+        # "Not found" must not read as "revoked" to an operator hunting a leaked token.
         raise NotFoundError(
-            f"there is no token {id_} to revoke: one of access.admin_token_hash is good until that"
-            " line is out of the configuration of every node, and the nodes were restarted",
+            f"there is no token {id_} to revoke: a token set by access.admin_token_hash stays "
+            "valid until you remove that key from every node's configuration and restart the "
+            "nodes",
             token=id_,
         )
     if token.revoked:
@@ -440,7 +439,7 @@ def _set_role(state: AccessState, role: Role) -> AccessDecision:
                 field="actions",
             )
     if state.roles.get(role.name) == role:
-        return AccessDecision(None, f"Role {role.name} is as it was.")
+        return AccessDecision(None, f"Role {role.name} is unchanged.")
     if role.pattern_bytes > limits.ACCESS_ROLE_BYTES_MAX:
         raise LimitExceededError(
             f"the patterns of role {role.name} have {role.pattern_bytes} bytes, and one role may "
@@ -465,7 +464,7 @@ def _remove_role(state: AccessState, name: str, now_ms: int) -> AccessDecision:
     if users or tokens:
         holders = ", ".join([*users, *tokens][:5])
         raise InvalidArgumentError(
-            f"role {name} is that of {holders}: take it from users and revoke tokens first",
+            f"role {name} is assigned to {holders}: remove it from users and revoke tokens first",
             field="name",
             holders=holders,
         )
@@ -489,14 +488,14 @@ def _check_pattern(field_name: str, pattern: str) -> None:
     check_text(field_name, pattern, 2 * limits.NAME_BYTES_MAX + 1)
     if not pattern:
         raise InvalidArgumentError(
-            f"{field_name}: an empty pattern; {ANY} is all", field=field_name
+            f"{field_name}: empty pattern; use {ANY} to match everything", field=field_name
         )
 
 
 def _check_not_built_in(name: str) -> None:
     if name in BUILT_IN:
         raise InvalidArgumentError(
-            f"role {name} is built in and stays what it is", field="name", built_in=name
+            f"role {name} is built in and cannot be changed", field="name", built_in=name
         )
 
 
@@ -515,4 +514,4 @@ def _check_roles(state: AccessState, roles: Sequence[str]) -> None:
 
 def _check_room(what: str, there: Mapping[str, object], name: str, most: int) -> None:
     if name not in there and len(there) >= most:
-        raise LimitExceededError(f"there may be {most} {what}", limit=most)
+        raise LimitExceededError(f"at most {most} {what} are allowed", limit=most)

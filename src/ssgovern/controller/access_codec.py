@@ -1,6 +1,6 @@
-"""Access as bytes: `access.proto` for records, snapshots and files, and what operators ask.
+"""Convert access state and commands to and from protobuf (`access.proto`).
 
-What a request says is bounded here and judged in `access`.
+Request sizes are checked here; `access` validates the content.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from ssgovern.wire.pb import access_pb2, native_pb2
 
 
 def change_to_wire(change: AccessChange) -> access_pb2.AccessChanged:
-    """Return a change as it is written down, hashes and all."""
+    """Return the stored form of a change, including hashes."""
     return access_pb2.AccessChanged(
         users=map(_user_to_wire, change.users),
         tokens=map(token_to_wire, change.tokens),
@@ -41,7 +41,7 @@ def change_to_wire(change: AccessChange) -> access_pb2.AccessChanged:
 
 
 def change_from_wire(message: access_pb2.AccessChanged) -> AccessChange:
-    """Return a change that was written down."""
+    """Decode a stored change."""
     return AccessChange(
         tuple(map(_user_from_wire, message.users)),
         tuple(map(_token_from_wire, message.tokens)),
@@ -53,7 +53,7 @@ def change_from_wire(message: access_pb2.AccessChanged) -> AccessChange:
 
 
 def state_to_show(state: AccessState) -> access_pb2.AccessChanged:
-    """Return all there is as clients may see it: without hashes. Only backups have those."""
+    """Return the state for clients, without hashes. Only backups include them."""
     whole = state.whole()
     return change_to_wire(
         replace(
@@ -65,7 +65,7 @@ def state_to_show(state: AccessState) -> access_pb2.AccessChanged:
 
 
 def command_from_wire(request: native_pb2.AccessRequest) -> ChangeAccess:
-    """Return what is wanted. Raises InvalidArgumentError, LimitExceededError."""
+    """Decode a command. Raises InvalidArgumentError, LimitExceededError."""
     return ChangeAccess(_command(request), request.time_ms)
 
 

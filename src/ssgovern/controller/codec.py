@@ -1,7 +1,7 @@
-"""Metadata records and snapshots as bytes, and what nodes ask of the controller as messages.
+"""Encode and decode metadata records, snapshots and requests to the controller.
 
-The layouts are `metadata.proto` and `peer.proto`. What a request says is bounded here and judged
-in the core.
+The layouts are `metadata.proto` and `peer.proto`. Request sizes are checked here; the core
+validates the content.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from ssgovern.wire.pb import metadata_pb2, peer_pb2
 
 
 def encode_record(record: Record) -> bytes:
-    """Return the one encoding of a record."""
+    """Return the canonical encoding of a record."""
     return encode(_record_to_wire(record))
 
 
@@ -81,9 +81,9 @@ def _record_from_wire(message: metadata_pb2.MetadataRecord) -> Record:
 
 
 def encode_entry(records: Iterable[Record], time_ms: int = 0) -> bytes:
-    """Return the body of an entry of the metadata log: records that were decided together.
+    """Encode records that were decided together as the body of one metadata log entry.
 
-    `time_ms`: when that was, by the wall clock; only people are told.
+    `time_ms` is the wall time of the decision, for display only.
     """
     return encode(peer_pb2.MetadataEntry(records=map(_record_to_wire, records), time_ms=time_ms))
 
@@ -97,7 +97,10 @@ def decode_entry(body: bytes) -> list[Record]:
 
 
 def decode_timed_entry(body: bytes) -> tuple[int, list[Record]]:
-    """Return when an entry was decided (0: that is not known), and its records."""
+    """Return an entry's wall time (0 if unknown) and records. Raft's empty entries have none.
+
+    Raises InvalidArgumentError, or UnsupportedVersionError for a record of a newer version.
+    """
     entry = decode(peer_pb2.MetadataEntry, body)
     return entry.time_ms, [_record_from_wire(record) for record in entry.records]
 
@@ -160,14 +163,11 @@ def decode_snapshot(body: bytes) -> tuple[ClusterState, int]:
     return state, message.index
 
 
-# --- what nodes ask -------------------------------------------------------------------------
+# --- requests from nodes --------------------------------------------------------------------
 
 
 def registration_to_wire(asked: NodeRegistration) -> peer_pb2.NodeRegisterRequest:
-    """Return the request by which a node asks for a session.
-
-    Not said: `cluster_id`, which was compared when the link was made.
-    """
+    """Encode a registration. `cluster_id` is omitted: the link handshake has checked it."""
     return peer_pb2.NodeRegisterRequest(
         node=metadata_pb2.ClusterNode(
             node_id=asked.node,
@@ -187,7 +187,7 @@ def registration_to_wire(asked: NodeRegistration) -> peer_pb2.NodeRegisterReques
 
 
 def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> NodeRegistration:
-    """Return what a node says of itself. Raises InvalidArgumentError if it says too much."""
+    """Decode a registration. Raises InvalidArgumentError if a field exceeds its limits."""
     node = message.node
     for field, said, bytes_max in (
         ("name", node.name, 4 * limits.CLIENT_NAME_BYTES_MAX),
@@ -219,7 +219,7 @@ def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> NodeRegistr
 
 
 def in_sync_to_wire(asked: InSyncRequest) -> peer_pb2.InSyncChangeRequest:
-    """Return the request by which a primary asks for another in-sync set."""
+    """Encode a request to change an in-sync set."""
     return peer_pb2.InSyncChangeRequest(
         shard=asked.shard,
         node_id=asked.node,
@@ -233,7 +233,7 @@ def in_sync_to_wire(asked: InSyncRequest) -> peer_pb2.InSyncChangeRequest:
 
 
 def in_sync_from_wire(message: peer_pb2.InSyncChangeRequest) -> InSyncRequest:
-    """Return what a primary asks. Raises InvalidArgumentError if it is no set of holders."""
+    """Decode an in-sync request. Raises InvalidArgumentError for a bad shard or set size."""
     if len(message.members) > limits.SHARD_HOLDERS_MAX:
         raise InvalidArgumentError(
             f"an in-sync set has at most {limits.SHARD_HOLDERS_MAX} members", field="in_sync"
@@ -250,7 +250,7 @@ def in_sync_from_wire(message: peer_pb2.InSyncChangeRequest) -> InSyncRequest:
 
 
 def resigned_to_wire(said: Resigned) -> peer_pb2.ShardResignedRequest:
-    """Return the request by which a primary says that it has stopped."""
+    """Encode a primary's resignation."""
     return peer_pb2.ShardResignedRequest(
         shard=said.shard,
         node_id=said.node,
@@ -261,13 +261,13 @@ def resigned_to_wire(said: Resigned) -> peer_pb2.ShardResignedRequest:
 
 
 def resigned_from_wire(message: peer_pb2.ShardResignedRequest) -> Resigned:
-    """Return what a primary says. Raises InvalidArgumentError if there is no such shard."""
+    """Decode a resignation. Raises InvalidArgumentError if the shard does not exist."""
     (shard,) = _shards((message.shard,))
     return Resigned(shard, NodeId(message.node_id), message.session, message.epoch, message.version)
 
 
 def _shards(numbers: Iterable[int]) -> tuple[ShardId, ...]:
-    """Return shards, each once, in order."""
+    """Return validated shard ids, sorted and without duplicates."""
     shards = tuple(map(ShardId, numbers))
     if any(shard >= SHARDS for shard in shards):
         raise InvalidArgumentError(f"shards are numbered from 0 to {SHARDS - 1}", field="shard")

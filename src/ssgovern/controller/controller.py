@@ -1,12 +1,11 @@
-"""The controller: decides about nodes and shards, and writes down what it decided.
+"""The controller: turns requests, heartbeats and timeouts into metadata records.
 
-Pure: time is an argument, heartbeats and requests come in, records go out. `decide_*` change
-nothing; the records are appended to the metadata log, and when they are committed every
-candidate replays them, this one too. It decides one thing at a time: what it decides next has to
-see what it decided before. Standbys hold the `ClusterState` alone; who is elected makes a
-`Controller` from it, once it has replayed all that was committed before its term.
+Pure: time is an argument. `decide` and `decide_pass` leave `ClusterState` unchanged. Their records
+are appended to the metadata log, and every candidate, including this one, replays them once
+committed. Each decision must be replayed before the next is made.
 
-It refuses to know how the log agrees, and what is in a shard.
+Standbys hold only the `ClusterState`. The elected candidate creates a `Controller` after replaying
+every entry committed before its term. Consensus and shard contents are handled elsewhere.
 """
 
 from __future__ import annotations
@@ -64,23 +63,24 @@ def decide_founding(
     settings: ClusterSettings,
     inherited: tuple[NodeRegistration, ShardMap] | None = None,
 ) -> Decision:
-    """Found a cluster: the first records of its log.
+    """Return the first records of a new cluster's log.
 
-    From `Founded` on they are one entry; each one before it may be an entry of its own.
-    `inherited` is a single node with its map, which becomes the first of several: it keeps its
-    data and its epochs, and is primary again as soon as it registers.
+    `Founded` and the records after it must share one entry; earlier records may be split.
+
+    `inherited` is an existing single node with its shard map. It keeps its data and epochs, and
+    becomes primary again when it registers.
     """
     assert not state.cluster_id, "a cluster is founded once"
     check_settings(settings)
     said = f"founded cluster {cluster_id.hex()}"
     draft = Draft(state)
     if inherited is not None:
-        # What it holds was written by a node that nobody else had to understand.
+        # A single node writes the newest format and uses all of its capabilities.
         settings = replace(
             settings, format_version=FORMAT_VERSION_MAX, capabilities=inherited[0].capabilities
         )
-        # Before there is a cluster, so that nobody is ever let into one without it.
-        why = clause = f"took over who may do what on node {inherited[0].node}"
+        # Access data precedes `Founded`, so the cluster is never open without access control.
+        why = clause = f"imported the users, tokens and roles of node {inherited[0].node}"
         for change in inherited[0].access.in_parts():
             draft.add(Record(why, AccessChanged(change)), clause)
             clause = ""
@@ -93,12 +93,12 @@ def decide_founding(
             for shard, old in enumerate(old_map.shards)
         )
         node = replace(node_of(first, session=0), live=False)
-        draft.add(Record(f"took over what node {node.id} holds", NodeRegistered(node), taken))
+        draft.add(Record(f"imported the shards of node {node.id}", NodeRegistered(node), taken))
     return draft.decision()
 
 
 class Controller:
-    """The duty of the elected candidate, from its election to its end."""
+    """The active controller. One instance exists per term of leadership."""
 
     def __init__(
         self,
@@ -107,11 +107,11 @@ class Controller:
         rules: Rules | None = None,
         first_epoch: int = 1,
     ) -> None:
-        """`first_epoch` is that of shards which were never placed (`rows.first_epoch`)."""
-        assert state.cluster_id, "a controller begins with a log that was replayed"
+        """`first_epoch` is the initial epoch of newly placed shards (`rows.first_epoch`)."""
+        assert state.cluster_id, "the metadata log must be replayed first"
         self.state = state
         self.rules = Rules() if rules is None else rules
-        # Nobody is fenced for the silence of an election: all have their full time from here on.
+        # Heartbeat timers start now, so the time spent on the election cannot fence a node.
         self.soft = SoftState(state, now_ms)
         self._first_epoch = first_epoch
         self._planned_for: tuple[int, int] | None = None
@@ -126,7 +126,7 @@ class Controller:
         self.notice(record, now_ms)
 
     def notice(self, record: Record, now_ms: float) -> None:
-        """Take note of a record that was replayed into `state` already."""
+        """Update soft state after a record was replayed into `state`."""
         change = record.change
         if isinstance(change, NodeRegistered):
             self.soft.note_session(change.node.id, change.node.session, now_ms)
@@ -144,28 +144,28 @@ class Controller:
         now_ms: float,
         positions: Mapping[ShardId, LogPosition] | None = None,
     ) -> None:
-        """Take a heartbeat, with the ends of those logs that changed since the last one.
+        """Record a heartbeat and the log tails that changed since the previous one.
 
-        Raises FencedError if the session was fenced: the node has to register again.
+        Raises FencedError if the session was fenced: the node must register again.
         """
         if not self.rules.session_is_current(self.state.nodes.get(node), session):
             raise FencedError(f"session {session} of node {node} is fenced", node=node)
         self.soft.hear(node, now_ms, positions)
 
     def note_gone(self, node: NodeId, *, gone: bool) -> None:
-        """Take note of whether a node's process is known to be gone, not only silent."""
+        """Record whether a node's process is known to have exited, not just gone silent."""
         self.soft.note_gone(node, gone=gone)
 
     def note_full(self, node: NodeId, *, full: bool) -> None:
-        """Take note of whether a node's disk has no space: it cannot begin to lead."""
+        """Record whether a node's disk is full, which keeps it from starting an epoch."""
         self.soft.note_full(node, full=full)
 
     def note_known(self, node: NodeId, newest: int, capabilities: Sequence[str] = ()) -> None:
-        """Take note of the newest format and the capabilities that a node understands."""
+        """Record the newest format and the capabilities that a node supports."""
         self.soft.note_known(node, newest, capabilities)
 
     def suspend(self, ms: float) -> None:
-        """Take note that this node's own loop stalled: heartbeats waited, nobody was silent."""
+        """Extend heartbeat deadlines after the local event loop stalled for `ms`."""
         self.soft.suspend(ms)
 
     def decide_registration(self, asked: NodeRegistration, now_ms: float) -> Decision:
@@ -200,21 +200,21 @@ class Controller:
         """Change the settings (`settings.decide_settings`)."""
         return decide_settings(self.state, settings)
 
-    # --- the pass --------------------------------------------------------------------------
+    # --- periodic pass ---------------------------------------------------------------------
 
     def decide_pass(self, now_ms: float) -> Decision:
-        """Look at everything and decide what is due now; ask again after it is replayed.
+        """Decide the fencing, promotions and moves that are due. Call again after replay.
 
-        The sentence is empty if there is nothing to say. Cheap when nothing changed.
+        The sentence is empty if there is nothing to log. Cheap when nothing changed.
         """
         draft = Draft(self.state)
-        # Before fencing: who is fenced in this very pass has only begun to be away.
+        # Must precede fencing: a node fenced in this pass has no current away timer yet.
         add_given_up(draft, self.soft, now_ms)
         add_silent_fenced(draft, self.soft, self.rules, now_ms)
         add_gone_left(draft, self.soft, self.rules)
         add_promotions(draft, self.soft, self.rules)
         add_newly_known(draft, self.soft)
-        # Moves under way have their times, and so has what is to wait after one that failed.
+        # Timeouts of moves and expired backoffs need a pass even if the state is unchanged.
         timed = any(row.in_flight or row.eligible for row in self.state.rows)
         timed = self.soft.attempts.end_pauses(now_ms) or timed
         key = self.state.map_version, self.state.nodes_version
@@ -223,12 +223,12 @@ class Controller:
             add_progress(draft, self.soft, self.rules, now_ms)
             add_moves(draft, self.soft, self.rules, now_ms)
             add_removed(draft)
-        # Records may not get into the log: then all this is to be found once more.
+        # The append may fail, so plan again after any pass that produced records.
         self._planned_for = None if draft.records else key
         return self._with_alarm(draft.decision(), draft.state)
 
     def _with_alarm(self, decision: Decision, after: ClusterState) -> Decision:
-        """Say loudly which shards nobody serves: when it begins, changes and ends."""
+        """Add an alert to the sentence whenever the set of unavailable shards changes."""
         alarm = say_unavailable(after)
         if alarm == self._said_unavailable:
             return decision

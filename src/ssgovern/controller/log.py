@@ -1,13 +1,12 @@
-"""The seam behind which the cluster's metadata is agreed upon.
+"""The interface of the consensus log that stores cluster metadata.
 
-The embedded Raft is the default behind it; an existing etcd may take its place (an entry is a
-key, `after` is a compare on the last one). What is asked of it is little: one order of entries
-for everybody, durable and agreed upon by a majority before it says so, and a compare-and-set on
-the end of the log, so that a controller that was replaced without noticing appends nothing.
+The embedded Raft implements it. An external etcd could too (an entry is a key, `after` a compare on
+the last key). An implementation must order entries totally, acknowledge them only once they are
+durable on a majority, and compare-and-set on the log's tail so that a deposed controller cannot
+append.
 
-The controller decides one thing at a time: what it decides next sees what it decided before,
-because it has replayed it. Committed entries are final; they come in order, by callbacks that
-whoever makes the log hands in, and may be read again.
+The controller replays each decision before making the next. Committed entries are final, are
+delivered in order to callbacks given at construction, and can be read again.
 """
 
 from __future__ import annotations
@@ -19,10 +18,10 @@ from typing import Protocol
 
 @dataclass(frozen=True, slots=True)
 class MetadataEntry:
-    """A committed entry, or a snapshot in place of all entries up to its index.
+    """A committed entry, or a snapshot that replaces all entries up to its index.
 
-    The body of an entry holds records that were decided together; an empty one is the log's
-    own, and means nothing to the controller. That of a snapshot is `encode_snapshot`.
+    An entry's body holds records that were decided together. Empty entries are internal to the log
+    and ignored by the controller. A snapshot's body comes from `encode_snapshot`.
     """
 
     index: int
@@ -30,19 +29,23 @@ class MetadataEntry:
 
 
 class MetadataLog(Protocol):
-    """The agreed order of metadata records."""
+    """The replicated log of metadata records."""
 
     async def append(self, body: bytes, *, after: int) -> int:
-        """Commit an entry behind all records up to index `after`; return its index.
+        """Commit an entry if no record follows index `after`, and return its index.
 
-        Entries of the log's own may lie between, records may not. When it returns, the entry
-        has been replayed here. Raises FencedError if another record is there or this node is
-        not the controller (any more): nothing was appended; OverloadedError: nothing was
-        appended, try again; UnavailableError if this node stopped being the controller
-        meanwhile and it is *not known* whether the entry is committed: step down and read on.
-        There is no other end to waiting while this node is the controller.
+        Internal entries after `after` are allowed. On return, the entry has been replayed locally.
+        There is no timeout while this node is the controller. Raises:
+
+        - FencedError: a record follows `after`, or this node is not the controller. Nothing was
+          appended.
+        - OverloadedError: nothing was appended; retry.
+        - UnavailableError: leadership was lost and the outcome is *unknown*. Step down and keep
+          replaying.
         """
 
     def read(self, after: int) -> Sequence[MetadataEntry] | None:
-        """Return the entries behind an index that were replayed here; None: a snapshot is in
-        their place, and the replayed state has to do."""
+        """Return the locally replayed entries after an index.
+
+        Returns None if they were compacted; use the replayed state instead.
+        """

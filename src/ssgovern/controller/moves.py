@@ -1,12 +1,11 @@
-"""Which copies and which primaries go where, step by step. Pure.
+"""Plan and advance shard moves and hand-overs. Pure.
 
-A move is: add a node to the row (`incoming`), wait until its primary has it in sync, hand over
-if the one that goes is primary, drop that one. Each step is a record, and what is under way is
-in the row itself, so that a new controller goes on where the old one stopped. Steps are found
-from the state alone, every time anew.
+A move adds a node to the row (`incoming`), waits until it is in sync, hands over if the outgoing
+node is primary, and drops the outgoing node. Each step is a record and is derived from the row, so
+a new controller resumes where the old one stopped.
 
-A copy in sync is dropped only when all others are in sync, and a node is never added where nobody
-can bring it up to date. At most `moves_max` rows have something under way.
+An in-sync copy is dropped only when all other copies are in sync. No node is added to a shard
+without a primary. At most `moves_max` rows have a move or hand-over in progress.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from ssgovern.model import NodeId, ShardId
 
 
 def add_first_placement(draft: Draft, epoch: int) -> None:
-    """Place the shards that never had an entry, as soon as enough nodes are there."""
+    """Place new, empty shards once `nodes_initial` nodes have registered."""
     state = draft.state
     fresh = [
         ShardId(shard) for shard, row in enumerate(state.rows) if not row.holders and not row.epoch
@@ -62,7 +61,7 @@ def add_first_placement(draft: Draft, epoch: int) -> None:
 
 
 def add_progress(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
-    """Take the next step of every move under way that can take one."""
+    """Advance every move and hand-over whose next step is possible."""
     state = draft.state
     done: dict[str, list[tuple[ShardId, ShardRow]]] = {}
     for number, row in enumerate(state.rows):
@@ -84,24 +83,27 @@ def _next_step(
     now_ms: float,
 ) -> tuple[str, ShardRow | None]:
     if row.primary == NOBODY:
-        # Nobody can go on with it, and it must not take the turn of others. Its target stays: it
-        # may have what nobody else has any more.
-        return "gave up the move (there is no primary) of", rows.move_ended(row)
+        # The move cannot progress, so free its slot. Keep the target as a holder: it may have the
+        # only remaining copy of some entries.
+        return "aborted the move (there is no primary) of", rows.move_ended(row)
     if row.successor != NOBODY:
         if not state.nodes[row.successor].takes_shards:
-            return "took back the hand-over (its successor goes) of", rows.handover_cancelled(row)
+            return (
+                "cancelled the hand-over (its successor is down or leaving) of",
+                rows.handover_cancelled(row),
+            )
         waited_ms = soft.attempts.handover_ms(shard, row.version, now_ms)
         if waited_ms >= state.settings.handover_timeout_ms:
             soft.attempts.pause_hand_over(shard, now_ms)
-            return "took back the hand-over (no answer) of", rows.handover_cancelled(row)
+            return "cancelled the hand-over (no answer) of", rows.handover_cancelled(row)
         return "", None
     if not state.nodes[row.incoming].takes_shards:
-        return "gave up the move (its target is gone) of", _without_incoming(row)
+        return "aborted the move (its target is gone) of", _without_incoming(row)
     if not rules.caught_up(row, row.incoming):
         if soft.attempts.copying_ms(shard, row.incoming, now_ms) < COPY_TIMEOUT_MS:
             return "", None
         soft.attempts.copy_failed(row.incoming, now_ms)
-        return "gave up the move (its target does not catch up) of", _without_incoming(row)
+        return "aborted the move (its target does not catch up) of", _without_incoming(row)
     soft.attempts.copy_done(row.incoming)
     gone = [node for node in row.holders if state.nodes[node].lost and node not in row.in_sync]
     goes = gone[0] if gone else row.outgoing
@@ -113,8 +115,7 @@ def _next_step(
         return "began to hand over", rows.handover_begun(row, row.incoming)
     if may_drop(row, goes):
         return "finished the move of", rows.dropped(row, goes)
-    # The copy has to stay for now, and others need not wait for that: it is surplus, and goes
-    # as soon as it may.
+    # The outgoing copy cannot be dropped yet. Free the slot; `_drop_surplus` drops it later.
     return "added a copy of", rows.move_ended(row)
 
 
@@ -124,7 +125,7 @@ def _without_incoming(row: ShardRow) -> ShardRow:
 
 
 def may_drop(row: ShardRow, node: NodeId) -> bool:
-    """Whether a row can do without a node: a copy in sync goes only when all others are."""
+    """Whether a copy may be dropped. An in-sync copy requires all others to be in sync."""
     if node == row.primary or node in row.eligible:
         return False
     return node not in row.in_sync or all(
@@ -133,7 +134,7 @@ def may_drop(row: ShardRow, node: NodeId) -> bool:
 
 
 def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
-    """Begin what is needed, in the order of need, while there is room."""
+    """Start moves and hand-overs in priority order, up to `moves_max`."""
     attempts = soft.attempts
     _follow_the_lonely(draft, soft, rules, now_ms)
     _empty_leaving_primaries(draft, attempts, rules)
@@ -146,10 +147,10 @@ def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> Non
 
 
 def _follow_the_lonely(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
-    """Let another lead where too few follow a primary for it to write, and others could.
+    """Replace a primary that stays below `min_in_sync` although eligible replicas are live.
 
-    They are here and have all that is committed, so something is between it and them: a link, or
-    what it sends is too large for the way.
+    Those replicas have every committed entry, so the primary evidently cannot reach them: a link is
+    down or drops large packets.
     """
     state, attempts = draft.state, soft.attempts
     room = rules.room(state)
@@ -175,7 +176,7 @@ def _follow_the_lonely(draft: Draft, soft: SoftState, rules: Rules, now_ms: floa
             begun.append((shard, rows.handover_begun(row, successor)))
     draft.change_rows(
         f"began to hand over {named((shard for shard, _ in begun), 'shard') if begun else ''}, "
-        "because too few follow their primary",
+        "because the primary reaches too few replicas",
         begun,
     )
 
@@ -183,7 +184,7 @@ def _follow_the_lonely(draft: Draft, soft: SoftState, rules: Rules, now_ms: floa
 def _successor(
     state: ClusterState, attempts: MoveAttempts, row: ShardRow, count: dict[NodeId, int]
 ) -> NodeId:
-    """Return who in sync and here to stay has the fewest primaries, and is well."""
+    """Pick the in-sync, staying replica with the fewest primaries, avoiding nodes in backoff."""
     able = [node for node in row.in_sync if node != row.primary and state.nodes[node].takes_shards]
     return min(
         able,
@@ -201,7 +202,7 @@ def _primaries(state: ClusterState) -> dict[NodeId, int]:
 
 
 def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
-    """A node that leaves stops being primary first: then nobody waits for it any more."""
+    """Hand over a leaving node's primaries first, so that clients stop depending on it."""
     state = draft.state
     if not any(node.leaving and node.live for node in state.nodes.values()):
         return
@@ -226,13 +227,13 @@ def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules)
 
 
 def _goes_first(state: ClusterState, row: ShardRow) -> NodeId:
-    """Return a holder that does not stay, lost ones first."""
+    """Return a lost holder, else a leaving one, else NOBODY."""
     going = [node for node in row.holders if not state.nodes[node].stays]
     return min(going, key=lambda node: (not state.nodes[node].lost, node), default=NOBODY)
 
 
 def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
-    """Give shards with too few copies one more, in place of one that goes."""
+    """Add a copy to each under-replicated shard, replacing a lost or leaving holder."""
     state = draft.state
     room = rules.room(state)
     placement = CopyBalance(state, attempts.may_copy_to)
@@ -256,7 +257,7 @@ def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
 
 
 def _drop_surplus(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
-    """Drop copies beyond the number wanted, those of nodes that go before all others."""
+    """Drop copies beyond the configured number, starting with lost and leaving nodes."""
     state = draft.state
     room = rules.room(state)
     placement = CopyBalance(state, attempts.may_copy_to)
@@ -326,7 +327,7 @@ def _balance_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules) -> No
     begun: list[Move] = []
     while len(begun) < room and (move := primaries.next_move()) is not None:
         primaries.apply(move)
-        # Its row is under way from now on, so that no second move takes the same shard.
+        # Mark the row in flight now, so that the next move cannot pick the same shard.
         begun.append(move)
         state.rows[move.shard] = rows.handover_begun(state.rows[move.shard], move.target)
     draft.change_rows(

@@ -1,8 +1,8 @@
-"""Who belongs to the cluster: registration, fencing, leaving, giving up. Pure.
+"""Cluster membership: registering, fencing and removing nodes. Pure.
 
-A node's life has a session, granted here and fenced here. An older session is fenced before a
-newer one is granted: the node leaves every in-sync set in between, so that nothing said on
-behalf of its earlier life can put it back (KIP-966; no ABA on a quick restart).
+Each incarnation of a node has a session. The old session is fenced before a new one is granted,
+which removes the node from every in-sync set. A delayed request that names the old session
+therefore cannot add it back (KIP-966; no ABA on a quick restart).
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ from ssgovern.model import NodeId, ShardId
 
 @dataclass(frozen=True, slots=True)
 class NodeRegistration:
-    """What a node says of itself when it asks for a session."""
+    """A node's request for a session."""
 
     node: NodeId
     name: str
@@ -55,36 +55,36 @@ class NodeRegistration:
     directory_id: bytes
     boot_id: bytes
     cluster_id: bytes = b""
-    """The cluster it is configured to join; empty: whichever answers."""
+    """The cluster that the node is configured to join; empty for any."""
     directory_cluster_id: bytes = b""
     """The cluster its data directory belongs to; empty: none yet."""
     formats: tuple[int, int] = (FORMAT_VERSION, FORMAT_VERSION_MAX)
     """Oldest and newest format of cluster metadata that it understands."""
     capabilities: tuple[str, ...] = ()
-    """Those whose entries it can apply."""
+    """The capabilities whose entries the node can apply."""
     damaged: tuple[ShardId, ...] = ()
-    """Shards whose log it found damaged or lost: of those it is not eligible."""
+    """Shards whose local log is damaged or lost. The node loses its eligibility for them."""
     candidate: bool = False
     access: AccessState = NOBODY_YET
-    """Who may do what there, if it founds the cluster; told to nobody else."""
+    """The node's users, tokens and roles. Used only if it founds the cluster; never sent."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStopping:
-    """A node takes no writes any more: it stops in good order, or stands back."""
+    """A node has stopped accepting writes because it is shutting down or is slow."""
 
     node: NodeId
     session: int
     if_spared: bool = False
-    """Only if others can do without it."""
+    """Fence the node only if its shards stay writable without it."""
 
 
 def decide_registration(
     state: ClusterState, soft: SoftState, rules: Rules, asked: NodeRegistration, now_ms: float
 ) -> Decision:
-    """Grant a node a session, its old one fenced first. No records: it has this one already.
+    """Fence a node's old session and grant a new one. A retry produces no records.
 
-    Raises InvalidArgumentError or UnsupportedVersionError with the reason to refuse.
+    Raises InvalidArgumentError or UnsupportedVersionError if the node is rejected.
     """
     _check_cluster(state, asked)
     _check_identity(state, soft, asked, now_ms)
@@ -107,14 +107,14 @@ def decide_registration(
     said = f"granted session {session} to node {asked.node} ({asked.name}, {asked.address})"
     if changed:
         damaged = named((shard for shard, _ in changed), "shard")
-        said += f", which has lost the last word on {damaged}"
+        said += f", which is no longer eligible for damaged {damaged}"
     draft.add(Record(said, NodeRegistered(node), tuple(changed)))
     add_promotions(draft, soft, rules)
     return draft.decision()
 
 
 def node_of(asked: NodeRegistration, session: int) -> NodeRow:
-    """Return the node as the state keeps it."""
+    """Build a node's row from its registration."""
     return NodeRow(
         asked.node,
         asked.name,
@@ -153,8 +153,8 @@ def _check_cluster(state: ClusterState, asked: NodeRegistration) -> None:
     lacking = [each for each in state.settings.capabilities if each not in asked.capabilities]
     if lacking:
         raise UnsupportedVersionError(
-            f"node {asked.node} lacks {', '.join(lacking)}, which the cluster uses: install there "
-            "what the other nodes have",
+            f"node {asked.node} lacks {', '.join(lacking)}, which the cluster uses: install the "
+            "same packages as on the other nodes",
             lacking=",".join(lacking),
         )
 
@@ -163,7 +163,7 @@ def _check_identity(
     state: ClusterState, soft: SoftState, asked: NodeRegistration, now_ms: float
 ) -> None:
     if asked.node < 1:
-        raise InvalidArgumentError("a node id is a number from 1", field="node_id")
+        raise InvalidArgumentError("a node id must be at least 1", field="node_id")
     if asked.node in state.retired:
         raise InvalidArgumentError(
             f"node id {asked.node} left the cluster for good: choose an id that was never used",
@@ -174,9 +174,9 @@ def _check_identity(
     if known is not None and known.directory_id != asked.directory_id:
         where = f"alive at {known.address}" if known.live else f"away, last at {known.address}"
         raise InvalidArgumentError(
-            f"node id {asked.node} belongs to another data directory ({known.name}, {where}): "
-            "two nodes with one id? A node that lost its directory needs a new id, and the old "
-            "one leaves the cluster",
+            f"node id {asked.node} belongs to another data directory ({known.name}, {where}): two "
+            "nodes with one id? If the node lost its directory, give it a new id and remove the "
+            "old id from the cluster",
             field="node_id",
         )
     if (
@@ -186,11 +186,11 @@ def _check_identity(
         and known.address != asked.address
         and soft.silence_ms(asked.node, now_ms) < state.settings.fence_after_ms
     ):
-        # Only one process can listen on an address, so the same address is a restart. Another
-        # address with the other process still heard is a copied directory.
+        # Only one process can listen on an address, so the same address means a restart. A new
+        # address while the old process still sends heartbeats means a copied directory.
         error = InvalidArgumentError(
-            f"node {asked.node} is alive at {known.address}, and {asked.address} says it is the "
-            "same: a copied data directory? If it moved, this works once the old one is silent",
+            f"node {asked.node} is alive at {known.address}, and {asked.address} claims the same "
+            "id: a copied data directory? If the node moved, retry after its old session expires",
             field="node_id",
         )
         error.retry = Retry.SAME_NODE
@@ -209,7 +209,7 @@ def _check_identity(
 
 
 def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) -> None:
-    """End the sessions of nodes, all at once: what they left together, none left behind."""
+    """Fence nodes in one record, so that their order does not affect which stay eligible."""
     gone: Collection[NodeId] = frozenset(fenced)
     minimum = draft.state.settings.min_in_sync
     changed = [
@@ -228,10 +228,10 @@ def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) 
 def decide_stopping(
     state: ClusterState, soft: SoftState, rules: Rules, asked: NodeStopping
 ) -> Decision:
-    """End the session of a node that stops, and let others follow it at once.
+    """Fence a stopping node and promote new primaries immediately.
 
-    It takes no writes any more, so nobody has to wait for its lease. Raises FencedError if the
-    session has ended already; OverloadedError if the node only wants to be spared, and cannot be.
+    The node no longer accepts writes, so its lease need not expire first. Raises FencedError if the
+    session has already ended, OverloadedError if `if_spared` is set and the node is needed.
     """
     if not rules.session_is_current(state.nodes.get(asked.node), asked.session):
         raise FencedError(
@@ -264,10 +264,10 @@ def add_silent_fenced(draft: Draft, soft: SoftState, rules: Rules, now_ms: float
 
 
 def add_gone_left(draft: Draft, soft: SoftState, rules: Rules) -> None:
-    """Take nodes whose process is gone out of the in-sync sets of shards that others lead.
+    """Remove exited nodes from the in-sync sets of shards for which they are replicas.
 
-    Nothing commits without them until then, and what they held as replicas gives them no right
-    that has to run out first. What they lead waits for the end of their lease.
+    They block commits until removed, and a replica needs no lease. Shards for which they are
+    primary must wait for the lease to expire.
     """
     minimum = draft.state.settings.min_in_sync
     gone = {
@@ -284,7 +284,7 @@ def add_gone_left(draft: Draft, soft: SoftState, rules: Rules) -> None:
 
 
 def add_given_up(draft: Draft, soft: SoftState, now_ms: float) -> None:
-    """Give up nodes that are away for too long, so that their shards are copied elsewhere."""
+    """Mark nodes lost after `lost_after_ms`, so that their shards are copied elsewhere."""
     settings = draft.state.settings
     given_up = [
         node
@@ -302,21 +302,21 @@ def add_given_up(draft: Draft, soft: SoftState, now_ms: float) -> None:
 
 
 def add_removed(draft: Draft) -> None:
-    """Remove nodes that were to leave and hold nothing any more."""
+    """Remove leaving nodes that no longer hold any shard."""
     holding = {node for row in draft.state.rows for node in row.holders}
     for node in draft.state.sorted_nodes():
-        # A candidate votes until the others have agreed without it.
+        # A candidate must first be removed from the Raft voters.
         if node.leaving and node.id not in holding and not node.candidate:
             said = f"node {node.id} ({node.name}) has left: it holds nothing any more"
             draft.add(Record(said, NodeRemoved(node.id)))
 
 
 def decide_leave(state: ClusterState, node_id: NodeId) -> Decision:
-    """Let a node leave: its shards are moved away, then it is removed for good.
+    """Mark a node as leaving: its shards are moved away, then it is removed permanently.
 
-    A candidate votes until then. The sentence says so if an even number is left, or fewer nodes
-    than copies are wanted.
-    Raises InvalidArgumentError if too few would remain, NotFoundError if there is no such node.
+    A candidate keeps voting until then. The summary warns if an even number of candidates, or fewer
+    nodes than copies, would remain. Raises InvalidArgumentError if too few nodes would remain,
+    NotFoundError if the node is unknown.
     """
     node = _known(state, node_id)
     if node.leaving:
@@ -332,8 +332,8 @@ def decide_leave(state: ClusterState, node_id: NodeId) -> Decision:
         other.candidate for other in state.nodes.values() if other.id != node_id
     ):
         raise InvalidArgumentError(
-            f"node {node_id} is the only candidate: without it nobody could decide anything; "
-            "add another candidate first",
+            f"node {node_id} is the only candidate: the cluster would have no controller; add "
+            "another candidate first",
             field="node_id",
         )
     draft = Draft(state)
@@ -346,14 +346,14 @@ def decide_leave(state: ClusterState, node_id: NodeId) -> Decision:
 
 
 def _votes_left(state: ClusterState, going: NodeRow) -> str:
-    """Return what to do if an even number votes without a node; empty if nothing is."""
+    """Return advice if a node's removal leaves an even number of candidates, else ""."""
     left = sum(node.candidate and not node.leaving for node in state.nodes.values()) - 1
     if not going.candidate or left % 2:
         return ""
     able = [node.id for node in state.sorted_nodes() if node.takes_shards and not node.candidate]
     add = f"`ss-govern cluster candidates add {able[0] if able else 'NODE'}`"
     first = "" if able else ", once another node has joined"
-    then = f"{left} candidates are left, which survive no more than {left - 1} would"
+    then = f"{left} candidates are left, which tolerate no more failures than {left - 1}"
     return f"; {then if left else 'no candidate is left, so it stays'}: {add}{first}"
 
 
@@ -363,7 +363,7 @@ def _copies_left(state: ClusterState, remaining: int) -> str:
 
 
 def decide_candidates(state: ClusterState, voters: Collection[NodeId]) -> Decision:
-    """Write down who is a candidate, so that all nodes know. No records: they do already."""
+    """Record the set of candidates in the metadata. Produces no records if it is unchanged."""
     draft = Draft(state)
     for node in state.sorted_nodes():
         if node.candidate != (node.id in voters):
@@ -374,7 +374,7 @@ def decide_candidates(state: ClusterState, voters: Collection[NodeId]) -> Decisi
 
 
 def decide_stay(state: ClusterState, node_id: NodeId) -> Decision:
-    """Take back that a node shall leave. Raises NotFoundError if it has left."""
+    """Cancel a node's leave. Raises NotFoundError if it has already left."""
     node = _known(state, node_id)
     if not node.leaving:
         return Decision((), f"Node {node_id} is not leaving.")

@@ -1,13 +1,12 @@
-"""Which node should hold what: even, spread over zones, with few moves.
+"""Shard placement: balanced, spread over zones, with few moves.
 
-Pure arithmetic over a state: what is under way counts as done. Two rules, in this order: a
-shard's copies are in as many zones as there are (up to its copies); each node holds its share,
-within one. Zones of unequal size bound the shares: a zone holds each shard once if there are
-enough zones, so a small zone's nodes hold more.
+Pure. Moves in progress count as done. The first rule is that a shard's copies span as many zones as
+possible; the second, that each node holds its fair share, within one. With enough zones, a zone
+holds each shard at most once, so the nodes of a small zone may hold more.
 
-A move is one copy from one node to another. Where no single move helps, the shortest chain of
-moves does (an augmenting path, as in maximum flow), and its last move is given first: every
-prefix of it is sound, and the next search finds the rest.
+A move transfers one copy between two nodes. If no single move helps, the shortest chain of moves is
+found (an augmenting path, as in maximum flow) and its last move is returned. Each step is valid by
+itself, and the next search finds the rest.
 """
 
 from __future__ import annotations
@@ -23,14 +22,14 @@ from ssgovern.model import NodeId, ShardId
 
 
 class Share(NamedTuple):
-    """How many a node should hold, at least and at most."""
+    """The minimum and maximum number of shards that a node should hold."""
 
     least: int
     most: int
 
 
 class Move(NamedTuple):
-    """One copy, or the role of primary, goes from one node to another."""
+    """A transfer of one copy, or of the primary role, between two nodes."""
 
     shard: ShardId
     source: NodeId
@@ -66,7 +65,7 @@ def shares(zones: Mapping[str, list[NodeId]], shards: int, copies: int) -> dict[
 
 
 class CopyBalance:
-    """Who holds what once everything under way is done, and what would be better."""
+    """Finds moves that balance copies, assuming that moves in progress complete."""
 
     def __init__(
         self, state: ClusterState, may_copy_to: Callable[[NodeId], bool] = lambda _node: True
@@ -95,25 +94,25 @@ class CopyBalance:
         return len(self.held[node])
 
     def zones_of(self, holders: Iterable[NodeId]) -> int:
-        """Return in how many zones copies are, of those that stay."""
+        """Count the zones of the holders that are neither leaving nor lost."""
         return len({self.zone_of[node] for node in holders if node in self.shares})
 
     def staying(self, shard: ShardId) -> list[NodeId]:
-        """Return the holders of a shard that are there to stay."""
+        """Return a shard's holders that are neither leaving nor lost."""
         return [node for node in self.holders[shard] if node in self.shares]
 
     def add(self, shard: ShardId, node: NodeId) -> None:
-        """Count a copy as there."""
+        """Add a copy to the plan."""
         self.holders[shard].append(node)
         self.held[node].append(shard)
 
     def remove(self, shard: ShardId, node: NodeId) -> None:
-        """Count a copy as gone."""
+        """Remove a copy from the plan."""
         self.holders[shard].remove(node)
         self.held[node].remove(shard)
 
     def best_target(self, shard: ShardId, without: NodeId = NOBODY) -> NodeId:
-        """Return where one more copy belongs: a zone without one, then the most room."""
+        """Pick the node for a new copy: prefer an unused zone, then the most spare capacity."""
         staying = [node for node in self.staying(shard) if node != without]
         taken = {self.zone_of[node] for node in staying}
         best, best_key = NOBODY, (False, 0, 0)
@@ -137,7 +136,7 @@ class CopyBalance:
         return after >= min(before, self.spread)
 
     def next_move(self) -> Move | None:
-        """Return the move that is most needed, or None if all is well (or nothing can move)."""
+        """Return the most urgent move, or None if none is needed or possible."""
         return self._zone_move() or self._balance_move()
 
     def _zone_move(self) -> Move | None:
@@ -172,13 +171,13 @@ class CopyBalance:
             if self.movable[shard] and self.allows(shard, source, target):
                 if self._primary[shard] != source:
                     return Move(shard, source, target)
-                # Costs a hand-over, and often a second one for balance: only if need be.
+                # Last resort: moving the primary's copy costs one or two hand-overs.
                 found = found or Move(shard, source, target)
         return found
 
 
 class PrimaryBalance:
-    """Who is primary of what once everything under way is done, and what would be more even."""
+    """Finds hand-overs that balance primaries, assuming that those in progress complete."""
 
     def __init__(
         self,
@@ -232,8 +231,8 @@ class PrimaryBalance:
 def _mixed(shard: ShardId, node: NodeId) -> int:
     """Break ties differently for each shard.
 
-    Otherwise the same few nodes would hold the same shards together, and all that one loses
-    would fall to one other.
+    Otherwise the same nodes would always share shards, and a failed node's whole load would go to
+    one other node.
     """
     number = (node * 0x9E3779B1 + shard * 0x85EBCA77) & 0xFFFFFFFF
     number = ((number ^ (number >> 15)) * 0x2C1B3C6D) & 0xFFFFFFFF

@@ -1,8 +1,8 @@
-"""What is asked of the controller about one shard: who is in sync, who is to follow. Pure.
+"""Requests about one shard: in-sync set changes, hand-overs and promotions. Pure.
 
-What primaries ask is compare-and-set on the row's (epoch, version): what was asked on behalf of
-an older row is refused, and the asker reads on. An in-sync set names each node with its session,
-so that a request made before a node restarted cannot put it back.
+A primary's request is a compare-and-set on the row's (epoch, version). If it is stale, it is
+rejected and the primary must refresh its metadata. An in-sync set names each node's session, so a
+request made before a node restarted cannot add that node back.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ class InSyncRequest:
     epoch: int
     version: int
     in_sync: tuple[tuple[NodeId, int], ...]
-    """Node and session of each."""
+    """(node, session) pairs."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resigned:
-    """The primary of a shard has stopped for its successor: all it wrote is committed."""
+    """A primary has stopped for its successor, and all its entries are committed."""
 
     shard: ShardId
     node: NodeId
@@ -53,23 +53,24 @@ def _row_of(state: ClusterState, rules: Rules, asked: InSyncRequest | Resigned) 
         raise FencedError(
             f"shard {asked.shard} is at epoch {row.epoch}, version {row.version} with primary "
             f"{row.primary}; node {asked.node} asked at epoch {asked.epoch}, version "
-            f"{asked.version}: read on and ask again",
+            f"{asked.version}: refresh metadata and retry",
             shard=asked.shard,
         )
     return row
 
 
 def decide_in_sync(state: ClusterState, rules: Rules, asked: InSyncRequest) -> Decision:
-    """Change who is in sync with a primary.
+    """Change a shard's in-sync set.
 
-    Raises FencedError if the asker or one whom it names is of an older life or the row changed
-    meanwhile, InvalidArgumentError if the set can never be.
+    Raises FencedError if the row or any session in the request is stale, InvalidArgumentError if
+    the set is invalid.
     """
     row = _row_of(state, rules, asked)
     nodes = tuple(sorted(node for node, _ in asked.in_sync))
     if asked.node not in nodes or len(set(nodes)) != len(nodes):
         raise InvalidArgumentError(
-            f"an in-sync set has each node once and its primary: {nodes}", field="in_sync"
+            f"an in-sync set must include the primary and have no duplicates: {nodes}",
+            field="in_sync",
         )
     for node, session in asked.in_sync:
         if node not in row.holders:
@@ -83,8 +84,8 @@ def decide_in_sync(state: ClusterState, rules: Rules, asked: InSyncRequest) -> D
             )
     draft = Draft(state)
     if nodes == row.in_sync:
-        # Asked for after a refusal: with the new version nothing that the primary asked before
-        # can come into force any more, and until it has that it commits over those sets too.
+        # The primary requests an unchanged set after a rejection. The new row version invalidates
+        # its earlier proposals, so its commits stop waiting for their members.
         kept = f"kept the in-sync set of shard {asked.shard}, says its primary {asked.node}"
         draft.change_rows(kept, [(asked.shard, replace(row, version=row.version + 1))])
         return draft.decision()
@@ -102,15 +103,15 @@ def decide_in_sync(state: ClusterState, rules: Rules, asked: InSyncRequest) -> D
 def decide_resigned(
     state: ClusterState, soft: SoftState, rules: Rules, asked: Resigned
 ) -> Decision:
-    """Let the successor follow the primary that has stopped.
+    """Promote a successor for a primary that has resigned.
 
-    One that stopped unasked (its disk refused what others may have) is followed by another that
-    has it all, or by itself if there is none: an epoch is led once. That it stopped for a hand-over
-    which was taken back has an old version.
+    If no hand-over was requested (the primary failed to write entries that replicas may have),
+    another up-to-date node is promoted, or else the same node in a new epoch. A resignation for a
+    cancelled hand-over has a stale version.
 
-    Raises FencedError if the row changed meanwhile or the successor is gone; OverloadedError if
-    all who may follow have given shards back lately, and this one went round already: all nodes
-    and clients hear of each change, and none of them would help.
+    Raises FencedError if the row is stale or the successor is fenced. Raises OverloadedError if the
+    shard and all possible successors are in backoff: another change would not help, and each one is
+    broadcast to all nodes and clients.
     """
     row = _row_of(state, rules, asked)
     follows = row.successor
@@ -120,7 +121,7 @@ def decide_resigned(
         others = [node for node in able if node != asked.node]
         if not any(map(attempts.may_copy_to, others)) and not attempts.may_hand_over(asked.shard):
             raise OverloadedError(
-                f"nobody in sync with shard {asked.shard} could lead it a moment ago: ask again"
+                f"all nodes in sync with shard {asked.shard} recently failed to lead: retry later"
             )
         attempts.given_back(asked.shard, asked.node)
         follows = max(
@@ -128,7 +129,7 @@ def decide_resigned(
             key=lambda node: (soft.position(node, asked.shard), attempts.may_copy_to(node), node),
         )
     elif not state.is_live(follows):
-        raise FencedError(f"node {follows}, which is to follow, is gone: read on", node=follows)
+        raise FencedError(f"successor node {follows} is gone: refresh metadata", node=follows)
     draft = Draft(state)
     draft.change_rows(
         f"handed shard {asked.shard} over from node {asked.node} to node {follows}",
@@ -137,13 +138,13 @@ def decide_resigned(
     return draft.decision()
 
 
-# --- what operators ask -------------------------------------------------------------------
+# --- operator requests --------------------------------------------------------------------
 
 
 def decide_transfer(state: ClusterState, shard: ShardId, to: NodeId) -> Decision:
-    """Hand a shard over to a node of the operator's choice; balance may take it back.
+    """Hand a shard over to a node chosen by an operator. Rebalancing may undo this.
 
-    Raises InvalidArgumentError if that node cannot be its primary now.
+    Raises InvalidArgumentError if that node cannot become primary now.
     """
     row = _existing(state, shard)
     if row.primary == to:
@@ -163,25 +164,24 @@ def decide_transfer(state: ClusterState, shard: ShardId, to: NodeId) -> Decision
 
 
 def decide_unclean(state: ClusterState, rules: Rules, shard: ShardId, node: NodeId) -> Decision:
-    """Promote who is there, because an operator accepts that the rest is gone. Last resort.
+    """Promote an out-of-sync holder on an operator's order, as a last resort.
 
-    What was acknowledged and is not in this node's log is lost, also when those come back that
-    have it. Raises InvalidArgumentError if nothing would have to be lost, or the node has no
-    copy or is not here.
+    Acknowledged writes missing from its log are lost, even if nodes that have them return. Raises
+    InvalidArgumentError if no loss is necessary, or if the node is not a live holder.
     """
     row = _existing(state, shard)
     if row.primary == node:
         return Decision((), f"Node {node} is primary of shard {shard} already.")
     if row.primary != NOBODY or rules.candidates(state, row):
         raise InvalidArgumentError(
-            f"shard {shard} has a primary, or is about to: nothing of it has to be given up",
+            f"shard {shard} has a primary, or is about to: no unclean promotion is needed",
             field="shard",
         )
     if node not in row.holders or not state.is_live(node):
         here = [holder for holder in row.holders if state.is_live(holder)]
         raise InvalidArgumentError(
-            f"node {node} cannot be primary of shard {shard}: nodes that have a copy and are "
-            f"here are {here}",
+            f"node {node} cannot be primary of shard {shard}: the live nodes with a copy are "
+            f"{here}",
             field="node_id",
         )
     waited_for = named(row.eligible, "node") if row.eligible else "nobody"

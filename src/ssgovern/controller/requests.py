@@ -1,8 +1,7 @@
-"""Requests of nodes and operators, several decided as one entry of the log. Pure.
+"""Requests from nodes and operators, decided in batches of one log entry. Pure.
 
-Each request is decided in the state that those before it lead to, so that many primaries that ask
-at once wait for one round of the log, not for many. What one is refused says nothing about the
-others. All the records are appended together, or none.
+Each request sees the result of the earlier ones, so concurrent requests share one round of
+consensus. Rejecting one does not affect the others. The records are appended atomically.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
 
 _SHARDS = "\0"
-"""Stands where a sentence names its shard."""
+"""Placeholder for the shard numbers in a sentence."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +57,7 @@ class Transfer:
 
 @dataclass(frozen=True, slots=True)
 class ChangeSettings:
-    """None: what it was."""
+    """Fields that are None keep their current value."""
 
     copies: int | None = None
     min_in_sync: int | None = None
@@ -75,7 +74,7 @@ class Unclean:
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """The metadata log's members are these now."""
+    """The new set of voters of the metadata log."""
 
     nodes: tuple[NodeId, ...]
 
@@ -96,7 +95,7 @@ Request = (
 
 
 class Decided(NamedTuple):
-    """What to append for all, and what came of each."""
+    """The records of a batch of requests, and the outcome of each request."""
 
     records: tuple[Record, ...]
     outcomes: tuple[Decision | SsGovernError, ...]
@@ -109,7 +108,7 @@ def decide_requests(
     asked: Sequence[Request],
     now_ms: float,
 ) -> Decided:
-    """Decide requests one after the other; a refusal is an outcome, not raised."""
+    """Decide requests in order. Errors are returned as outcomes, not raised."""
     draft = state.copy()
     records: list[Record] = []
     outcomes: list[Decision | SsGovernError] = []
@@ -127,7 +126,7 @@ def decide_requests(
 
 
 def sentences(asked: Sequence[Request], outcomes: Sequence[Decision | SsGovernError]) -> list[str]:
-    """Return what was decided, with shards that met the same fate in one sentence."""
+    """Return the log lines for a batch, merging lines that differ only in the shard."""
     shards: dict[str, list[ShardId]] = {}
     for request, outcome in zip(asked, outcomes, strict=True):
         if isinstance(outcome, SsGovernError) or not outcome.records:

@@ -1,12 +1,14 @@
-"""One row of the shard map, and every way in which it may change.
+"""One row of the shard map and its transitions.
 
-A row is a value; each function returns the row as it is afterwards and knows of no other row,
-no node's liveness and no clock.
+Rows are immutable. Each function returns a new row, without looking at other rows, node liveness or
+time.
 
-Invariants (`row_fault`): the primary is in sync; who is in sync or eligible holds the shard,
-nobody is both; `eligible` is empty unless fewer than `min_in_sync` are in sync (only then has
-nothing been committed without them); the version rises with every change, the epoch with every
-new primary, and neither ever falls.
+Invariants (`row_fault`):
+- The primary is in sync.
+- `in_sync` and `eligible` are disjoint subsets of `holders`.
+- `eligible` is empty unless fewer than `min_in_sync` nodes are in sync, because only then can
+  nothing commit without the eligible nodes.
+- The version increases with every change and the epoch with every new primary.
 """
 
 from __future__ import annotations
@@ -25,13 +27,14 @@ _EPOCH_STEP_MS: Final = 500
 
 
 def first_epoch(wall_ms: int) -> int:
-    """Return the epoch in which a log begins that has no entry yet.
+    """Return the initial epoch of an empty log, derived from the wall clock.
 
-    Followers of an earlier registry at the same address, whose disk is gone, name positions of its
-    log. So two logs must not share an epoch: this one rises twice a second, faster than a log
-    uses epochs (one for each start or new primary), and fits into the 32 bits it has on disk until
-    2059. Two logs that begin in the same half second still share it. After a clock was set back,
-    positions of the new log compare as older: compare a position with a log's own, not by size.
+    Subscribers may resume with positions from an earlier, wiped registry at the same address, so
+    two logs must not share an epoch. The result increases twice a second, faster than a log uses
+    epochs (one per start or new primary), and fits its 32 bits on disk until 2059.
+
+    Logs created in the same half second still share it. If the clock was set back, the new log's
+    positions compare as older, so look a position up in the log instead of relying on order.
     """
     steps = (wall_ms - _EPOCHS_SINCE_MS) // _EPOCH_STEP_MS
     return max(1, min(steps, limits.EPOCH_MAX // 2))
@@ -39,7 +42,7 @@ def first_epoch(wall_ms: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class ShardRow:
-    """Who holds a shard. Sets of nodes are tuples in rising order."""
+    """The placement of one shard. Sets of nodes are sorted tuples."""
 
     epoch: int = 0
     version: int = 0
@@ -48,11 +51,11 @@ class ShardRow:
     in_sync: tuple[NodeId, ...] = ()
     eligible: tuple[NodeId, ...] = ()
     incoming: NodeId = NOBODY
-    """Being brought up to date."""
+    """The target of a move, which is catching up."""
     outgoing: NodeId = NOBODY
     """Dropped when `incoming` is in sync."""
     successor: NodeId = NOBODY
-    """Follows the primary as soon as that says that it has stopped."""
+    """The target of a hand-over, promoted when the primary resigns."""
 
     @property
     def in_flight(self) -> bool:
@@ -61,7 +64,7 @@ class ShardRow:
 
     @property
     def planned(self) -> tuple[NodeId, ...]:
-        """Who holds the shard when the move under way is done."""
+        """The shard's holders after the current move completes."""
         if self.outgoing == NOBODY:
             return self.holders
         return tuple(node for node in self.holders if node != self.outgoing)
@@ -80,17 +83,14 @@ def _unless(gone: NodeId, successor: NodeId) -> NodeId:
 
 
 def placed(row: ShardRow, holders: Iterable[NodeId], primary: NodeId, epoch: int = 1) -> ShardRow:
-    """Place a shard that never had an entry: all who hold it know all that there is.
-
-    `epoch` as `first_epoch` says.
-    """
-    assert row.epoch == 0, "only a shard that never had a primary is empty for sure"
+    """Place an empty shard. All holders start in sync; `epoch` comes from `first_epoch`."""
+    assert row.epoch == 0, "a shard that has had a primary may not be empty"
     nodes = _sorted(holders)
     return ShardRow(epoch, row.version + 1, primary, nodes, nodes)
 
 
 def promoted(row: ShardRow, node: NodeId, min_in_sync: int) -> ShardRow:
-    """Make a node primary, at an epoch that was never granted."""
+    """Make a node primary in a new epoch."""
     in_sync = row.in_sync if node in row.in_sync else (node,)
     eligible: tuple[NodeId, ...] = ()
     if len(in_sync) < min_in_sync:
@@ -107,7 +107,7 @@ def promoted(row: ShardRow, node: NodeId, min_in_sync: int) -> ShardRow:
 
 
 def promoted_unclean(row: ShardRow, node: NodeId) -> ShardRow:
-    """Make a holder primary that may lack what was committed: others may no longer be it."""
+    """Promote a holder that may lack committed entries. Other nodes lose their eligibility."""
     return replace(
         row,
         epoch=row.epoch + 1,
@@ -120,15 +120,15 @@ def promoted_unclean(row: ShardRow, node: NodeId) -> ShardRow:
 
 
 def with_in_sync(row: ShardRow, in_sync: Iterable[NodeId], min_in_sync: int) -> ShardRow:
-    """Change who is in sync. Who leaves stays eligible if nothing can be committed without it.
+    """Replace the in-sync set. Removed members become eligible if it is below `min_in_sync`.
 
-    Everything committed so far was acknowledged by all who leave; below the minimum nothing more
-    is committed, so they go on to hold it all. A primary that is not in sync is none.
+    They hold every committed entry, and nothing more commits below the minimum. If the primary is
+    removed, the shard has no primary.
     """
     now = _sorted(in_sync)
     eligible: tuple[NodeId, ...] = ()
     if len(now) < min_in_sync:
-        # From `row`, as it was: who left while writes still went on is behind, and stays out.
+        # Nodes that dropped out earlier, while writes continued, are behind and not eligible.
         eligible = _sorted(node for node in (*row.eligible, *row.in_sync) if node not in now)
     return replace(
         row,
@@ -141,7 +141,7 @@ def with_in_sync(row: ShardRow, in_sync: Iterable[NodeId], min_in_sync: int) -> 
 
 
 def without_eligible(row: ShardRow, node: NodeId) -> ShardRow:
-    """Its log of this shard proved damaged: it may no longer be promoted."""
+    """Revoke a node's eligibility because its log of this shard is damaged."""
     return replace(
         row,
         version=row.version + 1,
@@ -151,7 +151,7 @@ def without_eligible(row: ShardRow, node: NodeId) -> ShardRow:
 
 
 def move_begun(row: ShardRow, incoming: NodeId, outgoing: NodeId) -> ShardRow:
-    """Add a node, which will take the place of `outgoing` (or of nobody)."""
+    """Add a holder that will replace `outgoing`, or add a copy if that is NOBODY."""
     return replace(
         row,
         version=row.version + 1,
@@ -162,7 +162,7 @@ def move_begun(row: ShardRow, incoming: NodeId, outgoing: NodeId) -> ShardRow:
 
 
 def dropped(row: ShardRow, node: NodeId) -> ShardRow:
-    """Take a node out of a row for good; this ends the move under way, if there is one."""
+    """Remove a holder and end any move in progress."""
     assert node != row.primary, "a primary hands over before it is dropped"
     return replace(
         row,
@@ -177,7 +177,7 @@ def dropped(row: ShardRow, node: NodeId) -> ShardRow:
 
 
 def move_ended(row: ShardRow) -> ShardRow:
-    """Forget the move under way: all who hold the shard go on to."""
+    """End the move in progress, keeping all holders."""
     return replace(row, version=row.version + 1, incoming=NOBODY, outgoing=NOBODY)
 
 
@@ -187,28 +187,29 @@ def handover_begun(row: ShardRow, successor: NodeId) -> ShardRow:
 
 
 def handover_cancelled(row: ShardRow) -> ShardRow:
-    """Let the primary go on. Its word that it stopped, if it comes later, has an old version."""
+    """Cancel a hand-over. The new row version invalidates a late resignation."""
     return replace(row, version=row.version + 1, successor=NOBODY)
 
 
 def row_fault(row: ShardRow, min_in_sync: int) -> str | None:
-    """Return what is wrong with a row, or None."""
+    """Describe the invariants that a row violates, or return None."""
     held = set(row.holders)
     faults = {
-        "sets of nodes are in rising order": any(
+        "sets of nodes are sorted": any(
             list(nodes) != sorted(set(nodes)) for nodes in (row.holders, row.in_sync, row.eligible)
         ),
         "the primary is in sync": row.primary != NOBODY and row.primary not in row.in_sync,
-        "who is in sync or eligible holds the shard": not held.issuperset(
+        "in-sync and eligible nodes are holders": not held.issuperset(
             (*row.in_sync, *row.eligible)
         ),
-        "nobody is in sync and eligible": bool(set(row.in_sync) & set(row.eligible)),
+        "no node is both in sync and eligible": bool(set(row.in_sync) & set(row.eligible)),
         "eligible only below the minimum": bool(row.eligible) and len(row.in_sync) >= min_in_sync,
-        "who comes and who goes holds the shard": not (held | {NOBODY}).issuperset(
+        "incoming and outgoing nodes are holders": not (held | {NOBODY}).issuperset(
             (row.incoming, row.outgoing)
         ),
-        "nobody goes unless another comes": row.outgoing != NOBODY and row.incoming == NOBODY,
-        "a successor has it all, and is not the primary": row.successor != NOBODY
+        "an outgoing node requires an incoming one": row.outgoing != NOBODY
+        and row.incoming == NOBODY,
+        "a successor is in sync or eligible, and is not the primary": row.successor != NOBODY
         and (
             row.successor not in (*row.in_sync, *row.eligible)
             or row.primary in (NOBODY, row.successor)

@@ -1,6 +1,7 @@
-"""The judgements that everything else rests on, each small enough to be wrong in one place.
+"""The controller's safety rules, and the building blocks of a decision. Pure.
 
-Pure. A planted bug overrides one of these, and the random walk has to find it.
+Each rule is a small method, so a mutant can override it to prove that the random walk detects the
+bug.
 """
 
 from __future__ import annotations
@@ -17,32 +18,32 @@ from ssgovern.model import NodeId, ShardId
 
 
 class Decision(NamedTuple):
-    """What to append, all or none, and one sentence that says what and why."""
+    """Records to append atomically, and a one-sentence summary for operators."""
 
     records: tuple[Record, ...] = ()
     sentence: str = ""
 
 
 class Rules:
-    """How the controller judges. Stateless."""
+    """The controller's stateless safety rules."""
 
     def must_fence(self, silence_ms: float, settings: ClusterSettings) -> bool:
         """Whether a node has been silent for too long."""
         return silence_ms >= settings.fence_after_ms
 
     def must_fence_gone(self, silence_ms: float) -> bool:
-        """Whether a node whose process is known to be gone has been silent for long enough.
+        """Whether a node whose process has exited has been silent for long enough to fence it.
 
-        Its lease has run out by then, should the process be there after all.
+        The wait outlasts its lease, in case the process is in fact still running.
         """
         return silence_ms >= limits.NODE_GONE_AFTER_MS
 
     def session_is_current(self, node: NodeRow | None, session: int) -> bool:
-        """Whether a node's request comes from the life that the cluster knows."""
+        """Whether a request comes from the node's current, unfenced session."""
         return node is not None and node.live and node.session == session
 
     def candidates(self, state: ClusterState, row: ShardRow) -> tuple[NodeId, ...]:
-        """Return who may become primary: the in-sync set, else who is eligible, else nobody."""
+        """Return the live nodes that may become primary: in-sync ones, else eligible ones."""
         in_sync = tuple(node for node in row.in_sync if state.is_live(node))
         return in_sync or tuple(node for node in row.eligible if state.is_live(node))
 
@@ -51,11 +52,11 @@ class Rules:
         return rows.promoted(row, node, min_in_sync)
 
     def with_in_sync(self, row: ShardRow, in_sync: Iterable[NodeId], min_in_sync: int) -> ShardRow:
-        """Return the row with another in-sync set, and who is eligible because of it."""
+        """Return the row with a new in-sync set and the resulting eligible set."""
         return rows.with_in_sync(row, in_sync, min_in_sync)
 
     def caught_up(self, row: ShardRow, node: NodeId) -> bool:
-        """Whether a node has all that is committed, so that another may go."""
+        """Whether a node has every committed entry, so that another copy may be dropped."""
         return node in row.in_sync
 
     def room(self, state: ClusterState) -> int:
@@ -63,12 +64,12 @@ class Rules:
         return state.settings.moves_max - sum(row.in_flight for row in state.rows)
 
     def balances(self, state: ClusterState) -> bool:
-        """Whether to move for balance's sake: not while a node is away and may be back soon."""
+        """Whether rebalancing is allowed. It pauses while a fenced node may still return."""
         return all(node.live or node.lost or node.leaving for node in state.nodes.values())
 
 
 class Draft:
-    """A state in which a decision is tried out while it is made, record by record."""
+    """A decision under construction, with a copy of the state that reflects its records."""
 
     def __init__(self, state: ClusterState) -> None:
         self.state = state.copy()
@@ -76,7 +77,7 @@ class Draft:
         self.clauses: list[str] = []
 
     def add(self, record: Record, clause: str | None = None) -> None:
-        """Decide one more record. The sentence says its reason, or a clause for several."""
+        """Add a record. The summary uses `clause` if given, else the record's reason."""
         self.state.replay(record)
         self.records.append(record)
         said = record.reason if clause is None else clause
@@ -84,13 +85,13 @@ class Draft:
             self.clauses.append(said)
 
     def change_rows(self, reason: str, changed: Iterable[tuple[ShardId, ShardRow]]) -> None:
-        """Decide new rows, if there are any."""
+        """Add a record for the changed rows, if there are any."""
         rows_changed = tuple(changed)
         if rows_changed:
             self.add(Record(reason, RowsChanged(), rows_changed))
 
     def decision(self) -> Decision:
-        """Return what was decided, as one sentence."""
+        """Return the records with their clauses joined into one sentence."""
         if not self.clauses:
             return Decision()
         sentence = "; ".join(self.clauses)
@@ -113,11 +114,10 @@ def counted(number: int, what: str) -> str:
 
 
 def add_promotions(draft: Draft, soft: SoftState, rules: Rules) -> None:
-    """Give a primary to each shard that has none, if anybody may be it.
+    """Promote a primary for each shard that lacks one, where possible.
 
-    In an in-sync set all hold what is committed, so any member would be correct; the highest log
-    position loses the least of what was not yet acknowledged. Among equals, who seems to be dead as
-    well would keep the shard waiting until it is fenced in its turn.
+    Any in-sync member is safe; the highest log position loses the fewest unacknowledged writes.
+    Ties avoid suspected nodes, which would block the shard until they are fenced too.
     """
     state = draft.state
     doubtful = soft.doubtful()
@@ -142,7 +142,7 @@ def add_promotions(draft: Draft, soft: SoftState, rules: Rules) -> None:
 
 
 def unavailable(state: ClusterState) -> list[ShardId]:
-    """Return the shards that had data and have no primary: nobody reads or writes them."""
+    """Return the placed shards that have no primary and so serve neither reads nor writes."""
     return [
         ShardId(shard)
         for shard, row in enumerate(state.rows)
@@ -151,7 +151,7 @@ def unavailable(state: ClusterState) -> list[ShardId]:
 
 
 def refusing_writes(state: ClusterState) -> list[ShardId]:
-    """Return the shards that are read and take no writes: too few copies are in sync."""
+    """Return the shards that are read-only because too few copies are in sync."""
     return [
         ShardId(shard)
         for shard, row in enumerate(state.rows)
@@ -160,7 +160,7 @@ def refusing_writes(state: ClusterState) -> list[ShardId]:
 
 
 def can_spare(state: ClusterState, node: NodeId) -> bool:
-    """Whether every shard that a node is in sync with is read and written without it."""
+    """Whether every shard for which a node is in sync stays writable without it."""
     minimum = max(1, state.settings.min_in_sync)
     return all(
         sum(map(state.is_live, row.in_sync)) > minimum for row in state.rows if node in row.in_sync
@@ -168,21 +168,21 @@ def can_spare(state: ClusterState, node: NodeId) -> bool:
 
 
 def misses(state: ClusterState, node: NodeId) -> bool:
-    """Whether a shard that cannot be read or written would be helped by a node's return."""
+    """Whether a node holds a shard that is unavailable or read-only."""
     helpless = (*unavailable(state), *refusing_writes(state))
     return any(node in state.rows[shard].holders for shard in helpless)
 
 
 def say_unavailable(state: ClusterState) -> str:
-    """Return which shards have no primary and whose return would help; empty if all have."""
+    """Describe the shards without a primary and the nodes they wait for; empty if none."""
     without = unavailable(state)
     if not without:
         return ""
-    # Usually the same few nodes for many shards: each is said once.
+    # Many shards usually wait for the same few nodes.
     waited_for = sorted({node for shard in without for node in state.rows[shard].eligible})
     hope = (
         f"waiting for {named(waited_for, 'node')}"
         if waited_for
-        else "and no copy of what was acknowledged is known"
+        else "and no copy is known to have every acknowledged write"
     )
     return f"{named(without, 'shard')} UNAVAILABLE, {hope}"

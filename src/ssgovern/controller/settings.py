@@ -1,11 +1,10 @@
-"""What holds for the whole cluster, and what must hold between its times. Pure.
+"""Validate and change cluster-wide settings. Pure.
 
-Why `fence_after_ms` has a least value. A controller grants leases of `NODE_LEASE_MS`, counted
-from when a heartbeat was sent, and only if a majority obeyed it not longer than
-`CONTROLLER_CONFIRMED_MS` before: no other candidate had been elected before that moment. The
-next controller hears everybody anew and fences nobody before `fence_after_ms` have passed since
-its election. So all leases of the old one are over, with a margin, when the new one fences for
-the first time, whatever became of the old one: cut off, paused, or slow.
+`fence_after_ms` has a minimum so that leases stay safe across a controller failover. A lease lasts
+`NODE_LEASE_MS` from when the heartbeat was sent. A controller grants it only if a majority
+confirmed its leadership within the last `CONTROLLER_CONFIRMED_MS`, so no successor was elected
+before that. The successor fences no node until `fence_after_ms` after its election. By then all old
+leases have expired with a margin, even if the old controller is partitioned, paused or slow.
 """
 
 from __future__ import annotations
@@ -47,7 +46,7 @@ def check_settings(settings: ClusterSettings) -> None:
         "nodes_initial": (settings.nodes_initial >= 1, "1 or more"),
         "fence_after_ms": (
             settings.fence_after_ms >= FENCE_AFTER_MS_MIN,
-            f"{FENCE_AFTER_MS_MIN} or more: leases have to be over by then",
+            f"{FENCE_AFTER_MS_MIN} or more, so that leases expire first",
         ),
         "lost_after_ms": (settings.lost_after_ms >= 0, "0 or more"),
         "handover_timeout_ms": (settings.handover_timeout_ms >= 1, "1 or more"),
@@ -65,10 +64,10 @@ def check_settings(settings: ClusterSettings) -> None:
 
 
 def add_newly_known(draft: Draft, soft: SoftState) -> None:
-    """Use a newer format, or a capability, once every node has said that it understands it.
+    """Enable a newer format or a capability once every node has reported support for it.
 
-    A node that is away may come back as the old version it was; one that was given up is refused
-    if it does.
+    Fenced nodes count, because they may return with their old version. Lost nodes do not, and are
+    rejected if they return without support.
     """
     settings = draft.state.settings
     known = [soft.known_by(node.id) for node in draft.state.nodes.values() if not node.lost]
@@ -88,9 +87,9 @@ def decide_settings(state: ClusterState, settings: ClusterSettings) -> Decision:
     """Change the settings. Raises InvalidArgumentError for values that cannot work."""
     check_settings(settings)
     if settings == state.settings:
-        return Decision((), "The settings are what they were.")
-    # Below the old minimum nothing was committed, above the new one it may be from now on:
-    # who is not in sync then no longer holds it all.
+        return Decision((), "The settings are unchanged.")
+    # Shards that meet the new minimum resume committing, so their eligible nodes fall behind and
+    # must lose their eligibility.
     changed = tuple(
         (ShardId(shard), with_in_sync(row, row.in_sync, settings.min_in_sync))
         for shard, row in enumerate(state.rows)

@@ -1,8 +1,7 @@
-"""What a controller knows and nobody wrote down: heartbeats, log positions, timers.
+"""The controller's soft state: heartbeats, log positions and timers.
 
-Soft state: it is in no log and is lost at a change of controller. Each piece therefore errs to
-the safe side when it is missing: a node not heard yet has its full time, a position not told
-yet is the lowest, a timer starts again.
+It is not logged and is lost on failover, so every default is safe: a node gets a full heartbeat
+timeout, an unreported position counts as the lowest, and timers restart.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ DOUBTFUL_AFTER_MS: Final = 3 * limits.NODE_HEARTBEAT_MS
 
 
 class SoftState:
-    """Owned by one controller, from its election to its end. Times are the loop's, in ms."""
+    """Owned by one controller for one term. Times are event loop times in ms."""
 
     __slots__ = (
         "_away_since",
@@ -49,30 +48,30 @@ class SoftState:
     def hear(
         self, node: NodeId, now_ms: float, positions: Mapping[ShardId, LogPosition] | None = None
     ) -> None:
-        """Note a heartbeat, and the end of those logs that changed since the last one."""
+        """Record a heartbeat and the log tails that changed since the previous one."""
         self._heard[node] = now_ms
         self._gone.pop(node, None)
         if positions:
             self._positions.setdefault(node, {}).update(positions)
 
     def suspend(self, ms: float) -> None:
-        """Count a time in which this controller could hear nobody as no silence of anybody."""
+        """Extend all node timers by the duration of a controller stall."""
         for times in (self._heard, self._away_since):
             for node in times:
                 times[node] += ms
 
     def note_session(self, node: NodeId, session: int, now_ms: float) -> None:
-        """Note what a node was granted: with a new session it tells its positions anew."""
+        """Record a granted session. A new session discards the node's earlier reports."""
         if self._sessions.get(node) != session:
             self._sessions[node] = session
             self._positions.pop(node, None)
-            # It may be another version now.
+            # The node may have restarted with a different version.
             self._known.pop(node, None)
             self.attempts.copy_done(node)
             self.hear(node, now_ms)
 
     def note_gone(self, node: NodeId, *, gone: bool) -> None:
-        """Note whether a node's process is known to be gone. Hearing it proves the contrary."""
+        """Record whether a node's process is known to have exited. A heartbeat clears this."""
         if gone:
             self._gone[node] = None
         else:
@@ -83,37 +82,34 @@ class SoftState:
         return node in self._gone
 
     def note_full(self, node: NodeId, *, full: bool) -> None:
-        """Note whether a node's disk has no space."""
+        """Record whether a node's disk is full."""
         if full:
             self._full[node] = None
         else:
             self._full.pop(node, None)
 
     def note_known(self, node: NodeId, newest: int, capabilities: Sequence[str] = ()) -> None:
-        """Note the newest format and the capabilities that a node understands."""
+        """Record the newest format and the capabilities that a node supports."""
         self._known[node] = newest, frozenset(capabilities)
 
     def known_by(self, node: NodeId) -> tuple[int, frozenset[str]]:
-        """Return the newest format and the capabilities that a node understands.
-
-        0 and none: it has not said so.
-        """
+        """Return a node's newest format and its capabilities; 0 and none if not reported."""
         return self._known.get(node, (0, frozenset()))
 
     def is_full(self, node: NodeId) -> bool:
-        """Whether a node's disk has no space, as it said last."""
+        """Whether a node last reported a full disk."""
         return node in self._full
 
     def note_fenced(self, node: NodeId, now_ms: float) -> None:
-        """Start the time after which a node is given up."""
+        """Start the timer after which a fenced node is marked lost."""
         self._away_since[node] = now_ms
 
     def silence_ms(self, node: NodeId, now_ms: float) -> float:
-        """Return how long a node has not been heard."""
+        """Return the time since a node's last heartbeat."""
         return now_ms - self._heard.setdefault(node, now_ms)
 
     def doubtful(self) -> frozenset[NodeId]:
-        """Return the nodes that may be dead though not fenced yet: others were heard since."""
+        """Return suspected nodes: exited, or silent while other nodes sent heartbeats."""
         latest = max(self._heard.values(), default=0.0)
         return frozenset(
             node
@@ -122,15 +118,15 @@ class SoftState:
         )
 
     def away_ms(self, node: NodeId, now_ms: float) -> float:
-        """Return for how long a node's last session has been fenced."""
+        """Return the time since a node was fenced."""
         return now_ms - self._away_since.setdefault(node, now_ms)
 
     def position(self, node: NodeId, shard: ShardId) -> LogPosition:
-        """Return the last position told of a log."""
+        """Return the last log position that a node reported for a shard."""
         return self._positions.get(node, {}).get(shard, ORIGIN)
 
     def prune(self, state: ClusterState) -> None:
-        """Forget what belongs to nodes, copies and hand-overs that are no more."""
+        """Drop the state of removed nodes and of finished copies and hand-overs."""
         tables = (self._heard, self._away_since, self._positions, self._sessions, self._gone)
         for table in (*tables, self._full, self._known):
             for node in [node for node in table if node not in state.nodes]:

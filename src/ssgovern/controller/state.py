@@ -1,9 +1,9 @@
-"""The metadata of a cluster: what replaying its log makes, on every node alike.
+"""Cluster metadata: the state that every node derives by replaying the metadata log.
 
-`replay` decides nothing and cannot fail: a record says in full what is afterwards. Liveness,
-log positions and timers are not here; they are soft (`soft`).
+`replay` makes no decisions and cannot fail, because each record contains its full result.
+Heartbeats, log positions and timers are in `soft`.
 
-Invariants (`validate`): the rows' own (`rows`), and nobody is in sync whose session is fenced.
+Invariants (`validate`): those in `rows`, and no fenced node is in an in-sync set.
 """
 
 from __future__ import annotations
@@ -15,15 +15,16 @@ from ssgovern.controller.rows import ShardRow, row_fault
 from ssgovern.model import NodeId, ShardAssignment, ShardId, ShardMap
 
 FORMAT_VERSION = 1
-"""What a cluster begins with: every version since the first understands it."""
+"""The format of a new cluster, supported by every release."""
 FORMAT_VERSION_MAX = 2
-"""The newest that this version understands. 2: entries of shards have rules (`Record.rules`), and
-nodes of the first version are not taken for nodes any more (`ClusterSettings.accepts_older`)."""
+"""The newest supported format. Format 2 adds `Record.rules` to shard entries and disables the first
+release's node authentication (`ClusterSettings.accepts_older`).
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterSettings:
-    """What holds for the whole cluster."""
+    """Cluster-wide settings."""
 
     format_version: int = FORMAT_VERSION
     copies: int = 3
@@ -34,22 +35,22 @@ class ClusterSettings:
     lost_after_ms: int = 60_000
     handover_timeout_ms: int = 5_000
     capabilities: tuple[str, ...] = ()
-    """Those whose entries every node can apply, so that they may be written."""
+    """Capabilities that every node supports; only their entries may be written."""
 
     @property
     def rules(self) -> int:
-        """By which rules the entries of shards are applied, see `Record.rules`."""
+        """The version of the rules for applying shard entries; see `Record.rules`."""
         return self.format_version - FORMAT_VERSION
 
     @property
     def accepts_older(self) -> bool:
-        """Whether nodes may prove themselves as the first version did."""
+        """Whether nodes may authenticate with the first release's handshake."""
         return self.format_version < 2
 
 
 @dataclass(frozen=True, slots=True)
 class NodeRow:
-    """A node as the cluster knows it. Not live: its last session is fenced."""
+    """A node's metadata. `live` is false when its latest session is fenced."""
 
     id: NodeId
     name: str
@@ -66,12 +67,12 @@ class NodeRow:
 
     @property
     def takes_shards(self) -> bool:
-        """It is there to stay: shards may be moved to it."""
+        """Whether shards may be moved to this node."""
         return self.live and not self.leaving
 
     @property
     def stays(self) -> bool:
-        """Its copies count: it is here, or may be back soon."""
+        """Whether this node's copies count: it is neither leaving nor lost."""
         return not self.leaving and not self.lost
 
 
@@ -112,7 +113,7 @@ class NodeRemoved:
 
 @dataclass(frozen=True, slots=True)
 class RowsChanged:
-    """Nothing but rows."""
+    """A record that changes only shard rows."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +135,7 @@ Change = (
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One entry of the metadata log: a change, the rows it makes, and why."""
+    """A metadata record: a change, the resulting shard rows, and the reason."""
 
     reason: str
     change: Change
@@ -142,7 +143,7 @@ class Record:
 
 
 class ClusterState:
-    """All that the metadata log says. Only `replay` changes it."""
+    """The replayed state of the metadata log. Only `replay` changes it."""
 
     __slots__ = (
         "access",
@@ -164,14 +165,14 @@ class ClusterState:
         self.rows: list[ShardRow] = [ShardRow()] * shards
         self.map_version = 0
         self.nodes_version = 0
-        """Rises with every change of nodes and settings; in no record, not the same everywhere."""
+        """A local, unreplicated counter of changes to nodes and settings."""
 
     def __repr__(self) -> str:
         live = sum(node.live for node in self.nodes.values())
         return f"<ClusterState map={self.map_version} nodes={live}/{len(self.nodes)}>"
 
     def replay(self, record: Record) -> None:
-        """Apply an entry of the log. Decides nothing, never fails."""
+        """Apply a record. Makes no decisions and never fails."""
         change = record.change
         match change:
             case Founded():
@@ -203,7 +204,7 @@ class ClusterState:
             self.map_version += 1
 
     def copy(self) -> ClusterState:
-        """Return a state of its own, for trying out what a record leads to."""
+        """Return an independent copy for speculative replay."""
         other = ClusterState(0)
         other.cluster_id = self.cluster_id
         other.settings = self.settings

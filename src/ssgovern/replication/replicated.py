@@ -182,7 +182,7 @@ class ReplicatedPrimary(PrimaryLog):
             return ShardMovedError(f"shard {self.shard} has moved: {self.deposed}")
         if now_ms >= self.lease_until_ms:
             return ShardUnavailableError(
-                f"the lease of the primary of shard {self.shard} was not renewed by the "
+                f"the primary of shard {self.shard} has not heard from the "
                 "controller in time",
                 shard=self.shard,
             )

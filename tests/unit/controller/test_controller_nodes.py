@@ -229,7 +229,7 @@ def test_a_damaged_log_is_not_eligible(make_cluster: MakeCluster) -> None:
     asked = replace(registration(cluster, ONE), damaged=(ShardId(2), ShardId(77)))
     cluster.commit(cluster.controller.decide_registration(asked, cluster.now_ms))
     assert [row.primary for row in cluster.state.rows] == [1, 1, 0, 1]
-    assert "no copy of what was acknowledged is known" in cluster.look().sentence
+    assert "no copy is known to have every acknowledged write" in cluster.look().sentence
 
 
 def test_a_newer_format_is_used_when_every_node_knows_it(make_cluster: MakeCluster) -> None:

@@ -206,7 +206,7 @@ def test_in_sync_is_compare_and_set(make_cluster: MakeCluster) -> None:
     cluster = sole_shard(make_cluster)
     old = cluster.state.rows[0].version
     cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1})))
-    with pytest.raises(FencedError, match="read on and ask again"):
+    with pytest.raises(FencedError, match="refresh metadata and retry"):
         cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1, C: 1}, version=old))
     decision = cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1, C: 1}))
     assert decision.sentence == "Node 3 caught up in shard 0, says its primary 1."
@@ -244,7 +244,7 @@ def test_a_hand_over_that_nobody_answers_is_taken_back(make_cluster: MakeCluster
     cluster.look()
     assert cluster.state.rows[0].successor == B
     cluster.wait(1)
-    assert "took back the hand-over" in cluster.look().sentence.lower()
+    assert "cancelled the hand-over" in cluster.look().sentence.lower()
     with pytest.raises(FencedError):
         cluster.controller.decide_resigned(late)
     assert cluster.state.rows[0].primary == A

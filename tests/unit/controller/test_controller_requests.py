@@ -160,7 +160,7 @@ def test_a_candidate_is_not_removed_before_it_votes_no_more(make_cluster: MakeCl
     ("voters", "nodes", "advice"),
     [
         ((1, 2, 3), 3, "candidates add NODE`, once another node has joined."),
-        ((1, 2, 3), 5, "no more than 1 would: `ss-govern cluster candidates add 4`."),
+        ((1, 2, 3), 5, "no more failures than 1: `ss-govern cluster candidates add 4`."),
         ((1, 2, 3, 4), 5, ""),
         ((1, 2), 3, ""),
         ((3,), 4, ""),

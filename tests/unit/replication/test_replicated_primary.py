@@ -478,7 +478,7 @@ def test_what_was_sent_cannot_be_withdrawn(make: Make) -> None:
     put(primary)
     primary.replicate()
     assert [p.revision for p in primary.on_append_failed(ME)] == [11, 12]
-    assert primary.deposed == "its disk refused entries that replicas may have"
+    assert primary.deposed == "it failed to write entries that replicas may have"
 
 
 def test_a_claim_of_more_than_was_sent_is_not_heard(make: Make) -> None:
