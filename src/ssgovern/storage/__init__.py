@@ -1,6 +1,6 @@
-"""Formats and rules of what a node keeps on disk: the write-ahead log and the snapshots.
+"""A node's on-disk formats and durability rules: the write-ahead log and snapshots.
 
-Pure but for `async` functions that await a `ssgovern.runtime.Disk` and nothing else.
+The only I/O goes through `ssgovern.runtime.Disk`.
 """
 
 from ssgovern.storage.envelope import IDENTITY_BYTES

@@ -1,24 +1,23 @@
-"""A backup: the states of many shards in one file, and what has to be known of them.
+"""The backup file format: the states of many shards and a manifest.
 
-Knows how a backup is framed and how its end proves that it is whole; refuses to know what chunks
-mean and where they come from. It belongs to no node: whoever has the file can read it, so the
-disk it is written to has to keep it from others.
+Chunks are opaque. A backup is neither encrypted nor tied to a node, so access to the file must be
+restricted.
 
-    header    envelope of: 16s id of the backup
+    header    envelope of: 16s backup id
     piece     u32 crc of the rest | u32 length | u8 kind | body; kinds:
-                1 a shard begins: u16 shard | u32 epoch | u64 revision
+                1 start of a shard: u16 shard | u32 epoch | u64 revision
                 2 a chunk of its state
                 3 the manifest, JSON; the last piece
-                4 users, tokens and roles; the first piece, if it is there (not in format 1)
-    trailer   u64 where the manifest begins | u32 crc
+                4 users, tokens and roles; the first piece if present (not in format 1)
+    trailer   u64 offset of the manifest | u32 crc
 
 Invariants:
-- A file under its final name is whole and durable, and was never there before: it is written
-  under a temporary name, synced, renamed.
-- CRCs start from the header's CRC plus the offset: a piece of another backup, or in another
-  place, is not valid. The manifest says of each shard how many bytes and chunks it has, and
-  their SHA-256; without manifest and trailer a file is no backup.
-- Memory is bounded by the largest piece, whatever the size of the backup.
+- A file under its final name is complete and durable: it is written under a temporary name, synced
+  and renamed. An existing file is never replaced.
+- CRCs are seeded with the header's CRC plus the offset, so a piece from another backup or offset is
+  invalid. The manifest lists each shard's size, chunk count and SHA-256. A file without manifest
+  and trailer is rejected.
+- Memory use is bounded by the largest piece.
 """
 
 from __future__ import annotations
@@ -75,13 +74,13 @@ _LEFTOVER: Final = re.compile(r".+\.([0-9a-f]{32})" + re.escape(TEMPORARY_SUFFIX
 
 
 async def remove_leftovers(disk: Disk, is_being_written: Callable[[str], bool]) -> None:
-    """Remove what killed backups left, of whatever name; what cannot be removed stays.
+    """Remove the temporary files of all interrupted backups, on a best-effort basis.
 
-    `is_being_written` has to tell of every file that has a header.
+    `is_being_written` must be accurate for every file that has a header.
     """
     for name in disk.names():
         match = _LEFTOVER.fullmatch(name)
-        # Directories of backups are anybody's: a name alone proves nothing.
+        # The directory may hold unrelated files, so check the header as well as the name.
         if match is None or not _begins_backup(disk, name, bytes.fromhex(match[1])):
             continue
         if not is_being_written(name):
@@ -101,7 +100,7 @@ def _begins_backup(disk: Disk, name: str, backup_id: bytes) -> bool:
 
 
 class ShardSaved(NamedTuple):
-    """What the manifest says of a shard."""
+    """The manifest entry of a shard."""
 
     shard: int
     position: LogPosition
@@ -112,7 +111,7 @@ class ShardSaved(NamedTuple):
 
 
 class AccessSaved(NamedTuple):
-    """What the manifest says of users, tokens and roles."""
+    """The manifest entry of the users, tokens and roles."""
 
     users: int
     tokens: int
@@ -121,7 +120,7 @@ class AccessSaved(NamedTuple):
     sha256: str
 
     def document(self) -> dict[str, object]:
-        """Return it as it stands in the file."""
+        """Return the JSON form stored in the file."""
         return {
             "users": self.users,
             "tokens": self.tokens,
@@ -133,22 +132,22 @@ class AccessSaved(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """What a backup says of itself."""
+    """A backup's metadata and table of contents."""
 
     backup_id: bytes
     taken_at_ms: int
     cluster_id: bytes
     source: str
-    """For people: where it was taken, and what that means."""
+    """A human-readable description of where the backup was taken."""
     program: str
     shards: tuple[ShardSaved, ...] = ()
     epoch_max: int = 0
-    """No epoch that the source knew of is higher."""
+    """The highest epoch known to the source."""
     cluster: Mapping[str, object] = field(default_factory=dict)
-    """Nodes and settings of the cluster it was taken of, for people; empty of a single node."""
+    """The source cluster's nodes and settings, for display only; may be empty."""
     access: AccessSaved | None = None
     access_missing: str = ""
-    """Why it has no users, tokens and roles; empty of what was written in format 1."""
+    """Why users, tokens and roles are missing. Always empty in format 1."""
 
     @property
     def instances(self) -> int:
@@ -159,7 +158,7 @@ class Manifest:
         return sum(saved.size_bytes for saved in self.shards)
 
     def document(self) -> dict[str, object]:
-        """Return it as it stands in the file."""
+        """Return the JSON form stored in the file."""
         return {
             "format": FORMAT_VERSION,
             "backup_id": self.backup_id.hex(),
@@ -187,7 +186,7 @@ class Manifest:
 
 
 class _Tally:
-    """Counts a shard's chunks as they pass."""
+    """The running count, size and hash of a shard's chunks."""
 
     def __init__(self, shard: int, position: LogPosition) -> None:
         self.shard = shard
@@ -214,13 +213,13 @@ class _Tally:
 
 
 class BackupWriter:
-    """Writes one backup, a shard after the other. `begin` first, `finish` or `give_up` last."""
+    """Writes one backup, shard by shard. Call `begin` first and `finish` or `give_up` last."""
 
     def __init__(self, disk: Disk, name: str, backup_id: bytes) -> None:
         assert len(backup_id) == IDENTITY_BYTES, f"an id has {IDENTITY_BYTES} bytes"
         self._disk = disk
         self._name = name
-        # Others may write backups there at the same time, even under this name.
+        # The id keeps concurrent backups with the same name apart.
         self._temporary = f"{name}.{backup_id.hex()}{TEMPORARY_SUFFIX}"
         self.backup_id = backup_id
         self._salt = 0
@@ -232,7 +231,7 @@ class BackupWriter:
         self.access: AccessSaved | None = None
 
     async def begin(self) -> None:
-        """Begin the file. Raises ConfigError if there is one of that name already."""
+        """Create the temporary file. Raises ConfigError if the final name already exists."""
         self._refuse_to_replace()
         header = encode_envelope(_MAGIC, FORMAT_VERSION, _HEADER.pack(self.backup_id))
         self._salt = header_crc(header)
@@ -243,52 +242,52 @@ class BackupWriter:
         await self._write(header)
 
     async def add_access(self, encoded: bytes, *, users: int, tokens: int, roles: int) -> None:
-        """Add who may do what, before the first shard."""
-        assert self._offset == _HEADER_BYTES, "it comes first, and once"
+        """Add users, tokens and roles. Must precede the first shard."""
+        assert self._offset == _HEADER_BYTES, "access data must be the first piece"
         digest = hashlib.sha256(encoded).hexdigest()
         self.access = AccessSaved(users, tokens, roles, len(encoded), digest)
         await self._piece(_ACCESS, encoded)
 
     async def begin_shard(self, shard: int, position: LogPosition) -> None:
         """Begin the state of a shard. Its chunks follow."""
-        assert self._tally is None, "one shard after the other"
+        assert self._tally is None, "the previous shard is unfinished"
         self._tally = _Tally(shard, position)
         self._shard_at = self._offset
         await self._piece(_BEGIN, _SHARD.pack(shard, *position))
 
     async def add(self, chunk: bytes) -> None:
         """Add a chunk of the state."""
-        assert self._tally is not None, "a chunk of no shard"
+        assert self._tally is not None, "no shard was begun"
         self._tally.add(chunk)
         await self._piece(_CHUNK, chunk)
 
     async def drop_shard(self) -> None:
-        """Take back what was written of a shard that is not whole; nothing if there is none."""
+        """Discard the unfinished shard, if there is one."""
         if self._tally is None:
             return
         self._tally = None
         try:
             await self._disk.truncate(self._temporary, self._shard_at)
         except OSError as error:
-            raise storage_failed(f"cutting {self._temporary}", error) from error
+            raise storage_failed(f"truncating {self._temporary}", error) from error
         self._offset = self._shard_at
 
     @property
     def size_bytes(self) -> int:
-        """What was written so far."""
+        """The number of bytes written so far."""
         return self._offset
 
     def end_shard(self, instances: int) -> ShardSaved:
-        """End the state of a shard, which is complete."""
-        assert self._tally is not None, "a shard ends that did not begin"
+        """Mark the current shard as complete."""
+        assert self._tally is not None, "no shard was begun"
         saved = self._tally.saved(instances)
         self._tally = None
         self.saved.append(saved)
         return saved
 
     async def finish(self, manifest: Manifest) -> int:
-        """Add the manifest and give the file its name; return its size. Durable on return."""
-        assert self._tally is None, "a shard is not whole"
+        """Write the manifest, sync and rename the file, and return its size."""
+        assert self._tally is None, "the last shard is unfinished"
         at = self._offset
         document = json.dumps(manifest.document(), indent=1, ensure_ascii=True)
         await self._piece(_MANIFEST, document.encode())
@@ -305,7 +304,7 @@ class BackupWriter:
         return self._offset
 
     async def give_up(self) -> None:
-        """Remove what was written so far."""
+        """Abort the backup and remove its temporary file."""
         try:
             await remove_if_there(self._disk, self._temporary)
         except OSError as error:
@@ -314,8 +313,8 @@ class BackupWriter:
     async def _piece(self, kind: int, body: bytes) -> None:
         if len(body) > limits.BACKUP_PIECE_BYTES_MAX:
             raise ConfigError(
-                f"a piece of {len(body)} bytes does not fit into a backup, "
-                f"{limits.BACKUP_PIECE_BYTES_MAX} do"
+                f"a backup piece of {len(body)} bytes exceeds the limit of "
+                f"{limits.BACKUP_PIECE_BYTES_MAX}"
             )
         head = _PIECE_AFTER_CRC.pack(len(body), kind)
         crc = zlib.crc32(body, zlib.crc32(head, self._salt + self._offset))
@@ -332,14 +331,14 @@ class BackupWriter:
 
     def _refuse_to_replace(self) -> None:
         if self._name in self._disk.names():
-            raise ConfigError(f"{self._name} is there already: a backup replaces nothing")
+            raise ConfigError(f"{self._name} already exists: a backup never overwrites a file")
 
 
 class Backup:
-    """A backup that was found. Its end is checked, its shards are when they are read."""
+    """Reads a backup. The manifest is verified on opening, and shards as they are read."""
 
     def __init__(self, disk: Disk, name: str) -> None:
-        """Raises CorruptionError if it is no backup, or not whole; ConfigError if it is newer."""
+        """Raises CorruptionError for an invalid file, ConfigError for a newer format."""
         self._disk = disk
         self._name = name
         self.size_bytes = disk.size(name)
@@ -359,10 +358,7 @@ class Backup:
         self.manifest = self._read_manifest()
 
     def access(self) -> bytes | None:
-        """Return who may do what, as it was added; None if it is not there.
-
-        Raises CorruptionError.
-        """
+        """Return the encoded users, tokens and roles, if present. Raises CorruptionError."""
         saved = self.manifest.access
         if saved is None:
             return None
@@ -371,15 +367,14 @@ class Backup:
             raise self._corruption(_HEADER_BYTES, "users, tokens and roles are missing")
         if (len(encoded), hashlib.sha256(encoded).hexdigest()) != (saved.size_bytes, saved.sha256):
             raise self._corruption(
-                _HEADER_BYTES, "not the users, tokens and roles that the manifest names"
+                _HEADER_BYTES, "users, tokens and roles do not match the manifest"
             )
         return encoded
 
     def shards(self) -> Iterator[tuple[ShardSaved, Iterator[bytes]]]:
-        """Yield each shard with its chunks, which have to be taken before the next shard.
+        """Yield each shard with its chunks, which must be consumed before the next shard.
 
-        A shard counts only when its last chunk was taken: then it is checked against the
-        manifest. Raises CorruptionError.
+        A shard is verified against the manifest only at its last chunk. Raises CorruptionError.
         """
         offset = _HEADER_BYTES
         if self.manifest.access is not None:
@@ -390,11 +385,11 @@ class Backup:
                 raise self._corruption(offset, "a shard is missing", saved.shard)
             shard, epoch, revision = _SHARD.unpack(body)
             if (shard, LogPosition(epoch, revision)) != (saved.shard, saved.position):
-                raise self._corruption(offset, "not the shard that the manifest names", shard)
+                raise self._corruption(offset, "shard does not match the manifest", shard)
             offset += _PIECE.size + len(body)
             cursor = _Cursor(offset)
             yield saved, self._chunks(saved, cursor)
-            assert cursor.done, "the chunks of a shard are taken before the next shard"
+            assert cursor.done, "the previous shard's chunks were not consumed"
             offset = cursor.offset
         if offset != self._manifest_at:
             raise self._corruption(offset, "there is more than the manifest names")
@@ -417,7 +412,7 @@ class Backup:
             cursor.done = tally.chunks == saved.chunks
             if cursor.done and tally.saved(saved.instances) != saved:
                 raise self._corruption(
-                    cursor.offset, "not the content that the manifest names", saved.shard
+                    cursor.offset, "content does not match the manifest", saved.shard
                 )
             yield chunk
 
@@ -464,7 +459,7 @@ class Backup:
 
 
 class _Cursor:
-    """Where the reader of a shard's chunks is."""
+    """The read position within a shard's chunks."""
 
     __slots__ = ("done", "offset")
 
@@ -491,7 +486,7 @@ def _manifest_of(fields: dict[str, object]) -> Manifest:
         if saved.shard >= SHARDS or not saved.chunks or (found and saved.shard <= found[-1].shard):
             raise ValueError(f"shard {saved.shard} is out of order")
         if saved.position.epoch > limits.EPOCH_MAX or saved.position.revision > limits.REVISION_MAX:
-            raise ValueError(f"a position of shard {saved.shard} that cannot be")
+            raise ValueError(f"the position of shard {saved.shard} is out of range")
         found.append(saved)
     return Manifest(
         bytes.fromhex(str(fields["backup_id"])),
@@ -511,7 +506,7 @@ def _access_of(line: object) -> AccessSaved | None:
     if line is None:
         return None
     if not isinstance(line, dict):
-        raise TypeError("not what is said of users, tokens and roles")
+        raise TypeError("invalid entry for users, tokens and roles")
     return AccessSaved(
         _number(line, "users"),
         _number(line, "tokens"),
@@ -524,5 +519,5 @@ def _access_of(line: object) -> AccessSaved | None:
 def _number(fields: Mapping[str, object], name: str) -> int:
     value = fields[name]
     if type(value) is not int or value < 0:
-        raise ValueError(f"{name} is not a number from 0")
+        raise ValueError(f"{name} is not a non-negative integer")
     return value

@@ -1,9 +1,9 @@
-"""How every file of a data directory begins, in every format version.
+"""The header shared by all files of a data directory, in every format version.
 
     8s magic | u32 format version | u32 crc of these 12 bytes | fields | u32 crc of all before
 
-Invariant: the first 16 bytes keep their meaning for ever, so that an older program says "newer
-format" where it would otherwise say "damaged". Knows nothing of the fields.
+Invariant: the layout of the first 16 bytes never changes, so an older release reports "newer
+format" instead of "damaged". The fields are opaque here.
 """
 
 from __future__ import annotations
@@ -41,9 +41,10 @@ def decode_envelope(
     shard: int | None,
     oldest: int | None = None,
 ) -> bytes:
-    """Return the fields. `name` and `shard` are for errors. Raises CorruptionError, ConfigError.
+    """Validate a header and return its fields. Raises CorruptionError, ConfigError.
 
-    `oldest`: the first version that is read as well; None: no older one.
+    `name` and `shard` appear in errors. `oldest` is the lowest accepted format version and defaults
+    to `version`.
     """
     end = _FIELDS_OFFSET + fields_bytes
     prefix = encoded[: _PREFIX.size]
@@ -72,7 +73,7 @@ def header_crc(encoded: bytes) -> int:
 
 
 def check_identity(found: bytes, expected: bytes, *, name: str) -> None:
-    """Refuse a file of another node. Raises ConfigError."""
+    """Raise ConfigError if a file was written by another node."""
     if found != expected:
         raise ConfigError(
             f"{name} was written by node {found.hex()}, this is node {expected.hex()}: "

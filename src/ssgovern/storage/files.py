@@ -1,11 +1,9 @@
-"""Creating and removing files so that a crash leaves the old state or the new, never neither.
-
-Knows the steps and their order, not what is in a file.
+"""Atomic file creation and removal: a crash leaves either the old state or the new.
 
 Invariants:
-- A file under its final name is whole: it was written under a temporary name, synced, renamed.
-- When `create_durably` returned, a power cut no longer takes the file or its name away.
-- A failed sync is never tried again (fsyncgate): it becomes `StorageFailedError`.
+- A file under its final name is complete: it was written under a temporary name, synced, renamed.
+- After `create_durably` returns, the file and its directory entry survive a power cut.
+- A failed sync is never retried (fsyncgate); it raises `StorageFailedError`.
 """
 
 from __future__ import annotations
@@ -21,7 +19,7 @@ TEMPORARY_SUFFIX: Final = ".tmp"
 
 
 def is_disk_full(error: OSError) -> bool:
-    """Tell a refused write, after which all is as it was, from a loss of bytes."""
+    """Whether a write failed only for lack of space, so that no earlier data was lost."""
     return error.errno in (errno.ENOSPC, errno.EDQUOT) and not isinstance(error, SyncError)
 
 
@@ -31,11 +29,10 @@ def storage_failed(what: str, error: OSError) -> StorageFailedError:
 
 
 async def pin_names(disk: Disk) -> None:
-    """Make the names we see durable. The first step of every recovery.
+    """Sync the directory. This is the first step of every recovery.
 
-    A process killed between a rename and its directory sync leaves names that are only in the
-    page cache. Acting on them (removing what they replace) before they are durable would lose
-    both the old and the new at the next power cut.
+    A process killed between a rename and the directory sync leaves the new name only in the page
+    cache. If recovery then removed the file that it supersedes, a power cut could lose both.
     """
     try:
         await disk.sync_directory()
@@ -44,9 +41,9 @@ async def pin_names(disk: Disk) -> None:
 
 
 async def create_durably(disk: Disk, name: str, chunks: Iterable[bytes]) -> int:
-    """Create (or replace) `name` with `chunks`, durable on return. Return its size in bytes.
+    """Durably create or replace `name` with `chunks`. Return its size in bytes.
 
-    Raises DiskFullError: nothing was changed. Raises StorageFailedError: unknown what was.
+    Raises DiskFullError (nothing changed) or StorageFailedError (state unknown).
     """
     temporary = name + TEMPORARY_SUFFIX
     size = 0

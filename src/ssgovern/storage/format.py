@@ -1,20 +1,18 @@
-"""Bytes of a WAL segment: its header, and the records that follow.
+"""The byte format of a WAL segment: a header followed by records. Pure; bodies are opaque.
 
-Pure: bytes in, values out. Knows nothing of files, of durability or of what a body means.
-
-A log sequence number (LSN) counts the bytes of all records since the log began; headers are not
-counted, so that a record keeps its LSN, and therefore its very bytes, when it is copied into
-another segment. All integers are big-endian.
+A log sequence number (LSN) is a byte offset into the stream of all records. Segment headers are not
+counted, so a record keeps its LSN and its exact bytes when copied to another segment. All integers
+are big-endian.
 
     segment header   envelope of: 16s node identity | u64 sequence | u64 base LSN | u64 synced LSN
     record           u32 crc of the rest | u32 body length | u64 synced LSN | u8 kind
                      u16 shard | u32 epoch | u64 revision | body
 
 Invariants:
-- A record's CRC starts from a salt (from the node's identity) plus the record's LSN: a record
-  copied from another node, left over from another place, or forged inside a body is not valid.
-- `synced LSN` says how many bytes of the log were known durable when these bytes were written.
-  It is what turns a damaged record into a proven loss.
+- A record's CRC is seeded with a per-node salt plus the record's LSN, so a record from another node
+  or offset, or one embedded in a body, is invalid.
+- `synced LSN` is how much of the log was durable when the record was written. Recovery uses it to
+  distinguish lost data from a torn tail.
 """
 
 from __future__ import annotations
@@ -39,11 +37,11 @@ FORMAT_VERSION: Final = 1
 ENTRY: Final = 1
 """An entry of a shard's log."""
 EPOCH: Final = 2
-"""A promise to refuse older epochs of the shard. Its body is empty."""
+"""A promise to reject older epochs of the shard. No body."""
 MARK: Final = 3
-"""Only proves, by its synced LSN, that what came before was durable. Belongs to no shard."""
+"""Carries only a synced LSN, to prove that earlier records were durable. Has no shard."""
 CUT: Final = 4
-"""The shard's log ends, or begins anew, at this position: see `cut_record`. No body."""
+"""Truncates or restarts the shard's log at this position: see `cut_record`. No body."""
 COMMITTED: Final = 5
 """The shard's log is committed up to this position. No body."""
 KIND_NAMES: Final = {
@@ -65,7 +63,7 @@ RECORD_HEADER_BYTES: Final = _RECORD.size
 
 
 class LogEntry(NamedTuple):
-    """What is appended: one entry of a shard's log (or, by its kind, a promise or a cut)."""
+    """A record to append. `kind` defaults to an entry of a shard's log."""
 
     shard: int
     epoch: int
@@ -95,7 +93,7 @@ class WalRecord(NamedTuple):
 
 
 class SegmentHeader(NamedTuple):
-    """`synced_lsn`: the end of what was written and synced before the segment got its name."""
+    """`synced_lsn` is the end of the records synced before the segment was renamed into place."""
 
     identity: bytes
     sequence: int
@@ -104,7 +102,7 @@ class SegmentHeader(NamedTuple):
 
 
 class Parsed(NamedTuple):
-    """`damaged`: what follows `consumed` can never become a record, whatever bytes follow."""
+    """`damaged` means that the bytes after `consumed` are invalid, not merely incomplete."""
 
     records: list[WalRecord]
     consumed: int
@@ -112,27 +110,27 @@ class Parsed(NamedTuple):
 
 
 def epoch_promise(shard: int, epoch: int, revision: int = 0) -> LogEntry:
-    """Return the entry by which a node promises to refuse epochs of `shard` below `epoch`."""
+    """Return a record that promises to reject epochs of `shard` below `epoch`."""
     return LogEntry(shard, epoch, revision, b"", EPOCH)
 
 
 def cut_record(shard: int, epoch: int, keep: int) -> LogEntry:
-    """Return the record after which the log of `shard` ends at position `(epoch, keep)`.
+    """Return a record that makes the log of `shard` end at position `(epoch, keep)`.
 
-    If the log has that position, what follows it is gone. If not, all of it is gone: a snapshot
-    at this position, which is durable already, was put in its place; entries follow it. At
-    (0, 0) the shard begins from nothing.
+    If the log contains that position, later entries are discarded. Otherwise the whole log is
+    replaced by a snapshot at that position, which must already be durable. (0, 0) empties the
+    shard.
     """
     return LogEntry(shard, epoch, keep, b"", CUT)
 
 
 def committed_record(shard: int, position: LogPosition) -> LogEntry:
-    """Return the record that says up to where the log of `shard` is committed."""
+    """Return a record of the commit position of `shard`."""
     return LogEntry(shard, *position, b"", COMMITTED)
 
 
 def salt_of(identity: bytes) -> int:
-    """Return the number from which the CRCs of a node's records start."""
+    """Return a node's CRC salt."""
     assert len(identity) == IDENTITY_BYTES, f"an identity has {IDENTITY_BYTES} bytes"
     return zlib.crc32(identity)
 
@@ -163,7 +161,7 @@ def encode_records(entries: Iterable[LogEntry], lsn: int, synced_lsn: int, salt:
         length = len(body)
         if length > body_bytes_max:
             raise LimitExceededError(
-                f"an entry of {length} bytes, the log takes {body_bytes_max}",
+                f"an entry of {length} bytes exceeds the log's limit of {body_bytes_max}",
                 limit="WAL_RECORD_BYTES_MAX",
             )
         header = pack(length, synced_lsn, kind, shard, epoch, revision)
@@ -218,4 +216,4 @@ def plausible_shard(header: bytes, lsn: int, shards: int) -> int | None:
 
 
 SYNCED_LSN_OFFSET: Final = 8
-"""Where in a record its synced LSN stands; the search for later records looks there first."""
+"""Offset of the synced LSN within a record, used to search for records after damage."""

@@ -1,7 +1,7 @@
-"""Looking into a WAL without touching it, for people who have to find out what happened.
+"""Read-only inspection of a WAL, for troubleshooting.
 
-Read-only: works on a log in use, on a copy, and on a damaged one. Judges as recovery does, but
-reports where recovery refuses.
+Works on live, copied and damaged logs. It applies the same checks as recovery, but reports
+corruption instead of raising.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ class Verdict(Enum):
 
     CLEAN = "clean"
     TORN = "torn"
-    """Bytes follow that are no record and were never known durable. Recovery cuts them."""
+    """The log ends in invalid bytes that were never known durable. Recovery truncates them."""
     CORRUPT = "corrupt"
-    """Bytes are damaged that were durable. Recovery refuses."""
+    """Durable bytes are damaged. Recovery fails."""
 
 
 class SegmentSeen(NamedTuple):

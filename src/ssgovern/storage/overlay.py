@@ -1,10 +1,10 @@
-"""A disk on which everything can be tried and nothing happens.
+"""A copy-on-write disk for dry runs.
 
-Reads come from the disk below until something was written; writes stay in memory. With it the
-recovery itself tells what it would do with a directory, instead of a second opinion about it.
+Writes stay in memory, and unmodified files are read from the underlying disk. This lets the real
+recovery code show what it would do with a directory.
 
-Invariant: the disk below is only read. Memory grows with what is written: a recovery rewrites
-the end of a log, about a megabyte.
+Invariant: the underlying disk is never modified. Memory grows with the files written; a recovery
+rewrites about a megabyte at the end of the log.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from ssgovern.runtime import Disk
 
 
 class OverlayDisk:
-    """A `Disk` over another one."""
+    """An in-memory `Disk` layered over a read-only one."""
 
     def __init__(self, below: Disk | None) -> None:
-        """`below` None: nothing was ever written."""
+        """If `below` is None, the disk starts empty."""
         self._below = below
         self._written: dict[str, bytearray] = {}
         self._renamed: dict[str, str] = {}
-        """Names of files that are below under another name."""
+        """Maps the new name of a renamed file to its name on the underlying disk."""
         self._gone: dict[str, None] = {}
 
     def __repr__(self) -> str:
@@ -63,7 +63,7 @@ class OverlayDisk:
         """Do nothing: it is a hint."""
 
     async def sync(self, name: str) -> None:
-        """Do nothing: what is only tried need not last."""
+        """Do nothing: a dry run needs no durability."""
 
     async def truncate(self, name: str, size: int) -> None:
         del self._own(name)[size:]
@@ -87,17 +87,17 @@ class OverlayDisk:
         """Do nothing."""
 
     async def close(self) -> None:
-        """Forget what was written."""
+        """Discard all writes."""
         self._written.clear()
 
     def _found_below(self, name: str) -> tuple[Disk, str]:
-        """Return where the bytes of a file are that was not written to."""
+        """Return the underlying disk and name of an unmodified file."""
         if self._below is None or (name in self._gone and name not in self._renamed):
             raise FileNotFoundError(errno.ENOENT, "no such file", name)
         return self._below, self._renamed.get(name, name)
 
     def _own(self, name: str) -> bytearray:
-        """Return the bytes of a file that is about to be changed."""
+        """Return a file's writable buffer, copying it from the underlying disk on first use."""
         written = self._written.get(name)
         if written is None:
             there = name in self.names()

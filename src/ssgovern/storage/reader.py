@@ -1,12 +1,10 @@
-"""Reading WAL segments from a disk, a chunk at a time, and judging where they end.
-
-Read-only; shared by recovery and inspection. Decides nothing about what to keep.
+"""Read WAL segments in chunks and check how they end. Shared by recovery and inspection.
 
 Invariants:
-- Memory is bounded by a chunk and the largest record, whatever the size of the log.
-- A segment ends where the next one begins (its base LSN); what stands behind that was copied
-  into the next segment or was never acknowledged.
-- The search behind damage is linear in the bytes behind it, and its checksums are budgeted.
+- Memory use is bounded by one chunk plus the largest record.
+- A segment ends at the next segment's base LSN. Any bytes after that were copied to the next
+  segment or never acknowledged.
+- The search after a damaged record takes linear time and checksums a bounded number of bytes.
 """
 
 from __future__ import annotations
@@ -44,7 +42,7 @@ def segment_name(sequence: int) -> str:
 
 
 def is_segment_leftover(name: str, suffix: str) -> bool:
-    """Whether `name` is a segment that was being written aside under `suffix`."""
+    """Whether `name` is a temporary segment file ending in `suffix`."""
     return name.endswith(suffix) and _NAME.fullmatch(name.removesuffix(suffix)) is not None
 
 
@@ -92,10 +90,10 @@ def find_segments(disk: Disk) -> list[SegmentFile]:
 
 
 class SegmentReader:
-    """Reads one segment from its first record to the last that is whole.
+    """Reads one segment up to its last valid record.
 
-    After `next_piece()` returned None, `lsn` is the end of the last good record and
-    `leftover_bytes` what stands behind it and is no record (0: the segment ends cleanly).
+    After `next_piece()` returns None, `lsn` is the end of that record and `leftover_bytes` is the
+    number of invalid bytes after it (0 for a clean end).
     """
 
     def __init__(self, disk: Disk, segment: SegmentFile, *, chunk_bytes: int = CHUNK_BYTES) -> None:
@@ -117,7 +115,7 @@ class SegmentReader:
 
     @property
     def offset(self) -> int:
-        """Where in the file the record at `lsn` begins."""
+        """The file offset of `lsn`."""
         return self.lsn - self._base_lsn + SEGMENT_HEADER_BYTES
 
     @property
@@ -125,7 +123,7 @@ class SegmentReader:
         return self._end_offset - self.offset
 
     def written_leftover_bytes(self) -> int:
-        """Return the leftover up to its last byte that is not zero; zeros were only reserved."""
+        """Return `leftover_bytes` without trailing zeros, which are preallocated space."""
         for start in range(self._end_offset, self.offset, -self._chunk_bytes):
             first = max(start - self._chunk_bytes, self.offset)
             seen = self._disk.read(self._name, first, start - first).rstrip(b"\0")
@@ -134,7 +132,7 @@ class SegmentReader:
         return 0
 
     def next_piece(self) -> Piece | None:
-        """Read on. A piece may be empty while a long record is being read."""
+        """Read the next chunk. A piece may be empty in the middle of a long record."""
         wanted = min(self._chunk_bytes, self._end_offset - self._read_offset)
         if self._stopped or wanted <= 0:
             return None
@@ -149,10 +147,10 @@ class SegmentReader:
         return Piece(parsed.records, lsn, buffer[: parsed.consumed])
 
     def check_end(self, proven_lsn: int) -> None:
-        """Judge what stands behind the last good record, once all were read.
+        """Check the bytes after the last valid record, once all records have been read.
 
-        `proven_lsn` is the highest synced LSN that was read. Raises CorruptionError if bytes are
-        damaged or missing that were durable. Returns if the segment ends cleanly or torn.
+        `proven_lsn` is the highest synced LSN seen. Raises CorruptionError if durable bytes are
+        damaged or missing. A clean or torn end is accepted.
         """
         if self._end_lsn is not None:
             if self.lsn != self._end_lsn:
@@ -172,12 +170,12 @@ class SegmentReader:
         )
 
     def _find_proof(self) -> WalRecord | None:
-        """Look behind the damage for a record that proves it was durable.
+        """Search past the damage for a record that proves the damaged bytes were durable.
 
-        Only such a record matters, so the bytes of its synced LSN are searched for: it lies
-        above the damage and not above the record itself. That is a scan at C speed, and bodies
-        would have to be made for it to be slow; against those the checksummed bytes are limited.
-        Raises CorruptionError when that limit is reached, because then nobody can tell.
+        Such a record's synced LSN lies between the damage and its own LSN, so a regular expression
+        finds candidates quickly. Crafted bodies could cause many false matches, so the bytes
+        checksummed are limited. Reaching the limit raises CorruptionError, as the answer is
+        unknown.
         """
         first, end = self.offset + 1, self._end_offset
         damage_lsn = self.lsn
@@ -185,8 +183,8 @@ class SegmentReader:
         checksum_bytes_left = _CHECKSUM_BYTES_MAX
         for start in range(first, end, self._chunk_bytes):
             seen = self._disk.read(self._name, start, self._chunk_bytes + _LSN_BYTES - 1)
-            # Room that was reserved and never written: in a first segment, whose LSNs begin
-            # with zeros, each byte of it would be looked at. An LSN may end with zeros.
+            # Skip preallocated zeros: low LSNs start with zeros, so every byte would match. Keep a
+            # few, because an LSN may also end with zeros.
             seen = seen[: len(seen.rstrip(b"\0")) + _LSN_BYTES - 1]
             for match in may_be_proof.finditer(seen):
                 at = match.start()
@@ -197,7 +195,7 @@ class SegmentReader:
                 encoded = self._candidate(offset, end)
                 checksum_bytes_left -= len(encoded)
                 if checksum_bytes_left < 0:
-                    raise self._corruption("damaged beyond telling whether it was durable")
+                    raise self._corruption("too damaged to determine whether it was durable")
                 records = parse_records(encoded, self._lsn_at(offset), self._salt).records
                 if records:
                     return records[0]
@@ -217,7 +215,7 @@ class SegmentReader:
 
 
 def _above(lsn: int, *, upto: int) -> re.Pattern[bytes]:
-    """Return a pattern that finds (with some others) all encoded LSNs in `lsn + 1 .. upto`."""
+    """Return a pattern that matches a superset of the encoded LSNs in `(lsn, upto]`."""
     low = (lsn + 1).to_bytes(_LSN_BYTES, "big")
     high = upto.to_bytes(_LSN_BYTES, "big")
     same = 0

@@ -1,25 +1,22 @@
-"""Reading the log back after a crash, and settling where it continues.
+"""Crash recovery of the WAL: replay its records and prepare it for appending.
 
-Knows what survives a crash of the process and of the machine. Knows nothing of what entries
-mean; it hands them out in order and forgets them.
+Handles both process crashes and power cuts. Records are opaque and are passed to a callback in
+order. Correctness depends on the order of these steps:
 
-The order of steps is the point of this module:
+1. Sync the directory before reading or removing anything (`files.pin_names`).
+2. Replay all segments but the last. Each was synced before its successor was created, so any damage
+   in them is data loss.
+3. Replay the last segment. Damage below the highest synced LSN of any record, including records
+   after the damage, is data loss. Other damage is a torn tail that was never acknowledged as
+   durable, and is truncated.
+4. Copy the records not proven durable (or all of a small segment) to a new, synced file and
+   continue there. The old file cannot be trusted: after a failed sync, the page cache shows bytes
+   that are not on disk, and a later sync succeeds without writing them. One rename completes this
+   step, so an earlier crash repeats recovery from the same bytes.
+5. If there is no space for that file, rewrite those records in place and sync them. The next batch
+   that fits starts a new segment (`LogState.is_closed`).
 
-1. The directory is synced before anything is believed or removed (`files.pin_names`).
-2. Every segment but the last is durable by construction: its successor was created only after
-   it had been synced. Any damage in it is a proven loss.
-3. In the last segment a record says how much was durable when it was written. Damage below the
-   highest such claim, also one found behind the damage, is a proven loss; the rest is a torn
-   tail, never acknowledged as durable, and is cut.
-4. The log goes on in a file that the recovery itself has written and synced, never in an old
-   one: after a failed sync the page cache shows bytes that are not on disk and a later sync
-   succeeds without writing them. What is kept but not proven (or, of a small segment, all) is
-   copied there. It takes effect by one rename, so that a crash at any step before it repeats
-   the recovery from the same bytes.
-5. Without space for that file, what would be copied is written again where it is, which takes
-   none, and synced. The next file is begun with the next batch that fits (`LogState.is_closed`).
-
-A proven loss raises `CorruptionError` and changes no segment.
+Data loss raises `CorruptionError` and leaves every segment unchanged.
 """
 
 from __future__ import annotations
@@ -76,11 +73,10 @@ class RecoveryProgress(NamedTuple):
 
 @dataclass(slots=True)
 class Segment:
-    """A segment in use. `last`: per shard with entries or cuts here, where its log ended then.
+    """A live segment. `last` maps each shard with entries or cuts here to its resulting tail.
 
-    That is enough to know which snapshot makes the segment superfluous: one at or behind that
-    position (of a log that has both) is behind every entry of the segment that still counts,
-    however many higher revisions were cut or replaced in it.
+    A snapshot of the same log at or after that position covers all of the shard's surviving entries
+    in this segment, even if higher revisions were truncated or replaced in it.
     """
 
     sequence: int
@@ -93,10 +89,10 @@ class Segment:
         return segment_name(self.sequence)
 
     def on_recovered(self, kind: int, shard: int, position: LogPosition) -> None:
-        """Take an entry or a cut that was read back.
+        """Update `last` for a recovered entry or cut.
 
-        An entry that lies lower may be one that was written again, in part before a crash: the
-        log goes on behind it. Only a cut says that it does not.
+        Only a cut moves it back. A lower entry may come from a `write_again` that a crash
+        interrupted, in which case the later entries are still valid.
         """
         if kind == CUT or position > self.last.get(shard, ORIGIN):
             self.last[shard] = position
@@ -104,7 +100,7 @@ class Segment:
 
 @dataclass(slots=True)
 class LogState:
-    """What is known of the log as a whole. `promises`: per shard, the highest epoch promised."""
+    """The state of the whole WAL. `promises` maps each shard to the highest epoch promised."""
 
     identity: bytes
     segments: list[Segment] = field(default_factory=list)
@@ -112,9 +108,9 @@ class LogState:
     end_lsn: int = 0
     synced_lsn: int = 0
     proven_lsn: int = 0
-    """The highest synced LSN that stands in the log itself: what a reader could prove."""
+    """The highest synced LSN recorded in the log, up to which recovery can prove durability."""
     is_closed: bool = False
-    """The last segment was written by an earlier life: it is durable, and is not continued."""
+    """Whether the last segment predates this process. It is durable but not appended to."""
 
 
 OnRecord = Callable[[WalRecord], None]
@@ -124,11 +120,11 @@ OnProgress = Callable[[RecoveryProgress], Awaitable[None]]
 async def open_segment(
     disk: Disk, state: LogState, *, tail: Sequence[bytes] = (), replace_last: bool = False
 ) -> None:
-    """Create the next segment (or the last one anew), durable, and make it the last of `state`.
+    """Durably create the next segment, or replace the last one, and add it to `state`.
 
-    It begins with `tail`, the records that stand last in the log (whole ones in each piece),
-    and with every promise in force that is not in `tail`: so that promises outlive the segments
-    they were made in.
+    It starts with `tail`, the log's last records (whole records in each item). All other current
+    epoch promises follow, so that they survive the removal of older segments.
+
     Raises DiskFullError (nothing changed), StorageFailedError.
     """
     salt = salt_of(state.identity)
@@ -157,9 +153,9 @@ async def open_segment(
 
 
 class Recovery:
-    """One recovery of the log in `disk`: replays all of it and makes it fit for appending.
+    """Replays the log on `disk` and prepares it for appending.
 
-    What `on_record` was given is durable only when `run` returns.
+    The records passed to `on_record` are durable only once `run` returns.
     """
 
     chunk_bytes: ClassVar[int] = CHUNK_BYTES
@@ -191,10 +187,10 @@ class Recovery:
         return self._state
 
     async def _settle_end(self) -> None:
-        """Let the log go on in a file that this recovery has written and synced.
+        """Continue the log in a file that this recovery has written and synced.
 
-        Even a file that ends where it is proven durable is not continued: a cut that was made
-        but not synced may be undone by the next power cut, and old bytes come back.
+        Even a fully durable file is not reused: a power cut could undo an unsynced truncation and
+        bring old bytes back.
         """
         if not self._state.segments:
             await open_segment(self._disk, self._state)
@@ -208,7 +204,7 @@ class Recovery:
         state, kept = self._state, self._kept
         kept_from = state.end_lsn - self._kept_bytes
         if kept_from == state.segments[-1].base_lsn:
-            # All of a small segment: write it anew, or a node that starts often makes many.
+            # Replace a small segment, so that frequent restarts do not pile up segments.
             await open_segment(self._disk, state, tail=kept, replace_last=True)
             return
         while kept and kept_from + len(kept[0]) <= state.proven_lsn:
@@ -218,11 +214,12 @@ class Recovery:
         await open_segment(self._disk, state, tail=kept)
 
     async def _settle_in_place(self) -> None:
-        """Make the last segment durable as it is, and close it.
+        """Make the last segment durable in place and close it.
 
-        Room that a killed process had reserved behind it is given back: the next segment may fit
-        there. Should a power cut undo that, nobody looks behind the end of a closed segment.
-        Raises DiskFullError where nothing is written in place, StorageFailedError.
+        Its preallocated space is freed to make room for the next segment. A power cut may undo
+        that, which is harmless because bytes past the end of a closed segment are ignored.
+
+        Raises DiskFullError on a copy-on-write file system, StorageFailedError.
         """
         state, last = self._state, self._state.segments[-1]
         file_bytes = SEGMENT_HEADER_BYTES + state.end_lsn - last.base_lsn
@@ -255,10 +252,10 @@ class Recovery:
         state.end_lsn = reader.lsn
 
     def _keep(self, piece: Piece) -> None:
-        """Hold on to the bytes that `_settle_end` writes anew: what is not proven, or little.
+        """Buffer the bytes for `_settle_end`: the unproven tail, or all of a small segment.
 
-        These very bytes were checked. A second look might find others, since pages that a
-        failed sync left behind may be dropped at any time.
+        Reading them again might return different, unchecked bytes, because pages left by a failed
+        sync can be evicted at any time.
         """
         kept = self._kept
         kept.append(piece.encoded)

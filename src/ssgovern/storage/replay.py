@@ -1,17 +1,15 @@
-"""The log of one shard, as its records in the WAL leave it.
+"""Rebuild one shard's log from its WAL records.
 
-Pure: records go in in their order, the entries behind the shard's snapshot come out. Knows the
-four things that happen to a log: it grows, another entry replaces what stands from its revision on,
-a cut takes away what follows a position, and a cut begins it anew behind a snapshot that came
-from elsewhere; and how far it was said to be committed. Does not know what entries mean.
+Pure: records go in in order; the entries after the shard's snapshot and the commit position come
+out. A record may append an entry, overwrite the log from its revision on, truncate the log, or
+restart it at an installed snapshot. Entries are opaque.
 
-The snapshot is the truth about what it covers. Where the log contradicts it, the log is what was
-there before: the snapshot was put in its place, and the cut that says so did not reach the disk.
-(That what is committed is never contradicted is what acknowledgements by all are for; a snapshot
-that lies lower than one that is on disk counts when that one is gone.)
+If the log conflicts with the snapshot, the snapshot wins: it was installed, and the crash came
+before its cut record was durable. With `ACKS_ALL`, committed entries never conflict. A snapshot at
+a lower position than an existing one takes effect only once that one is removed.
 
-Invariants: revisions follow each other; epochs never fall within the log as it is at any point.
-They do fall from record to record: what replaces an entry may be of an older epoch than it.
+Invariants: the rebuilt log has contiguous revisions and non-decreasing epochs. Epochs may decrease
+between WAL records, because an entry can be overwritten by one from an older epoch.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ from ssgovern.storage.format import COMMITTED, CUT, ENTRY, LogEntry, WalRecord, 
 
 
 class ShardReplay:
-    """Takes the records of one shard."""
+    """Replays the WAL records of one shard."""
 
     __slots__ = (
         "_base",
@@ -43,11 +41,11 @@ class ShardReplay:
         self._begun = False
         self._base = 0
         self._base_epoch: int | None = 0
-        """Of the revision before the first one here; None: it stood in a segment that is gone."""
+        """The epoch of revision `_base`, or None if its segment was removed."""
         self._epochs: list[int] = []
-        """Of every entry from `_base` on."""
+        """The epoch of each entry after `_base`."""
         self._kept: list[WalRecord] = []
-        """The last ones of these: the entries above both the base and the snapshot."""
+        """The entries after both the base and the snapshot."""
         self._last: WalRecord | None = None
         self._committed = ORIGIN
 
@@ -64,7 +62,7 @@ class ShardReplay:
         return LogPosition(epoch or 0, self._base + len(self._epochs))
 
     def on_record(self, record: WalRecord) -> None:
-        """Take the next record. Raises CorruptionError if it cannot follow those before it."""
+        """Replay the next record. Raises CorruptionError if it contradicts earlier ones."""
         self._last = record
         if record.kind == ENTRY:
             self._on_entry(record)
@@ -80,12 +78,12 @@ class ShardReplay:
         end = self._base + len(self._epochs)
         if revision <= end:
             if revision > self._base and self._epoch_at(revision) == epoch:
-                # The same one, written again to let go of a segment: what follows it stays.
+                # A duplicate from `Wal.write_again`: keep the entries after it.
                 return
             self._truncate(revision - 1)
         elif revision != end + 1:
-            # Either what is between is missing, or a crash tore what was written again, and what
-            # stood before that is gone since all of it was. The end of the log tells.
+            # A gap is either data loss, or follows a torn `write_again` that was later repeated in
+            # full. `_has_snapshot` decides once all records are replayed.
             self._restart(revision - 1, None)
         if epoch < self.tail.epoch:
             raise self._corruption(f"entry {record.position!r} follows {self.tail!r}")
@@ -108,7 +106,7 @@ class ShardReplay:
 
     def _truncate(self, keep: int) -> None:
         if keep < self._base:
-            # What it replaces began in a segment that is gone.
+            # The overwritten entries start in a removed segment.
             self._restart(keep, None)
             return
         del self._epochs[keep - self._base :]
@@ -121,33 +119,33 @@ class ShardReplay:
         return self._epochs[index] if 0 <= index < len(self._epochs) else None
 
     def entries(self) -> list[WalRecord]:
-        """Return the entries behind the snapshot, in order, after the last record.
+        """Return the entries after the snapshot. Call after the last record.
 
-        Raises CorruptionError if some between the snapshot and the log are missing.
+        Raises CorruptionError if there is a gap between the snapshot and the log.
         """
         return self._kept if self._has_snapshot() else []
 
     def committed(self) -> int:
-        """Return up to which revision the log is known to be committed: its snapshot's at least.
+        """Return the highest revision known to be committed, at least that of the snapshot.
 
-        What was said of a position that the log does not have any more was said of another log.
+        A commit record is ignored if its position is no longer in the log.
         """
         epoch, revision = self._committed
         is_here = self._has_snapshot() and self._epoch_at(revision) == epoch
         return max(revision, self.snapshot.revision) if is_here else self.snapshot.revision
 
     def missing_cut(self) -> LogEntry | None:
-        """Return the cut that did not reach the disk after the snapshot did, if there is one.
+        """Return the cut record of an installed snapshot if a crash kept it from being written.
 
-        It has to be written before anything else of the shard: what is written next follows the
-        snapshot and not what stands in the log.
+        It must precede any other write for the shard, because new entries follow the snapshot, not
+        the old log.
         """
         if not self._begun or self._has_snapshot():
             return None
         return cut_record(self.shard, *self.snapshot)
 
     def _has_snapshot(self) -> bool:
-        """Tell whether the snapshot is of this log; else it was put in the place of the log."""
+        """Return True if the snapshot belongs to this log, False if it replaced the log."""
         snapshot, tail = self.snapshot, self.tail
         if snapshot.revision > tail.revision:
             return False
@@ -155,12 +153,12 @@ class ShardReplay:
             if tail.epoch < snapshot.epoch:
                 return False
             raise self._corruption(
-                f"the log begins with {self._base + 1}, its snapshot ends at {snapshot!r}: what is "
-                "between, or a newer snapshot, is missing"
+                f"the log begins with {self._base + 1}, its snapshot ends at {snapshot!r}: the "
+                "entries in between, or a newer snapshot, are missing"
             )
         epoch = self._epoch_at(snapshot.revision)
         if epoch is None:
-            # Where the log begins here is all that is known of what stood before.
+            # The base epoch is unknown, so decide by the first remaining entry.
             return bool(self._kept) and self._kept[0].epoch >= snapshot.epoch
         return epoch == snapshot.epoch
 

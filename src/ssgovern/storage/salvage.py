@@ -1,13 +1,12 @@
-"""What can still be told from a damaged log and damaged snapshots, and of what that is certain.
+"""Read as much as possible from a damaged WAL and snapshots, and find the affected shards.
 
-Read-only. Where recovery stops at the first damage, this goes on behind it: at the next record if
-the damaged one still says how long it is, else at the next segment. What cannot be read is a
-**hole**, and any shard may have lost entries in it; a shard is known to have lost none if it goes
-on behind the hole with the very revision that follows, or with what its snapshot has. On a node of
-a cluster the epoch has to be the same, too: else what stood before may have been replaced.
+Read-only. Unlike recovery, this continues past damage: at the next record if the damaged one has a
+plausible length, else at the next segment. An unreadable range is a **hole**, in which any shard
+may have lost entries. A shard is intact if it resumes after the hole with the next revision, or if
+its snapshot covers the gap. In a cluster the epoch must match too, because the hole may have
+overwritten earlier entries.
 
-Refuses to know what entries mean and what becomes of a shard that lost something. Of a shard that
-did, what comes before the hole is a log as it once was; what comes behind is not used.
+A shard that lost entries keeps only its log before the hole. The caller decides what to do with it.
 """
 
 from __future__ import annotations
@@ -59,12 +58,12 @@ class BadSnapshot(NamedTuple):
 
 @dataclass(slots=True)
 class ShardSalvaged:
-    """What is left of one shard. `doubt` is empty if nothing of it is lost."""
+    """The salvaged data of one shard. `doubt` describes a possible loss, or is empty."""
 
     shard: int
     snapshot: SnapshotFile | None
     entries: list[WalRecord] = field(default_factory=list)
-    """Those that follow the snapshot, without a gap."""
+    """The contiguous entries after the snapshot."""
     doubt: str = ""
 
     @property
@@ -76,7 +75,7 @@ class ShardSalvaged:
 
 @dataclass(slots=True)
 class Salvage:
-    """What is left of a node's log and snapshots."""
+    """The salvaged contents of a node's log and snapshots."""
 
     shards: list[ShardSalvaged]
     segments: list[str] = field(default_factory=list)
@@ -84,9 +83,9 @@ class Salvage:
     bad_snapshots: list[BadSnapshot] = field(default_factory=list)
     promises: dict[int, int] = field(default_factory=dict)
     sequence: int = 0
-    """Of the last segment."""
+    """The sequence number of the last segment."""
     end_lsn: int = 0
-    """No record of the log has a higher one."""
+    """An upper bound for all LSNs in the log."""
 
     @property
     def is_damaged(self) -> bool:
@@ -103,7 +102,7 @@ class Salvage:
 
 
 class _Follower:
-    """Follows one shard through the log and its holes."""
+    """Replays one shard across the holes in the log."""
 
     __slots__ = ("_only_grows", "_replay", "_snapshot", "broken", "doubt")
 
@@ -132,19 +131,21 @@ class _Follower:
     def _on_record_behind_hole(self, record: WalRecord) -> None:
         tail = self._replay.tail
         if record.kind != ENTRY:
-            self._break(f"{self.doubt}; what follows cannot be placed")
+            self._break(f"{self.doubt}; later records cannot be used")
             return
         follows = record.epoch == tail.epoch or (self._only_grows and record.epoch > tail.epoch)
         if record.revision == tail.revision + 1 and follows:
             self.doubt = ""
             self._replay.on_record(record)
         elif tail.revision < record.revision <= self._snapshot.revision + 1:
-            # What is missing is in the snapshot.
+            # The snapshot covers the gap.
             self.doubt = ""
             self._replay = ShardReplay(self._replay.shard, self._snapshot)
             self._replay.on_record(record)
         else:
-            self._break(f"entry {record.position!r} follows {tail!r}, what is between is lost")
+            self._break(
+                f"entry {record.position!r} follows {tail!r}, the entries in between are lost"
+            )
 
     def _break(self, why: str) -> None:
         self.broken = True
@@ -161,11 +162,11 @@ class _Follower:
 def salvage(
     wal: Disk, snapshots: Disk, identity: bytes, *, clustered: bool, has_log: bool = False
 ) -> Salvage:
-    """Read all that can be read. Raises ConfigError for what a newer program or another node wrote.
+    """Read everything readable. Raises ConfigError for files of a newer release or another node.
 
-    `clustered`: the node is one of a cluster, where entries of a log may be replaced. `has_log`:
-    there must be a log, as there must be where there are snapshots.
-    Memory is that of a recovery: the entries behind the snapshots.
+    `clustered` means that entries may have been overwritten by replication. With `has_log`, or if
+    there are snapshots, a missing log counts as damage. Like recovery, this keeps the entries after
+    the snapshots in memory.
     """
     found = Salvage([])
     good = _read_snapshots(snapshots, identity, found)
@@ -180,12 +181,12 @@ def salvage(
         _note_hole(found, followers, Hole("wal", 0, "there is no log any more"))
     lost = {bad.shard: bad for bad in found.bad_snapshots}
     for shard, follower in enumerate(followers):
-        # Asked first: it may find that what is there does not follow the snapshot.
+        # Call before reading `doubt`: this may find a gap after the snapshot.
         entries = follower.entries()
         left = ShardSalvaged(shard, good.get(shard), entries, follower.doubt)
         bad = lost.get(shard)
         if bad is not None and not left.doubt and left.position.revision < bad.position.revision:
-            left.doubt = f"its snapshot {bad.name} is damaged, and the log has not all of it"
+            left.doubt = f"its snapshot {bad.name} is damaged, and the log does not cover it"
         found.shards.append(left)
     return found
 
@@ -196,7 +197,7 @@ def _read_snapshots(disk: Disk, identity: bytes, found: Salvage) -> dict[int, Sn
     try:
         listed = listed_shards(disk, identity)
     except CorruptionError as error:
-        # Of no shard: it costs none anything.
+        # Reported at ORIGIN, so that a damaged list puts no shard in doubt.
         found.bad_snapshots.append(BadSnapshot(LIST, 0, ORIGIN, error.message))
     for name in disk.names():
         named = snapshot_named(name)
@@ -260,7 +261,7 @@ def _read_headers(
         check_identity(header.identity, identity, name=name)
         headers.append((name, header))
         found.end_lsn = max(found.end_lsn, header.base_lsn, header.synced_lsn)
-    # Segments whose headers are gone may have used so many more.
+    # Allow for the LSNs of segments with unreadable headers.
     found.end_lsn += file_bytes
     return headers
 
@@ -287,7 +288,7 @@ def _read_behind(
     followers: list[_Follower],
     proven_lsn: int,
 ) -> int:
-    """Go on behind a damaged record, if what it says of its length leads to another one."""
+    """Skip a damaged record by its length field and continue, if a valid record follows."""
     base_lsn, salt = file.header.base_lsn, salt_of(file.header.identity)
     end_lsn = base_lsn + file.file_bytes - SEGMENT_HEADER_BYTES
     if file.end_lsn is not None:

@@ -1,24 +1,24 @@
-"""Snapshots: the whole state of one shard at one position of its log, a file each.
+"""Snapshot files, each with the whole state of one shard at one log position.
 
-Knows how a snapshot is framed and replaced, not what its chunks mean. It has a directory (a
-`Disk`) of its own, so that its syncs do not stand in the way of the WAL's.
+Chunks are opaque. Snapshots have their own directory (`Disk`), so their syncs do not delay the
+WAL's.
 
     file name   shard-<3 digits>-<epoch, 8 hex digits>-<revision, 16 hex digits>.snap
     header      envelope of: 16s node identity | u16 shard | u32 epoch | u64 revision
     chunk       u32 crc of the rest | u32 length | bytes
     footer      u32 crc of the rest | u32 0xffffffff | u32 chunks | u64 bytes of all chunks
 
-Beside them `shards` says of which shards there is a snapshot: an envelope of 16s node identity and
-32 bytes, a bit for each shard.
+The file `shards` lists the shards that have a snapshot: an envelope of 16s node identity and a
+32-byte bitmap.
 
 Invariants:
-- A file under its final name is whole and durable. Damage is therefore never a torn write: it is
-  `CorruptionError`, and never taken for an empty state.
-- CRCs start from the header's CRC plus the offset: chunks of another snapshot, or in another
-  place, are not valid.
-- An older snapshot is removed only when the newer one is durable, name and all.
-- The log is let go of only after `shards` was written: a snapshot that is gone by then is
-  `CorruptionError`, too.
+- A file under its final name is complete and durable. Damage therefore raises `CorruptionError`; it
+  is never treated as a torn write or an empty state.
+- CRCs are seeded with the header's CRC plus the offset, so a chunk from another snapshot or offset
+  is invalid.
+- An older snapshot is removed only after the newer one and its directory entry are durable.
+- WAL segments are released only after `shards` is written, so a missing snapshot is detected and
+  raises `CorruptionError`.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ def snapshot_name(shard: int, position: LogPosition) -> str:
 def encode_snapshot(
     identity: bytes, shard: int, position: LogPosition, chunks: Iterable[bytes]
 ) -> Iterator[bytes]:
-    """Yield the bytes of a snapshot file, in pieces worth a write each."""
+    """Yield the bytes of a snapshot file, grouped into write-sized pieces."""
     header = encode_envelope(_MAGIC, FORMAT_VERSION, _HEADER.pack(identity, shard, *position))
     salt = header_crc(header)
     parts = [header]
@@ -95,11 +95,12 @@ def encode_snapshot(
 async def write_snapshot(
     disk: Disk, identity: bytes, shard: int, position: LogPosition, chunks: Iterable[bytes]
 ) -> int:
-    """Write a snapshot, durable on return, and remove older ones of the shard. Return its size.
+    """Durably write a snapshot, remove the shard's older ones, and return its size.
 
-    `chunks` is taken a few at a time between writes, so that a lazy iterable over a frozen state
-    does not stall the loop. Entries up to `position` must be durable or not be needed.
-    Raises DiskFullError (all is as it was), StorageFailedError.
+    `chunks` is consumed between writes, so a lazy iterable over frozen state does not stall the
+    loop. Entries up to `position` must be durable or no longer needed.
+
+    Raises DiskFullError (nothing changed), StorageFailedError.
     """
     name = snapshot_name(shard, position)
     size = await create_durably(disk, name, encode_snapshot(identity, shard, position, chunks))
@@ -114,7 +115,7 @@ async def write_snapshot(
 
 
 class SnapshotFile:
-    """A snapshot that was found. Its header is checked, its chunks are when they are read."""
+    """Reads a snapshot. The header is verified on opening, and chunks as they are read."""
 
     __slots__ = ("_disk", "_salt", "name", "position", "shard", "size_bytes")
 
@@ -132,9 +133,10 @@ class SnapshotFile:
         return f"<SnapshotFile shard={self.shard} at={self.position!r}>"
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the chunks in order. Raises CorruptionError, if need be after the last one.
+        """Yield the chunks in order, using blocking reads.
 
-        So the state is only complete when this has ended by itself. Reads block.
+        CorruptionError may be raised even after the last chunk, so exhaust the iterator before
+        trusting the state.
         """
         offset, chunk_count, chunk_bytes = HEADER_BYTES, 0, 0
         while True:
@@ -173,11 +175,10 @@ class SnapshotFile:
 
 
 async def load_snapshots(disk: Disk, identity: bytes) -> list[SnapshotFile]:
-    """Return the newest snapshot of each shard, by shard, and remove leftovers.
+    """Return the newest snapshot of each shard, sorted by shard, and remove leftover files.
 
-    Raises CorruptionError for a damaged header (a damaged chunk: when it is read) and for a
-    snapshot that is gone, ConfigError
-    for the snapshot of another node or a newer program, StorageFailedError.
+    Raises CorruptionError for a damaged header or missing snapshot, ConfigError for a snapshot of
+    another node or a newer release, StorageFailedError. Chunks are verified when read.
     """
     await pin_names(disk)
     newest: dict[int, tuple[LogPosition, str]] = {}
@@ -201,7 +202,7 @@ async def load_snapshots(disk: Disk, identity: bytes) -> list[SnapshotFile]:
         for name in leftovers:
             await remove_if_there(disk, name)
         for shard, name in superseded:
-            # A second copy of the truth goes only when the first is known to be good.
+            # Verify the newer snapshot before deleting the only fallback.
             found[shard].verify()
             await remove_if_there(disk, name)
     except OSError as error:
@@ -210,19 +211,19 @@ async def load_snapshots(disk: Disk, identity: bytes) -> list[SnapshotFile]:
 
 
 def has_snapshots(disk: Disk) -> bool:
-    """Tell whether there is a snapshot, or the list of them."""
+    """Whether any snapshot or the `shards` file exists."""
     return any(name == LIST or _parse_name(name) is not None for name in disk.names())
 
 
 async def list_shards(disk: Disk, identity: bytes, shards: Iterable[int]) -> None:
-    """Write down which shards have a snapshot. Raises DiskFullError, StorageFailedError."""
+    """Record which shards have a snapshot. Raises DiskFullError, StorageFailedError."""
     mask = sum(1 << shard for shard in shards)
     fields = _LIST_FIELDS.pack(identity, mask.to_bytes(SHARDS // 8, "little"))
     await create_durably(disk, LIST, (encode_envelope(_LIST_MAGIC, FORMAT_VERSION, fields),))
 
 
 def listed_shards(disk: Disk, identity: bytes) -> list[int]:
-    """Return the shards that have a snapshot, or had one. Raises CorruptionError, ConfigError."""
+    """Return the shards listed in the `shards` file. Raises CorruptionError, ConfigError."""
     if LIST not in disk.names():
         return []
     fields = decode_envelope(
@@ -235,9 +236,9 @@ def listed_shards(disk: Disk, identity: bytes) -> list[int]:
 
 
 async def remove_snapshots(disk: Disk, shard: int, *, but: LogPosition | None = None) -> None:
-    """Remove every snapshot of a shard, `but` the one at a position, durably.
+    """Durably remove a shard's snapshots, except the one at position `but`.
 
-    The log must say by then that the shard begins anew. Raises StorageFailedError.
+    The cut record that restarts the shard must already be in the WAL. Raises StorageFailedError.
     """
     names = [(name, _parse_name(name)) for name in disk.names()]
     gone = [name for name, parsed in names if parsed and parsed[0] == shard and parsed[1] != but]
@@ -251,7 +252,7 @@ async def remove_snapshots(disk: Disk, shard: int, *, but: LogPosition | None = 
 
 
 def snapshot_named(name: str) -> tuple[int, LogPosition] | None:
-    """Return shard and position of which a file, by its name, is the snapshot."""
+    """Parse a snapshot's file name into shard and position, or return None."""
     return _parse_name(name)
 
 

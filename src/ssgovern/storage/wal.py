@@ -1,17 +1,18 @@
-"""The write-ahead log of a node: one log for all its shards.
+"""A node's write-ahead log, shared by all its shards.
 
-Owns the order of writes and syncs, and what may be said to be durable. Knows nothing of what
-entries mean, of replication, or of time: when to sync, mark or release is its owner's business.
+It orders writes and syncs and tracks durability. Entries are opaque, and the caller decides when to
+sync, mark or release.
 
 Invariants:
-- `append(sync=True)` returned: the batch survives a power cut.
-- `DiskFullError`: no record of the batch is in the log, now or after a crash; go on.
-- `StorageFailedError`: nothing is known any more; every later call is refused. A failed sync is
-  never tried again, because the second one succeeds without writing (fsyncgate).
-- A segment is created only when the one before it is synced, and it is durable, name and all,
-  before its first record is written.
+- After `append(sync=True)` returns, the batch survives a power cut.
+- After `DiskFullError`, no record of the batch is in the log, even after a crash. The log remains
+  usable.
+- After `StorageFailedError`, the state on disk is unknown and every later call fails. A failed sync
+  is never retried, because the retry would succeed without writing (fsyncgate).
+- A segment is created only after the previous one is synced. The file and its directory entry are
+  durable before its first append.
 
-One task owns a `Wal`. `release` alone may run beside the other calls (but not beside itself).
+One task owns a `Wal`. Only `release` may run concurrently with other calls, one at a time.
 """
 
 from __future__ import annotations
@@ -56,9 +57,9 @@ class Wal:
         self._failure: StorageFailedError | None = None
         self._under_way = False
         self._reserved = ("", 0)
-        """The segment in which room was made, and up to which size."""
+        """The name and size of the latest preallocation."""
         self._owed: tuple[LogEntry, ...] = ()
-        """What there was no space for, and has to be written before anything else."""
+        """Entries deferred by a full disk, to be written before any others."""
 
     @classmethod
     async def recover(
@@ -70,18 +71,17 @@ class Wal:
         on_progress: OnProgress | None = None,
         segment_bytes: int = limits.WAL_SEGMENT_BYTES,
     ) -> Wal:
-        """Replay the log in `disk` (none: begin one) and open it for appending.
+        """Replay the log on `disk`, or create one, and open it for appending.
 
-        `on_record` gets every record but MARKs in order; what it got is durable when
-        this returns, not before. To heed that an entry replaces what stands from its revision
-        on, and what a cut takes away, is up to it (`ShardReplay`). `on_progress` is awaited after
-        each chunk (about 1,000 records), so that a loop can do other things. `identity`: 16
-        bytes that no other node has.
+        `on_record` receives every record except MARKs, in order, and must handle overwrites and
+        cuts (`ShardReplay`). The records are durable only once this returns. `on_progress` is
+        awaited after each chunk (about 1,000 records) so that other tasks can run. `identity` is 16
+        bytes unique to the node.
 
-        Raises CorruptionError if bytes are damaged that were durable (all files are kept as
-        they are), ConfigError for the log of another node or a newer program,
-        StorageFailedError; DiskFullError only if there is no log yet, or on a file system that
-        never writes in place. Else a full disk refuses what is appended until there is space.
+        Raises CorruptionError if durable bytes are damaged (no segment is changed), ConfigError for
+        the log of another node or a newer release, StorageFailedError. A full disk normally only
+        makes appends fail; it raises DiskFullError here if there is no log yet or the file system
+        is copy-on-write.
         """
         state = await cls.recovery(disk, identity, on_record, on_progress).run()
         return cls(disk, state, segment_bytes=segment_bytes)
@@ -105,7 +105,7 @@ class Wal:
 
     @property
     def free_bytes(self) -> int:
-        """What the disk has room for, roughly."""
+        """The approximate free space on the disk."""
         return self._disk.free_bytes()
 
     @property
@@ -120,26 +120,26 @@ class Wal:
 
     @property
     def proven_lsn(self) -> int:
-        """All records below it are known to be durable by what stands in the log itself."""
+        """The LSN up to which the log's own records prove durability."""
         return self._state.proven_lsn
 
     @property
     def promises(self) -> Mapping[int, int]:
-        """Per shard, the highest epoch whose predecessors this node promised to refuse."""
+        """The highest epoch promised for each shard; older epochs must be rejected."""
         return self._state.promises
 
     async def append(self, entries: Sequence[LogEntry], *, sync: bool = True) -> None:
-        """Append one batch; with `sync`, return when it (and all before it) is durable.
+        """Append one batch. With `sync`, return once it and all earlier batches are durable.
 
-        Raises DiskFullError: as if never called. Raises StorageFailedError, LimitExceededError.
+        Raises DiskFullError (nothing changed), StorageFailedError, LimitExceededError.
         """
         await self._alone(lambda: self._append(entries, sync=sync))
 
     async def append_first(self, entries: Sequence[LogEntry]) -> None:
-        """Append entries that later ones depend on; if the disk is full, do so with the next batch.
+        """Append entries that later ones depend on, or defer them if the disk is full.
 
-        To be called when nothing was appended yet. Whoever recovers the log before that batch has
-        to find out again that these entries are missing. Raises StorageFailedError.
+        Must be the first append. Deferred entries are written with the next batch; after a crash
+        before that, recovery must derive them again. Raises StorageFailedError.
         """
         try:
             await self.append(entries)
@@ -147,17 +147,17 @@ class Wal:
             self._owed = tuple(entries)
 
     async def write_again(self, entries: Sequence[LogEntry]) -> int:
-        """Append entries that the log has; return the segment before which they are not needed.
+        """Copy live entries to the end of the log, so that older segments can be released.
 
-        They have to be all that the logs of their shards have behind their snapshots.
-        Raises like `append`.
+        `entries` must be all of their shards' entries after the snapshots. Returns the sequence
+        number of the first segment that they still need. Raises like `append`.
         """
         sequence = self._state.segments[-1].sequence
         await self.append(entries)
         return sequence
 
     async def sync(self) -> None:
-        """Make all that was appended durable. Raises StorageFailedError."""
+        """Make all appended records durable. Raises StorageFailedError."""
         await self._alone(self._sync)
 
     async def roll(self) -> None:
@@ -168,18 +168,17 @@ class Wal:
         await self._alone(self._roll)
 
     async def mark(self) -> None:
-        """Write down, lazily, that the last synced batch was durable.
+        """Append an unsynced record that proves the last synced batch durable.
 
-        Without it damage to that batch cannot be told from a torn write. Does nothing when a
-        later record says it already; does not sync. To be called when the log has been idle
-        for a while.
+        Without it, damage to that batch looks like a torn write. Does nothing if a later record
+        already proves it. Call when the log has been idle for a while.
         """
         await self._alone(self._mark)
 
     def holding(self, snapshotted: Mapping[int, LogPosition]) -> set[int]:
-        """Return the shards for which `release` keeps segments that are not written to any more.
+        """Return the shards that keep closed segments from being released.
 
-        Empty if the oldest of them may go.
+        Empty if the oldest segment can be released.
         """
         closed = self._state.segments[:-1]
         if not closed or _covers(snapshotted, closed[0]):
@@ -196,25 +195,26 @@ class Wal:
     ) -> int:
         """Remove the leading segments whose entries are all in durable snapshots.
 
-        `snapshotted` maps shard to the position of its snapshot, which has to be one that the
-        log had (or, of a snapshot from elsewhere, whose `cut_record` is durable). What a cut or
-        a replaced entry says is never lost before what it speaks of: that stands before it, and
-        the oldest goes first. The last segment always stays, and those from `before` on.
+        `snapshotted` maps each shard to its snapshot's position. That must be a position of this
+        log, or of an installed snapshot whose `cut_record` is durable. Segments are removed oldest
+        first, so discarded entries never outlive the record that discards them. The last segment
+        and those from `before` on are kept.
+
         Returns the bytes freed. Raises StorageFailedError.
         """
         freed_bytes = 0
         segments = self._state.segments
         if self._owed:
-            # A snapshot may count only when the log says so, which it does not yet.
+            # An installed snapshot's cut record may be among the deferred entries.
             return 0
-        # Of what is appended meanwhile `snapshotted` says nothing.
+        # Fix the bound now: `snapshotted` does not cover concurrent appends.
         end = segments[-1].sequence if before is None else min(before, segments[-1].sequence)
         while segments[0].sequence < end and _covers(snapshotted, segments[0]):
             self._refuse_if_failed()
             oldest = segments[0]
             try:
                 await self._disk.remove(oldest.name)
-                # One by one: a power cut must not take a later segment and leave an earlier.
+                # Sync each removal, so that a power cut cannot leave a gap between segments.
                 await self._disk.sync_directory()
             except OSError as error:
                 self._failure = storage_failed(f"removing {oldest.name}", error)
@@ -227,7 +227,7 @@ class Wal:
         self._refuse_if_failed()
         if self._under_way:
             raise StorageFailedError("another call on the log is under way or was cancelled")
-        # Stays if the caller is cancelled: then nobody knows how long the file is.
+        # Stays set on cancellation, because the file's length is then unknown.
         self._under_way = True
         try:
             await work()
@@ -302,20 +302,20 @@ class Wal:
             state.synced_lsn = state.end_lsn
 
     async def _reserve(self, segment: Segment, size: int) -> None:
-        """Make room ahead, in steps: a sync that need not write the file's length is faster."""
-        # Not past the end of the segment: what is not used there would be wasted.
+        """Preallocate space in steps: a sync is faster if the file's length is unchanged."""
+        # Space beyond the segment size would be wasted.
         size = max(size, min(size + limits.WAL_RESERVE_BYTES, self._segment_bytes))
         self._reserved = (segment.name, size)
         await self._disk.reserve(segment.name, size)
 
     async def _take_back(self, segment: Segment, cause: OSError) -> None:
-        """Cut a batch that did not fit, durably: a refused entry must not come back later."""
+        """Durably truncate a partly written batch, so that rejected entries cannot reappear."""
         try:
             self._reserved = (segment.name, segment.file_bytes)
             await self._disk.truncate(segment.name, segment.file_bytes)
             await self._disk.sync(segment.name)
         except OSError as error:
-            raise storage_failed(f"cutting {segment.name} after {cause}", error) from error
+            raise storage_failed(f"truncating {segment.name} after {cause}", error) from error
         self._state.synced_lsn = self._state.end_lsn
 
 

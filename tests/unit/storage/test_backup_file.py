@@ -135,7 +135,7 @@ def test_a_backup_replaces_nothing() -> None:
     """A name that is taken is refused, and what has it stays as it is."""
     image = DiskImage()
     image.append(NAME, [b"precious"])
-    with pytest.raises(ConfigError, match="is there already"):
+    with pytest.raises(ConfigError, match="already exists"):
         run(write(image))
     assert (image.names(), image.read(NAME)) == ([NAME], b"precious")
 
@@ -163,7 +163,7 @@ def test_two_that_are_written_at_once_do_not_mix() -> None:
         await second.begin_shard(3, LogPosition(1, 1))
         await first.finish(manifest(first))
         second.end_shard(1)
-        with pytest.raises(ConfigError, match="is there already"):
+        with pytest.raises(ConfigError, match="already exists"):
             await second.finish(manifest(second))
         await second.give_up()
         assert (image.names(), read(image)) == ([NAME], {})
@@ -178,7 +178,7 @@ def test_a_piece_has_a_limit() -> None:
         writer = BackupWriter(disk_on(DiskImage()), NAME, ID)
         await writer.begin()
         await writer.begin_shard(0, LogPosition(1, 1))
-        with pytest.raises(ConfigError, match="does not fit"):
+        with pytest.raises(ConfigError, match="exceeds the limit"):
             await writer.add(bytes(limits.BACKUP_PIECE_BYTES_MAX + 1))
 
     run(program())

@@ -104,7 +104,7 @@ def test_a_flipped_body_costs_no_other_shard_its_later_entries() -> None:
     assert 0 not in doubts
     assert 2 not in doubts
     assert 1 in doubts
-    assert "what is between is lost" in found.shards[1].doubt
+    assert "the entries in between are lost" in found.shards[1].doubt
     assert [record.revision for record in found.shards[0].entries] == [1, 2]
     assert not found.shards[1].entries
     assert len(found.holes) == 1
