@@ -20,18 +20,9 @@ from ssgovern.controller.nodes import (
     add_gone_left,
     add_removed,
     add_silent_fenced,
-    decide_leave,
-    decide_registration,
-    decide_stay,
     node_of,
 )
-from ssgovern.controller.replicas import (
-    InSyncRequest,
-    Resigned,
-    decide_in_sync,
-    decide_resigned,
-    decide_transfer,
-)
+from ssgovern.controller.requests import BatchDecision, Request, dispatch
 from ssgovern.controller.rows import ShardRow
 from ssgovern.controller.rules import (
     Decision,
@@ -41,7 +32,7 @@ from ssgovern.controller.rules import (
     say_unavailable,
     unavailable,
 )
-from ssgovern.controller.settings import add_newly_known, check_settings, decide_settings
+from ssgovern.controller.settings import add_newly_known, check_settings
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import (
     FORMAT_VERSION_MAX,
@@ -53,7 +44,7 @@ from ssgovern.controller.state import (
     NodesFenced,
     Record,
 )
-from ssgovern.errors import FencedError
+from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ShardId, ShardMap
 
 
@@ -120,11 +111,6 @@ class Controller:
     def __repr__(self) -> str:
         return f"<Controller {self.state!r} unavailable={len(unavailable(self.state))}>"
 
-    def replay(self, record: Record, now_ms: float) -> None:
-        """Take over a committed record, an own one or not."""
-        self.state.replay(record)
-        self.notice(record, now_ms)
-
     def notice(self, record: Record, now_ms: float) -> None:
         """Update soft state after a record was replayed into `state`."""
         change = record.change
@@ -168,37 +154,29 @@ class Controller:
         """Extend heartbeat deadlines after the local event loop stalled for `ms`."""
         self.soft.suspend(ms)
 
-    def decide_registration(self, asked: NodeRegistration, now_ms: float) -> Decision:
-        """Grant a session (`nodes.decide_registration`)."""
-        decision = decide_registration(self.state, self.soft, self.rules, asked, now_ms)
-        if not decision.records:
-            # It has its session and did not hear so: asking again is a sign of life.
-            self.soft.hear(asked.node, now_ms)
-        return decision
+    def decide(self, requests: Sequence[Request], now_ms: float) -> BatchDecision:
+        """Decide a batch of requests, whose records must be appended as one entry.
 
-    def decide_in_sync(self, asked: InSyncRequest) -> Decision:
-        """Change an in-sync set (`replicas.decide_in_sync`)."""
-        return decide_in_sync(self.state, self.rules, asked)
-
-    def decide_resigned(self, asked: Resigned) -> Decision:
-        """Finish a hand-over (`replicas.decide_resigned`)."""
-        return decide_resigned(self.state, self.soft, self.rules, asked)
-
-    def decide_leave(self, node: NodeId) -> Decision:
-        """Let a node leave (`nodes.decide_leave`)."""
-        return decide_leave(self.state, node)
-
-    def decide_stay(self, node: NodeId) -> Decision:
-        """Take back that a node shall leave (`nodes.decide_stay`)."""
-        return decide_stay(self.state, node)
-
-    def decide_transfer(self, shard: ShardId, to: NodeId) -> Decision:
-        """Hand a shard over (`replicas.decide_transfer`)."""
-        return decide_transfer(self.state, shard, to)
-
-    def decide_settings(self, settings: ClusterSettings) -> Decision:
-        """Change the settings (`settings.decide_settings`)."""
-        return decide_settings(self.state, settings)
+        Each request sees the result of the earlier ones, so concurrent requests share one round
+        of consensus. An error is returned as that request's outcome and does not affect the rest.
+        """
+        draft = self.state.copy()
+        records: list[Record] = []
+        outcomes: list[Decision | SsGovernError] = []
+        for request in requests:
+            try:
+                decision = dispatch(draft, self.soft, self.rules, request, now_ms)
+            except SsGovernError as error:
+                outcomes.append(error)
+                continue
+            if isinstance(request, NodeRegistration) and not decision.records:
+                # The node missed the response and cannot send heartbeats yet: count the retry.
+                self.soft.hear(request.node, now_ms)
+            for record in decision.records:
+                draft.replay(record)
+            records.extend(decision.records)
+            outcomes.append(decision)
+        return BatchDecision(tuple(records), tuple(outcomes))
 
     # --- periodic pass ---------------------------------------------------------------------
 

@@ -1,8 +1,4 @@
-"""Requests from nodes and operators, decided in batches of one log entry. Pure.
-
-Each request sees the result of the earlier ones, so concurrent requests share one round of
-consensus. Rejecting one does not affect the others. The records are appended atomically.
-"""
+"""The requests that `Controller.decide` accepts, and their outcomes. Pure."""
 
 from __future__ import annotations
 
@@ -94,35 +90,11 @@ Request = (
 )
 
 
-class Decided(NamedTuple):
+class BatchDecision(NamedTuple):
     """The records of a batch of requests, and the outcome of each request."""
 
     records: tuple[Record, ...]
     outcomes: tuple[Decision | SsGovernError, ...]
-
-
-def decide_requests(
-    state: ClusterState,
-    soft: SoftState,
-    rules: Rules,
-    asked: Sequence[Request],
-    now_ms: float,
-) -> Decided:
-    """Decide requests in order. Errors are returned as outcomes, not raised."""
-    draft = state.copy()
-    records: list[Record] = []
-    outcomes: list[Decision | SsGovernError] = []
-    for request in asked:
-        try:
-            decision = _decide(draft, soft, rules, request, now_ms)
-        except SsGovernError as error:
-            outcomes.append(error)
-            continue
-        for record in decision.records:
-            draft.replay(record)
-        records.extend(decision.records)
-        outcomes.append(decision)
-    return Decided(tuple(records), tuple(outcomes))
 
 
 def sentences(asked: Sequence[Request], outcomes: Sequence[Decision | SsGovernError]) -> list[str]:
@@ -142,9 +114,10 @@ def sentences(asked: Sequence[Request], outcomes: Sequence[Decision | SsGovernEr
     ]
 
 
-def _decide(
+def dispatch(
     state: ClusterState, soft: SoftState, rules: Rules, request: Request, now_ms: float
 ) -> Decision:
+    """Route one request to its decision function, which raises to reject it."""
     match request:
         case NodeRegistration():
             return decide_registration(state, soft, rules, request, now_ms)

@@ -22,7 +22,7 @@ from ssgovern.controller.codec import decode_record, encode_record
 from ssgovern.controller.controller import Controller
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest
-from ssgovern.controller.requests import Unclean, decide_requests
+from ssgovern.controller.requests import Leave, Stay, Transfer, Unclean
 from ssgovern.controller.rules import Decision
 from ssgovern.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import SsGovernError
@@ -97,7 +97,7 @@ class ControllerStage(Stage):
             b"boot after %d" % node.session,
             damaged=tuple(ShardId(shard) for shard in ids(damaged)),
         )
-        decision = self.cluster.controller.decide_registration(asked, self.cluster.now_ms)
+        decision = self.cluster.decide(asked)
         self.cluster.away.pop(node.id, None)
         self.cluster.commit(decision)
 
@@ -117,14 +117,7 @@ class ControllerStage(Stage):
     def do_unclean(self, shard: str, number: str) -> None:
         cluster = self.cluster
         request = Unclean(ShardId(int(shard)), NodeId(int(number)))
-        controller = cluster.controller
-        decided = decide_requests(
-            controller.state, controller.soft, controller.rules, [request], cluster.now_ms
-        )
-        (outcome,) = decided.outcomes
-        if isinstance(outcome, SsGovernError):
-            raise outcome
-        cluster.commit(outcome)
+        cluster.commit(cluster.decide(request))
 
     def do_time(self, ms: str) -> None:
         self.cluster.wait(float(ms))
@@ -155,16 +148,16 @@ class ControllerStage(Stage):
             int(version or row.version),
             tuple(zip(members, named, strict=True)),
         )
-        self.cluster.commit(self.cluster.controller.decide_in_sync(asked))
+        self.cluster.commit(self.cluster.decide(asked))
 
     def do_leave(self, number: str) -> None:
-        self.cluster.commit(self.cluster.controller.decide_leave(NodeId(int(number))))
+        self.cluster.commit(self.cluster.decide(Leave(NodeId(int(number)))))
 
     def do_stay(self, number: str) -> None:
-        self.cluster.commit(self.cluster.controller.decide_stay(NodeId(int(number))))
+        self.cluster.commit(self.cluster.decide(Stay(NodeId(int(number)))))
 
     def do_transfer(self, shard: str, to: str) -> None:
-        decision = self.cluster.controller.decide_transfer(ShardId(int(shard)), NodeId(int(to)))
+        decision = self.cluster.decide(Transfer(ShardId(int(shard)), NodeId(int(to))))
         self.cluster.commit(decision)
 
     def do_shards(self) -> None:

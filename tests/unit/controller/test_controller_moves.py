@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import replace
 
 import pytest
 from tame import MakeCluster
@@ -17,6 +16,7 @@ from ssgovern.controller.attempts import (
 from ssgovern.controller.controller import Controller
 from ssgovern.controller.placement import Share, shares
 from ssgovern.controller.replicas import Resigned
+from ssgovern.controller.requests import ChangeSettings, Leave
 from ssgovern.controller.rows import NOBODY
 from ssgovern.controller.state import ClusterSettings
 from ssgovern.errors import OverloadedError
@@ -169,8 +169,8 @@ def test_more_and_fewer_copies(make_cluster: MakeCluster) -> None:
     """Shards follow the setting, up and down."""
     cluster = make_cluster(4, shards=12)
     for copies in (2, 4, 1):
-        wanted = replace(cluster.state.settings, copies=copies, min_in_sync=1)
-        cluster.commit(cluster.controller.decide_settings(wanted))
+        wanted = ChangeSettings(copies=copies, min_in_sync=1)
+        cluster.commit(cluster.decide(wanted))
         cluster.settle()
         assert {len(row.in_sync) for row in cluster.state.rows} == {copies}
         assert_even(cluster)
@@ -230,10 +230,10 @@ def test_who_gives_a_shard_back_is_given_no_other_for_a_while(make_cluster: Make
     for shard, row in enumerate(rows):
         if row.primary == ill:
             gone = Resigned(ShardId(shard), ill, 1, row.epoch, row.version)
-            cluster.commit(cluster.controller.decide_resigned(gone))
+            cluster.commit(cluster.decide(gone))
     cluster.settle()
     assert cluster.loads()[1][ill] == 0
-    cluster.commit(cluster.controller.decide_leave(rows[0].primary))
+    cluster.commit(cluster.decide(Leave(rows[0].primary)))
     cluster.settle()
     assert cluster.loads()[1][ill] == 0
     cluster.wait(COPY_PAUSE_MS)
@@ -249,7 +249,7 @@ def test_a_shard_that_nobody_can_lead_does_not_go_round(make_cluster: MakeCluste
         row = cluster.state.rows[0]
         gone = Resigned(ShardId(0), row.primary, 1, row.epoch, row.version)
         with suppress(OverloadedError):
-            cluster.commit(cluster.controller.decide_resigned(gone))
+            cluster.commit(cluster.decide(gone))
 
     epoch = cluster.state.rows[0].epoch
     for _ in range(20):

@@ -10,6 +10,7 @@ from tame import MakeCluster
 
 from ssgovern.controller.controller import Controller
 from ssgovern.controller.nodes import NodeRegistration
+from ssgovern.controller.requests import ChangeSettings, Leave, Stay
 from ssgovern.controller.state import (
     FORMAT_VERSION,
     FORMAT_VERSION_MAX,
@@ -28,7 +29,7 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.model import NodeId, ShardId
-from ssgovern.sim.cores.controller_scale import CLUSTER, TameCluster
+from ssgovern.sim.cores.controller_scale import CLUSTER, TameCluster, decide_one
 from ssgovern.wire.records import RULES
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
@@ -54,7 +55,7 @@ def test_a_restart_fences_the_old_session_before_it_grants_a_new_one(
     """The node leaves every in-sync set in between, and its session rises."""
     cluster = make_cluster(3)
     asked = registration(cluster, TWO)
-    decision = cluster.controller.decide_registration(asked, cluster.now_ms)
+    decision = cluster.decide(asked)
     kinds = [type(record.change) for record in decision.records]
     assert kinds.index(NodesFenced) < kinds.index(NodeRegistered)
     cluster.commit(decision)
@@ -70,10 +71,10 @@ def test_asking_again_changes_nothing(make_cluster: MakeCluster) -> None:
     """A node whose answer was lost asks again and has the session it has."""
     cluster = make_cluster(3)
     asked = replace(registration(cluster, TWO), boot_id=cluster.state.nodes[TWO].boot_id)
-    decision = cluster.controller.decide_registration(asked, cluster.now_ms)
+    decision = cluster.decide(asked)
     assert decision.records == ()
     assert "session 1 already" in decision.sentence
-    cluster.controller.decide_registration(asked, 4_000)
+    decide_one(cluster.controller, asked, 4_000)
     fenced = cluster.controller.decide_pass(8_999).records[0].change
     assert fenced == NodesFenced((ONE, THREE)), "asking again is a sign of life"
 
@@ -118,7 +119,7 @@ def test_what_is_refused(name: str, make_cluster: MakeCluster) -> None:
     fields, kind, words = REFUSED[name]
     asked = replace(registration(cluster, TWO), **fields)
     with pytest.raises(kind, match=words):
-        cluster.controller.decide_registration(asked, cluster.now_ms)
+        cluster.decide(asked)
 
 
 def test_a_node_that_moved_is_let_in_when_the_old_address_is_silent(
@@ -128,10 +129,10 @@ def test_a_node_that_moved_is_let_in_when_the_old_address_is_silent(
     cluster = make_cluster(3)
     asked = replace(registration(cluster, TWO), address="elsewhere:7420")
     with pytest.raises(InvalidArgumentError) as error:
-        cluster.controller.decide_registration(asked, cluster.now_ms)
+        cluster.decide(asked)
     assert error.value.retry is Retry.SAME_NODE
     cluster.kill([2])
-    cluster.commit(cluster.controller.decide_registration(asked, cluster.now_ms))
+    cluster.commit(cluster.decide(asked))
     assert cluster.state.nodes[TWO].address == "elsewhere:7420"
 
 
@@ -184,23 +185,23 @@ def test_a_node_leaves_and_its_id_is_never_given_again(make_cluster: MakeCluster
     """It hands over, its copies go elsewhere, it is removed, and it cannot come back."""
     cluster = make_cluster(4)
     asked = registration(cluster, TWO)
-    cluster.commit(cluster.controller.decide_leave(TWO))
-    assert cluster.controller.decide_leave(TWO).records == ()
+    cluster.commit(cluster.decide(Leave(TWO)))
+    assert cluster.decide(Leave(TWO)).records == ()
     cluster.settle()
     assert TWO not in cluster.state.nodes
     assert all(len(row.in_sync) == 3 and TWO not in row.holders for row in cluster.state.rows)
     with pytest.raises(InvalidArgumentError, match="left the cluster for good"):
-        cluster.controller.decide_registration(asked, cluster.now_ms)
+        cluster.decide(asked)
     with pytest.raises(NotFoundError):
-        cluster.controller.decide_leave(TWO)
+        cluster.decide(Leave(TWO))
 
 
 def test_leaving_can_be_taken_back(make_cluster: MakeCluster) -> None:
     """The node takes its share again."""
     cluster = make_cluster(4, shards=12)
-    cluster.commit(cluster.controller.decide_leave(TWO))
+    cluster.commit(cluster.decide(Leave(TWO)))
     cluster.look()
-    cluster.commit(cluster.controller.decide_stay(TWO))
+    cluster.commit(cluster.decide(Stay(TWO)))
     cluster.settle()
     copies, primaries = cluster.loads()
     assert max(copies.values()) - min(copies.values()) <= 1
@@ -212,13 +213,13 @@ def test_too_few_would_remain(make_cluster: MakeCluster) -> None:
     """A node may not leave if writes would be refused without it."""
     cluster = make_cluster(2)
     with pytest.raises(InvalidArgumentError, match="min_in_sync is 2"):
-        cluster.controller.decide_leave(ONE)
-    cluster.commit(cluster.controller.decide_settings(ClusterSettings(copies=3, min_in_sync=1)))
-    cluster.commit(cluster.controller.decide_leave(ONE))
+        cluster.decide(Leave(ONE))
+    cluster.commit(cluster.decide(ChangeSettings(copies=3, min_in_sync=1)))
+    cluster.commit(cluster.decide(Leave(ONE)))
     cluster.settle()
     assert list(cluster.state.nodes) == [TWO]
     with pytest.raises(InvalidArgumentError, match="0 nodes"):
-        cluster.controller.decide_leave(TWO)
+        cluster.decide(Leave(TWO))
 
 
 def test_a_damaged_log_is_not_eligible(make_cluster: MakeCluster) -> None:
@@ -227,7 +228,7 @@ def test_a_damaged_log_is_not_eligible(make_cluster: MakeCluster) -> None:
     cluster.kill([1])
     assert "UNAVAILABLE, waiting for node 1" in cluster.look().sentence
     asked = replace(registration(cluster, ONE), damaged=(ShardId(2), ShardId(77)))
-    cluster.commit(cluster.controller.decide_registration(asked, cluster.now_ms))
+    cluster.commit(cluster.decide(asked))
     assert [row.primary for row in cluster.state.rows] == [1, 1, 0, 1]
     assert "no copy is known to have every acknowledged write" in cluster.look().sentence
 
@@ -247,7 +248,7 @@ def test_a_newer_format_is_used_when_every_node_knows_it(make_cluster: MakeClust
     assert cluster.state.settings.rules == RULES
     asked = replace(registration(cluster, TWO), formats=(1, 1))
     with pytest.raises(UnsupportedVersionError, match="too old"):
-        controller.decide_registration(asked, cluster.now_ms)
+        decide_one(controller, asked, cluster.now_ms)
 
 
 def test_a_capability_is_used_when_every_node_has_it(make_cluster: MakeCluster) -> None:
@@ -263,4 +264,4 @@ def test_a_capability_is_used_when_every_node_has_it(make_cluster: MakeCluster) 
     assert cluster.state.settings.capabilities == ("config", "notes")
     asked = replace(registration(cluster, TWO), capabilities=("config",))
     with pytest.raises(UnsupportedVersionError, match="lacks notes"):
-        controller.decide_registration(asked, cluster.now_ms)
+        decide_one(controller, asked, cluster.now_ms)

@@ -9,7 +9,7 @@ from ssgovern.controller.attempts import ALONE_MS
 from ssgovern.controller.controller import Controller, decide_founding
 from ssgovern.controller.nodes import NodeRegistration, NodeStopping
 from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.requests import decide_requests
+from ssgovern.controller.requests import ChangeSettings, Transfer
 from ssgovern.controller.rows import NOBODY, ShardRow, placed, promoted, row_fault, with_in_sync
 from ssgovern.controller.rules import Decision, misses
 from ssgovern.controller.settings import check_settings
@@ -37,10 +37,10 @@ def sole_shard(make_cluster: MakeCluster, min_in_sync: int = 2) -> TameCluster:
         3, shards=1, settings=ClusterSettings(copies=3, nodes_initial=3, min_in_sync=min_in_sync)
     )
     if cluster.state.rows[0].primary != A:
-        cluster.commit(cluster.controller.decide_transfer(S0, A))
+        cluster.commit(cluster.decide(Transfer(S0, A)))
         row = cluster.state.rows[0]
         resigned = Resigned(S0, row.primary, 1, row.epoch, row.version)
-        cluster.commit(cluster.controller.decide_resigned(resigned))
+        cluster.commit(cluster.decide(resigned))
     return cluster
 
 
@@ -73,7 +73,7 @@ def test_who_seems_dead_as_well_does_not_follow(gone: bool, make_cluster: MakeCl
         controller.hear(node, 1, later_ms)
     controller.note_gone(C, gone=gone)
     stopping = [NodeStopping(A, 1)]
-    decided = decide_requests(cluster.state, controller.soft, controller.rules, stopping, later_ms)
+    decided = controller.decide(stopping, later_ms)
     cluster.commit(Decision(decided.records))
     assert cluster.state.rows[0].primary == B
 
@@ -83,9 +83,8 @@ def test_a_slow_node_is_spared_only_if_others_can_do_its_work(make_cluster: Make
     cluster = sole_shard(make_cluster)
 
     def ask(node: NodeId) -> Decision:
-        soft, rules = cluster.controller.soft, cluster.controller.rules
         asked = [NodeStopping(node, 1, if_spared=True)]
-        return Decision(decide_requests(cluster.state, soft, rules, asked, cluster.now_ms).records)
+        return Decision(cluster.controller.decide(asked, cluster.now_ms).records)
 
     cluster.commit(ask(A))
     row = cluster.state.rows[0]
@@ -100,7 +99,7 @@ def test_a_slow_node_is_spared_only_if_others_can_do_its_work(make_cluster: Make
 def test_who_is_not_in_sync_is_not_promoted(make_cluster: MakeCluster) -> None:
     """The last in sync dies: who fell behind while it wrote alone stays out, loudly."""
     cluster = sole_shard(make_cluster, min_in_sync=1)
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1})))
     assert cluster.state.rows[0].eligible == ()
     cluster.kill([1])
     said = cluster.look().sentence
@@ -115,9 +114,9 @@ def test_who_is_not_in_sync_is_not_promoted(make_cluster: MakeCluster) -> None:
 def test_who_left_when_nothing_could_be_committed_is_eligible(make_cluster: MakeCluster) -> None:
     """Below the minimum nothing is acknowledged, so who left still has it all."""
     cluster = sole_shard(make_cluster)
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1, C: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1, C: 1})))
     assert cluster.state.rows[0].eligible == ()
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1})))
     assert cluster.state.rows[0].eligible == (C,)
     cluster.kill([1])
     cluster.look()
@@ -128,7 +127,7 @@ def test_who_left_when_nothing_could_be_committed_is_eligible(make_cluster: Make
 def test_who_has_it_all_leads_where_too_few_follow_the_primary(make_cluster: MakeCluster) -> None:
     """All are here: something is between the primary and the others. It is asked to stop first."""
     cluster = sole_shard(make_cluster)
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1})))
     cluster.look()
     assert cluster.state.rows[0].successor == NOBODY
     cluster.now_ms += ALONE_MS
@@ -136,7 +135,7 @@ def test_who_has_it_all_leads_where_too_few_follow_the_primary(make_cluster: Mak
     row = cluster.state.rows[0]
     assert (row.primary, row.successor) == (A, C)
     resigned = Resigned(S0, A, 1, row.epoch, row.version)
-    cluster.commit(cluster.controller.decide_resigned(resigned))
+    cluster.commit(cluster.decide(resigned))
     row = cluster.state.rows[0]
     assert (row.primary, row.in_sync, row.eligible) == (C, (C,), (A, B))
     # That did not help either: all have their time.
@@ -148,7 +147,7 @@ def test_who_has_it_all_leads_where_too_few_follow_the_primary(make_cluster: Mak
 def test_nobody_leads_for_want_of_followers_whose_disk_is_full(make_cluster: MakeCluster) -> None:
     """It could not begin, and the primary that can be read would be gone."""
     cluster = sole_shard(make_cluster)
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1})))
     for node in (B, C):
         cluster.controller.note_full(node, full=True)
     cluster.look()
@@ -163,17 +162,16 @@ def test_nobody_leads_for_want_of_followers_whose_disk_is_full(make_cluster: Mak
 def test_a_successor_that_is_gone_does_not_follow(make_cluster: MakeCluster) -> None:
     """It was not in sync, so that no row changed when it went. Found by seed 102214 of the walk."""
     cluster = sole_shard(make_cluster)
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1})))
     cluster.look()
     cluster.now_ms += ALONE_MS
     cluster.look()
     row = cluster.state.rows[0]
     assert row.successor == C
-    soft, rules = cluster.controller.soft, cluster.controller.rules
-    stopping = decide_requests(cluster.state, soft, rules, [NodeStopping(C, 1)], cluster.now_ms)
+    stopping = cluster.controller.decide([NodeStopping(C, 1)], cluster.now_ms)
     cluster.commit(Decision(stopping.records))
     with pytest.raises(FencedError, match="gone"):
-        cluster.controller.decide_resigned(Resigned(S0, A, 1, row.epoch, row.version))
+        cluster.decide(Resigned(S0, A, 1, row.epoch, row.version))
     cluster.look()
     assert cluster.state.rows[0].successor == NOBODY
 
@@ -205,21 +203,21 @@ def test_in_sync_is_compare_and_set(make_cluster: MakeCluster) -> None:
     """A request made at an older version of the row is refused, and one that is not is not."""
     cluster = sole_shard(make_cluster)
     old = cluster.state.rows[0].version
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1, B: 1})))
     with pytest.raises(FencedError, match="refresh metadata and retry"):
-        cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1, C: 1}, version=old))
-    decision = cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1, C: 1}))
+        cluster.decide(request(cluster, {A: 1, B: 1, C: 1}, version=old))
+    decision = cluster.decide(request(cluster, {A: 1, B: 1, C: 1}))
     assert decision.sentence == "Node 3 caught up in shard 0, says its primary 1."
 
 
 def test_a_member_of_an_older_life_is_refused(make_cluster: MakeCluster) -> None:
     """A node that restarted since it caught up has to catch up again."""
     cluster = sole_shard(make_cluster)
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1, B: 1})))
     cluster.join(3, "z0", b"2")
     with pytest.raises(FencedError, match="restarted since session 1"):
-        cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1, C: 1}))
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1, B: 1, C: 2})))
+        cluster.decide(request(cluster, {A: 1, B: 1, C: 1}))
+    cluster.commit(cluster.decide(request(cluster, {A: 1, B: 1, C: 2})))
     assert cluster.state.rows[0].in_sync == (A, B, C)
 
 
@@ -228,15 +226,15 @@ def test_sets_that_can_never_be(members: dict[NodeId, int], make_cluster: MakeCl
     """Without the primary, or with who does not hold the shard: no retry helps."""
     cluster = sole_shard(make_cluster)
     with pytest.raises(InvalidArgumentError):
-        cluster.controller.decide_in_sync(request(cluster, members))
+        cluster.decide(request(cluster, members))
     with pytest.raises(InvalidArgumentError, match="no shard 7"):
-        cluster.controller.decide_in_sync(InSyncRequest(ShardId(7), A, 1, 1, 1, ()))
+        cluster.decide(InSyncRequest(ShardId(7), A, 1, 1, 1, ()))
 
 
 def test_a_hand_over_that_nobody_answers_is_taken_back(make_cluster: MakeCluster) -> None:
     """The primary goes on, and its late word that it stopped is refused."""
     cluster = sole_shard(make_cluster)
-    cluster.commit(cluster.controller.decide_transfer(S0, B))
+    cluster.commit(cluster.decide(Transfer(S0, B)))
     row = cluster.state.rows[0]
     late = Resigned(S0, A, 1, row.epoch, row.version)
     cluster.look()
@@ -246,7 +244,7 @@ def test_a_hand_over_that_nobody_answers_is_taken_back(make_cluster: MakeCluster
     cluster.wait(1)
     assert "cancelled the hand-over" in cluster.look().sentence.lower()
     with pytest.raises(FencedError):
-        cluster.controller.decide_resigned(late)
+        cluster.decide(late)
     assert cluster.state.rows[0].primary == A
 
 
@@ -276,13 +274,9 @@ def test_a_single_node_becomes_the_first_of_several() -> None:
 def test_lowering_the_minimum_takes_eligibility(make_cluster: MakeCluster) -> None:
     """From then on writes go on without those who left: they no longer hold it all."""
     cluster = sole_shard(make_cluster)
-    cluster.commit(cluster.controller.decide_in_sync(request(cluster, {A: 1})))
+    cluster.commit(cluster.decide(request(cluster, {A: 1})))
     assert cluster.state.rows[0].eligible == (B, C)
-    cluster.commit(
-        cluster.controller.decide_settings(
-            ClusterSettings(copies=3, nodes_initial=3, min_in_sync=1)
-        )
-    )
+    cluster.commit(cluster.decide(ChangeSettings(copies=3, min_in_sync=1)))
     assert cluster.state.rows[0].eligible == ()
 
 

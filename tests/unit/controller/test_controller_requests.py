@@ -10,15 +10,14 @@ from tame import MakeCluster
 from ssgovern.controller.attempts import COPY_PAUSE_MS, COPY_PAUSE_MS_MAX, MoveAttempts
 from ssgovern.controller.replicas import InSyncRequest
 from ssgovern.controller.requests import (
+    BatchDecision,
     Candidates,
     ChangeSettings,
-    Decided,
     Leave,
     Request,
     Stay,
     Transfer,
     Unclean,
-    decide_requests,
     sentences,
 )
 from ssgovern.controller.rules import Decision, named
@@ -31,14 +30,12 @@ from ssgovern.sim.cores.controller_scale import TameCluster
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
 
-def decide(cluster: TameCluster, *asked: Request) -> Decided:
+def decide(cluster: TameCluster, *asked: Request) -> BatchDecision:
     controller = cluster.controller
-    return decide_requests(
-        controller.state, controller.soft, controller.rules, asked, cluster.now_ms
-    )
+    return controller.decide(asked, cluster.now_ms)
 
 
-def commit(cluster: TameCluster, decided: Decided) -> None:
+def commit(cluster: TameCluster, decided: BatchDecision) -> None:
     cluster.commit(Decision(decided.records))
 
 

@@ -28,6 +28,7 @@ from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.offline.backup_access import AccessFound, latest_of, read_access
 from ssgovern.node.offline.raft_recovery import look_at, recover_alone
 from ssgovern.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
+from ssgovern.sim.cores.controller_scale import decide_one
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 JUMP = limits.EPOCHS_PER_LIFE
@@ -114,11 +115,13 @@ def test_the_cluster_goes_on_from_there() -> None:
     controller = Controller(state, 0.0)
     two = node(2)
     asked = NodeRegistration(TWO, two.name, two.address, "", two.directory_id, two.boot_id)
-    for record in controller.decide_registration(asked, 0.0).records:
-        controller.replay(record, 0.0)
+    for record in decide_one(controller, asked, 0.0).records:
+        state.replay(record)
+        controller.notice(record, 0.0)
     controller.hear(TWO, 6 + JUMP, 0.0, {SHARD: LogPosition(9, 100)})
     for record in controller.decide_pass(1.0).records:
-        controller.replay(record, 1.0)
+        state.replay(record)
+        controller.notice(record, 1.0)
     assert (state.rows[SHARD].primary, state.rows[SHARD].epoch) == (TWO, 10 + JUMP)
     state.validate()
 

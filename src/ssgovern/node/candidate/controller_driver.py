@@ -34,7 +34,7 @@ from ssgovern.controller.codec import (
 from ssgovern.controller.controller import Controller
 from ssgovern.controller.nodes import NodeRegistration, NodeStopping
 from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.requests import Candidates, Request, decide_requests, sentences
+from ssgovern.controller.requests import Candidates, Request, sentences
 from ssgovern.controller.rows import NOBODY, first_epoch
 from ssgovern.controller.rules import Decision
 from ssgovern.controller.state import ClusterSettings, NodesFenced, Record
@@ -265,10 +265,7 @@ class ControllerDriver:
                 waiting = self._waiting.popleft()
                 if not waiting.answer.done():
                     batch.append(waiting)
-            decided = decide_requests(
-                controller.state,
-                controller.soft,
-                controller.rules,
+            decided = controller.decide(
                 [waiting.request for waiting in batch],
                 self._note_running(),
             )
@@ -357,9 +354,7 @@ class ControllerDriver:
         if controller is None or self._changing_candidates:
             return
         request = Candidates(self._members())
-        decided = decide_requests(
-            controller.state, controller.soft, controller.rules, [request], self._now_ms()
-        )
+        decided = controller.decide([request], self._now_ms())
         if decided.records:
             sentence = "; ".join(record.reason for record in decided.records)
             await self._carry_out(Decision(decided.records, f"{sentence}."))

@@ -17,12 +17,22 @@ from ssgovern.controller.codec import decode_snapshot, encode_record, encode_sna
 from ssgovern.controller.controller import Controller, decide_founding
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
+from ssgovern.controller.requests import Request
 from ssgovern.controller.rows import NOBODY
 from ssgovern.controller.rules import Decision
 from ssgovern.controller.state import ClusterSettings, ClusterState
+from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, NodeId, ShardId
 
 CLUSTER = b"a tame cluster.."
+
+
+def decide_one(controller: Controller, request: Request, now_ms: float) -> Decision:
+    """Decide a batch of one request, and raise its error if it is rejected."""
+    (outcome,) = controller.decide([request], now_ms).outcomes
+    if isinstance(outcome, SsGovernError):
+        raise outcome
+    return outcome
 
 
 class TameCluster:
@@ -50,6 +60,10 @@ class TameCluster:
     def state(self) -> ClusterState:
         return self.controller.state
 
+    def decide(self, request: Request) -> Decision:
+        """Decide one request now, without committing it. Raises if it is rejected."""
+        return decide_one(self.controller, request, self.now_ms)
+
     def commit(self, decision: Decision) -> None:
         """Replay what was decided."""
         if decision.sentence:
@@ -61,7 +75,8 @@ class TameCluster:
                 self.handovers += row.successor not in (NOBODY, old.successor)
             self.records += 1
             self.log_bytes += len(encode_record(record))
-            self.controller.replay(record, self.now_ms)
+            self.state.replay(record)
+            self.controller.notice(record, self.now_ms)
 
     def join(self, number: int, zone: str = "", boot: bytes = b"1") -> None:
         """Start a node."""
@@ -74,7 +89,7 @@ class TameCluster:
             boot.rjust(16, b"0"),
         )
         self.away.pop(NodeId(number), None)
-        self.commit(self.controller.decide_registration(asked, self.now_ms))
+        self.commit(self.decide(asked))
 
     def kill(self, numbers: Iterable[int]) -> None:
         """Nodes fall silent for long enough to be fenced."""
@@ -129,12 +144,12 @@ class TameCluster:
                 busy = True
                 members = tuple((node, self.state.nodes[node].session) for node in wanted)
                 asked = InSyncRequest(shard, row.primary, session, row.epoch, row.version, members)
-                self.commit(self.controller.decide_in_sync(asked))
+                self.commit(self.decide(asked))
                 row = self.state.rows[number]
             if row.successor != NOBODY and row.primary not in self.stuck:
                 busy = True
                 resigned = Resigned(shard, row.primary, session, row.epoch, row.version)
-                self.commit(self.controller.decide_resigned(resigned))
+                self.commit(self.decide(resigned))
         return busy
 
     def loads(self) -> tuple[Counter[NodeId], Counter[NodeId]]:

@@ -36,6 +36,7 @@ from ssgovern.controller.codec import (
 from ssgovern.controller.controller import Controller, decide_founding
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
+from ssgovern.controller.requests import ChangeSettings, Leave, Request, Stay, Transfer
 from ssgovern.controller.rows import NOBODY, ShardRow
 from ssgovern.controller.rules import Decision, Rules
 from ssgovern.controller.state import (
@@ -47,6 +48,7 @@ from ssgovern.errors import FencedError, InvalidArgumentError
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.sim.cores.controller_judge import Judge, ViolationError, must
 from ssgovern.sim.cores.controller_mutants import MUTANTS
+from ssgovern.sim.cores.controller_scale import decide_one
 from ssgovern.sim.cores.walks import WalkReport, Walks
 
 SHARDS: Final = 12
@@ -159,6 +161,10 @@ class Walk:
     def pick(self, processes: list[Process]) -> Process | None:
         return self.rng.choice(processes) if processes else None
 
+    def decide(self, request: Request) -> Decision:
+        """Decide one request now, without committing it. Raises if it is rejected."""
+        return decide_one(self.controller, request, self.now_ms)
+
     def commit(self, decision: Decision) -> bool:
         """Append what was decided; the controller may be replaced half way. True: all of it."""
         if decision.sentence:
@@ -173,7 +179,8 @@ class Walk:
             before = tuple(self.state.rows), self.state.map_version
             self.judge.before(self.state, record, self.now_ms)
             self.log.append(body)
-            self.controller.replay(record, self.now_ms)
+            self.state.replay(record)
+            self.controller.notice(record, self.now_ms)
             self.judge.after(self.state, record, *before)
             for shard, row in enumerate(self.state.rows):
                 self._check_entries(ShardId(shard), row)
@@ -227,7 +234,7 @@ class Walk:
 
     def register(self, process: Process) -> None:
         asked = self.registration(process)
-        decision = self.controller.decide_registration(asked, self.now_ms)
+        decision = self.decide(asked)
         if any(isinstance(record.change, NodesFenced) for record in decision.records):
             self.report.counts["fenced at restart"] += 1
         if not self.commit(decision):
@@ -273,7 +280,7 @@ class Walk:
     def retired(self, process: Process) -> bool:
         if process.id in self.state.retired:
             try:
-                self.controller.decide_registration(self.registration(process), self.now_ms)
+                self.decide(self.registration(process))
             except InvalidArgumentError:
                 return True
             raise ViolationError("a node that left came back")
@@ -383,10 +390,7 @@ class Walk:
 
     def answer(self, asked: InSyncRequest | Resigned) -> None:
         try:
-            if isinstance(asked, Resigned):
-                decision = self.controller.decide_resigned(asked)
-            else:
-                decision = self.controller.decide_in_sync(asked)
+            decision = self.decide(asked)
         except FencedError:
             self.report.counts["request refused"] += 1
             return
@@ -436,14 +440,14 @@ class Walk:
         if node is None:
             return
         try:
-            self.commit(self.controller.decide_leave(node))
+            self.commit(self.decide(Leave(node)))
         except InvalidArgumentError:
             self.report.counts["leave refused"] += 1
 
     def stay(self) -> None:
         leaving = [node.id for node in self.state.sorted_nodes() if node.leaving]
         if leaving:
-            self.commit(self.controller.decide_stay(self.rng.choice(leaving)))
+            self.commit(self.decide(Stay(self.rng.choice(leaving))))
 
     def transfer(self) -> None:
         shard = ShardId(self.rng.randrange(SHARDS))
@@ -451,20 +455,18 @@ class Walk:
         if row.in_sync and self.controller.rules.room(self.state) > 0:
             try:
                 to = self.rng.choice(row.in_sync)
-                self.commit(self.controller.decide_transfer(shard, to))
+                self.commit(self.decide(Transfer(shard, to)))
             except InvalidArgumentError:
                 self.report.counts["transfer refused"] += 1
 
     def settings(self) -> None:
-        now = self.state.settings
         copies = self.rng.randint(1, 3)
-        wanted = replace(
-            now,
+        wanted = ChangeSettings(
             copies=copies,
             min_in_sync=self.rng.randint(1, min(2, copies)),
             moves_max=self.rng.randint(1, 4),
         )
-        self.commit(self.controller.decide_settings(wanted))
+        self.commit(self.decide(wanted))
 
     def refused(self) -> None:
         """Registrations that must never succeed."""
@@ -479,7 +481,7 @@ class Walk:
             replace(honest, node=NodeId(999)),
         ):
             try:
-                self.controller.decide_registration(bad, self.now_ms)
+                self.decide(bad)
             except InvalidArgumentError:
                 continue
             raise ViolationError(f"was not refused: {bad}")
