@@ -88,14 +88,6 @@ def encode_entry(records: Iterable[Record], time_ms: int = 0) -> bytes:
     return encode(peer_pb2.MetadataEntry(records=map(_record_to_wire, records), time_ms=time_ms))
 
 
-def decode_entry(body: bytes) -> list[Record]:
-    """Return the records of an entry; an entry that is the consensus' own (b"") has none.
-
-    Raises InvalidArgumentError, and UnsupportedVersionError for a change of a newer version.
-    """
-    return decode_timed_entry(body)[1]
-
-
 def decode_timed_entry(body: bytes) -> tuple[int, list[Record]]:
     """Return an entry's wall time (0 if unknown) and records. Raft's empty entries have none.
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from ssgovern.controller.access import NOBODY_YET, AccessChange
 from ssgovern.controller.rows import ShardRow, row_fault
-from ssgovern.model import NodeId, ShardAssignment, ShardId, ShardMap
+from ssgovern.model import NodeId, ShardId
 
 FORMAT_VERSION = 1
 """The format of a new cluster, supported by every release."""
@@ -229,21 +229,6 @@ class ClusterState:
     def sorted_nodes(self) -> list[NodeRow]:
         """Return the nodes in the order of their ids."""
         return [self.nodes[node] for node in sorted(self.nodes)]
-
-    def shard_map(self) -> ShardMap:
-        """Return the map as nodes and clients use it. A shard without primary has node 0."""
-        return ShardMap(
-            self.map_version,
-            tuple(
-                ShardAssignment(
-                    row.epoch,
-                    row.primary,
-                    tuple(node for node in row.holders if node != row.primary),
-                    row.in_sync,
-                )
-                for row in self.rows
-            ),
-        )
 
     def validate(self) -> None:
         """Assert every invariant."""

@@ -233,17 +233,6 @@ class ProposeInSync:
     in_sync: tuple[Member, ...]
 
 
-@dataclass(slots=True)
-class Resign:
-    """A node's request for a new epoch, repeated while the shard map names it primary of an epoch
-    from which it has stepped down.
-    """
-
-    shard: ShardId
-    source: NodeId
-    epoch: int
-
-
 Effect: TypeAlias = (
     Send | SendSnapshot | Persist | Install | Apply | Commit | StepDown | ProposeInSync
 )

@@ -106,7 +106,7 @@ async def write_snapshot(
     size = await create_durably(disk, name, encode_snapshot(identity, shard, position, chunks))
     try:
         for other in disk.names():
-            parsed = _parse_name(other)
+            parsed = snapshot_named(other)
             if parsed is not None and parsed[0] == shard and parsed[1] < position:
                 await remove_if_there(disk, other)
     except OSError as error:
@@ -185,9 +185,9 @@ async def load_snapshots(disk: Disk, identity: bytes) -> list[SnapshotFile]:
     superseded: list[tuple[int, str]] = []
     leftovers: list[str] = []
     for name in disk.names():
-        if name.endswith(TEMPORARY_SUFFIX) and _parse_name(name.removesuffix(TEMPORARY_SUFFIX)):
+        if name.endswith(TEMPORARY_SUFFIX) and snapshot_named(name.removesuffix(TEMPORARY_SUFFIX)):
             leftovers.append(name)
-        if (parsed := _parse_name(name)) is None:
+        if (parsed := snapshot_named(name)) is None:
             continue
         shard, position = parsed
         # Names sort by shard, epoch, revision: a later one of the same shard is newer.
@@ -212,7 +212,7 @@ async def load_snapshots(disk: Disk, identity: bytes) -> list[SnapshotFile]:
 
 def has_snapshots(disk: Disk) -> bool:
     """Whether any snapshot or the `shards` file exists."""
-    return any(name == LIST or _parse_name(name) is not None for name in disk.names())
+    return any(name == LIST or snapshot_named(name) is not None for name in disk.names())
 
 
 async def list_shards(disk: Disk, identity: bytes, shards: Iterable[int]) -> None:
@@ -240,7 +240,7 @@ async def remove_snapshots(disk: Disk, shard: int, *, but: LogPosition | None = 
 
     The cut record that restarts the shard must already be in the WAL. Raises StorageFailedError.
     """
-    names = [(name, _parse_name(name)) for name in disk.names()]
+    names = [(name, snapshot_named(name)) for name in disk.names()]
     gone = [name for name, parsed in names if parsed and parsed[0] == shard and parsed[1] != but]
     try:
         for name in gone:
@@ -253,10 +253,6 @@ async def remove_snapshots(disk: Disk, shard: int, *, but: LogPosition | None = 
 
 def snapshot_named(name: str) -> tuple[int, LogPosition] | None:
     """Parse a snapshot's file name into shard and position, or return None."""
-    return _parse_name(name)
-
-
-def _parse_name(name: str) -> tuple[int, LogPosition] | None:
     match = _NAME.fullmatch(name)
     if match is None:
         return None
@@ -264,7 +260,7 @@ def _parse_name(name: str) -> tuple[int, LogPosition] | None:
 
 
 def _check_header(header: bytes, identity: bytes, name: str) -> tuple[int, LogPosition]:
-    parsed = _parse_name(name)
+    parsed = snapshot_named(name)
     fields = decode_envelope(
         header,
         _MAGIC,

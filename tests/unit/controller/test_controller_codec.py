@@ -8,9 +8,9 @@ import pytest
 
 from ssgovern.controller.access import AccessChange, Grant, Role, Token, User
 from ssgovern.controller.codec import (
-    decode_entry,
     decode_record,
     decode_snapshot,
+    decode_timed_entry,
     encode_entry,
     encode_record,
     encode_snapshot,
@@ -160,7 +160,7 @@ def test_a_record_of_a_newer_version_stops_with_words() -> None:
 @pytest.mark.parametrize("body", [b"\xff", b"\x0a\x05ab", b"\x0b"])
 def test_garbage(body: bytes) -> None:
     """What is no message is the documented error."""
-    for decode in (decode_record, decode_snapshot, decode_entry):
+    for decode in (decode_record, decode_snapshot, decode_timed_entry):
         with pytest.raises(InvalidArgumentError):
             decode(body)
 
@@ -168,8 +168,8 @@ def test_garbage(body: bytes) -> None:
 def test_an_entry_holds_what_was_decided_together() -> None:
     """Records of one entry come back in order; an entry of the consensus' own has none."""
     records = [record_of(name) for name in CHANGES]
-    assert decode_entry(encode_entry(records)) == records
-    assert decode_entry(b"") == []
+    assert decode_timed_entry(encode_entry(records)) == (0, records)
+    assert decode_timed_entry(b"") == (0, [])
 
 
 REGISTRATION = NodeRegistration(

@@ -20,7 +20,6 @@ from ssgovern.replication.messages import (
     Member,
     Message,
     ProposeInSync,
-    Resign,
 )
 
 SHARD: Final = ShardId(7)
@@ -40,6 +39,17 @@ class Register:
 class Registered:
     life: int
     node_epoch: int
+
+
+@dataclass(slots=True)
+class Resign:
+    """A node's request for a new epoch, repeated while the shard map names it primary of an epoch
+    from which it has stepped down.
+    """
+
+    shard: ShardId
+    source: NodeId
+    epoch: int
 
 
 Parcel: TypeAlias = (

@@ -34,7 +34,6 @@ from ssgovern.replication.messages import (
     Mismatch,
     Persist,
     ProposeInSync,
-    Resign,
     Send,
     SendSnapshot,
     StepDown,
@@ -50,6 +49,7 @@ from ssgovern.sim.cores.replication_controller import (
     Parcel,
     Register,
     Registered,
+    Resign,
 )
 from ssgovern.wire.pb import log_pb2
 
