@@ -323,8 +323,8 @@ def _set_user(state: AccessState, wanted: SetUser) -> AccessDecision:
     _check_name("user", wanted.name)
     before = state.users.get(wanted.name)
     # Salted hashes are unique, so an equal hash means a retry.
-    asked_again = before is not None and before.password_hash == (wanted.password_hash or None)
-    if wanted.create and before is not None and not asked_again:
+    is_retry = before is not None and before.password_hash == (wanted.password_hash or None)
+    if wanted.create and before is not None and not is_retry:
         raise InvalidArgumentError(
             f"there is a user {wanted.name} already", field="name", exists=wanted.name
         )

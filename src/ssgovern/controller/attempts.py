@@ -20,7 +20,7 @@ COPY_TIMEOUT_MS: Final = 60_000
 COPY_PAUSE_MS: Final = 30_000
 COPY_PAUSE_MS_MAX: Final = 600_000
 HANDOVER_PAUSE_MS: Final = 10_000
-GIVEN_BACK_PAUSE_MS: Final = 3_000
+RESIGNED_PAUSE_MS: Final = 3_000
 ALONE_MS: Final = 1_500
 """Longer than the controller needs to detect a dead replica after its primary has."""
 
@@ -33,9 +33,9 @@ class MoveAttempts:
         "_copies_failed",
         "_copies_paused",
         "_copying_since",
-        "_given_back",
         "_handover_since",
         "_handovers_paused",
+        "_resigned",
     )
 
     def __init__(self) -> None:
@@ -46,7 +46,7 @@ class MoveAttempts:
         self._copies_failed: dict[NodeId, int] = {}
         """Consecutive failures per node."""
         self._copies_paused: dict[NodeId, float] = {}
-        self._given_back: dict[ShardId, NodeId] = {}
+        self._resigned: dict[ShardId, NodeId] = {}
         """Unrequested resignations since the last pass."""
 
     # --- copies ----------------------------------------------------------------------------
@@ -69,9 +69,9 @@ class MoveAttempts:
         self._copies_failed[node] = failed + 1
         self._copies_paused[node] = now_ms + min(COPY_PAUSE_MS << failed, COPY_PAUSE_MS_MAX)
 
-    def given_back(self, shard: ShardId, node: NodeId) -> None:
+    def note_resigned(self, shard: ShardId, node: NodeId) -> None:
         """Record an unrequested resignation. The backoff starts with the next pass."""
-        self._given_back[shard] = node
+        self._resigned[shard] = node
 
     def may_copy_to(self, node: NodeId) -> bool:
         """Whether a node is out of backoff."""
@@ -99,11 +99,11 @@ class MoveAttempts:
 
     def end_pauses(self, now_ms: float) -> bool:
         """Start pending backoffs and end expired ones. Return whether any ended."""
-        for shard, node in self._given_back.items():
-            self._handovers_paused[shard] = now_ms + GIVEN_BACK_PAUSE_MS
+        for shard, node in self._resigned.items():
+            self._handovers_paused[shard] = now_ms + RESIGNED_PAUSE_MS
             if self.may_copy_to(node):
                 self.copy_failed(node, now_ms)
-        self._given_back.clear()
+        self._resigned.clear()
         nodes = [node for node, until in self._copies_paused.items() if until <= now_ms]
         shards = [shard for shard, until in self._handovers_paused.items() if until <= now_ms]
         for node in nodes:

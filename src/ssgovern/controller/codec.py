@@ -158,35 +158,35 @@ def decode_snapshot(body: bytes) -> tuple[ClusterState, int]:
 # --- requests from nodes --------------------------------------------------------------------
 
 
-def registration_to_wire(asked: NodeRegistration) -> peer_pb2.NodeRegisterRequest:
+def registration_to_wire(request: NodeRegistration) -> peer_pb2.NodeRegisterRequest:
     """Encode a registration. `cluster_id` is omitted: the link handshake has checked it."""
     return peer_pb2.NodeRegisterRequest(
         node=metadata_pb2.ClusterNode(
-            node_id=asked.node,
-            name=asked.name,
-            address=asked.address,
-            zone=asked.zone,
-            directory_id=asked.directory_id,
-            boot_id=asked.boot_id,
-            candidate=asked.candidate,
+            node_id=request.node,
+            name=request.name,
+            address=request.address,
+            zone=request.zone,
+            directory_id=request.directory_id,
+            boot_id=request.boot_id,
+            candidate=request.candidate,
         ),
-        directory_cluster_id=asked.directory_cluster_id,
-        format_min=asked.formats[0],
-        format_max=asked.formats[1],
-        damaged=asked.damaged,
-        capabilities=asked.capabilities,
+        directory_cluster_id=request.directory_cluster_id,
+        format_min=request.formats[0],
+        format_max=request.formats[1],
+        damaged=request.damaged,
+        capabilities=request.capabilities,
     )
 
 
 def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> NodeRegistration:
     """Decode a registration. Raises InvalidArgumentError if a field exceeds its limits."""
     node = message.node
-    for field, said, bytes_max in (
+    for field, text, bytes_max in (
         ("name", node.name, 4 * limits.CLIENT_NAME_BYTES_MAX),
         ("address", node.address, limits.HOST_BYTES_MAX + len("[]:65535")),
         ("zone", node.zone, limits.ZONE_BYTES_MAX),
     ):
-        if len(said.encode()) > bytes_max:
+        if len(text.encode()) > bytes_max:
             raise InvalidArgumentError(
                 f"a node's {field} has at most {bytes_max} bytes", field=field
             )
@@ -210,16 +210,17 @@ def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> NodeRegistr
     )
 
 
-def in_sync_to_wire(asked: InSyncRequest) -> peer_pb2.InSyncChangeRequest:
+def in_sync_to_wire(request: InSyncRequest) -> peer_pb2.InSyncChangeRequest:
     """Encode a request to change an in-sync set."""
     return peer_pb2.InSyncChangeRequest(
-        shard=asked.shard,
-        node_id=asked.node,
-        session=asked.session,
-        epoch=asked.epoch,
-        version=asked.version,
+        shard=request.shard,
+        node_id=request.node,
+        session=request.session,
+        epoch=request.epoch,
+        version=request.version,
         members=[
-            peer_pb2.InSyncMember(node_id=node, session=session) for node, session in asked.in_sync
+            peer_pb2.InSyncMember(node_id=node, session=session)
+            for node, session in request.in_sync
         ],
     )
 
@@ -241,14 +242,14 @@ def in_sync_from_wire(message: peer_pb2.InSyncChangeRequest) -> InSyncRequest:
     )
 
 
-def resigned_to_wire(said: Resigned) -> peer_pb2.ShardResignedRequest:
+def resigned_to_wire(request: Resigned) -> peer_pb2.ShardResignedRequest:
     """Encode a primary's resignation."""
     return peer_pb2.ShardResignedRequest(
-        shard=said.shard,
-        node_id=said.node,
-        session=said.session,
-        epoch=said.epoch,
-        version=said.version,
+        shard=request.shard,
+        node_id=request.node,
+        session=request.session,
+        epoch=request.epoch,
+        version=request.version,
     )
 
 

@@ -16,11 +16,11 @@ from dataclasses import replace
 from ssgovern.controller.moves import add_first_placement, add_moves, add_progress
 from ssgovern.controller.nodes import (
     NodeRegistration,
-    add_given_up,
-    add_gone_left,
-    add_removed,
-    add_silent_fenced,
+    fence_silent_nodes,
+    mark_lost_nodes,
     node_of,
+    remove_emptied_nodes,
+    remove_exited_replicas,
 )
 from ssgovern.controller.requests import BatchDecision, Request, dispatch
 from ssgovern.controller.rows import ShardRow
@@ -29,10 +29,10 @@ from ssgovern.controller.rules import (
     Draft,
     Rules,
     add_promotions,
-    say_unavailable,
+    describe_unavailable,
     unavailable,
 )
-from ssgovern.controller.settings import add_newly_known, check_settings
+from ssgovern.controller.settings import check_settings, enable_supported_features
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import (
     FORMAT_VERSION_MAX,
@@ -63,7 +63,7 @@ def decide_founding(
     """
     assert not state.cluster_id, "a cluster is founded once"
     check_settings(settings)
-    said = f"founded cluster {cluster_id.hex()}"
+    summary = f"founded cluster {cluster_id.hex()}"
     draft = Draft(state)
     if inherited is not None:
         # A single node writes the newest format and uses all of its capabilities.
@@ -75,7 +75,7 @@ def decide_founding(
         for change in inherited[0].access.in_parts():
             draft.add(Record(why, AccessChanged(change)), clause)
             clause = ""
-    draft.add(Record(said, Founded(cluster_id, settings)))
+    draft.add(Record(summary, Founded(cluster_id, settings)))
     if inherited is not None:
         first, old_map = inherited
         assert len(old_map.shards) == len(state.rows), "the number of shards never changes"
@@ -106,7 +106,7 @@ class Controller:
         self.soft = SoftState(state, now_ms)
         self._first_epoch = first_epoch
         self._planned_for: tuple[int, int] | None = None
-        self._said_unavailable = ""
+        self._last_alarm = ""
 
     def __repr__(self) -> str:
         return f"<Controller {self.state!r} unavailable={len(unavailable(self.state))}>"
@@ -187,11 +187,11 @@ class Controller:
         """
         draft = Draft(self.state)
         # Must precede fencing: a node fenced in this pass has no current away timer yet.
-        add_given_up(draft, self.soft, now_ms)
-        add_silent_fenced(draft, self.soft, self.rules, now_ms)
-        add_gone_left(draft, self.soft, self.rules)
+        mark_lost_nodes(draft, self.soft, now_ms)
+        fence_silent_nodes(draft, self.soft, self.rules, now_ms)
+        remove_exited_replicas(draft, self.soft, self.rules)
         add_promotions(draft, self.soft, self.rules)
-        add_newly_known(draft, self.soft)
+        enable_supported_features(draft, self.soft)
         # Timeouts of moves and expired backoffs need a pass even if the state is unchanged.
         timed = any(row.in_flight or row.eligible for row in self.state.rows)
         timed = self.soft.attempts.end_pauses(now_ms) or timed
@@ -200,16 +200,16 @@ class Controller:
             add_first_placement(draft, self._first_epoch)
             add_progress(draft, self.soft, self.rules, now_ms)
             add_moves(draft, self.soft, self.rules, now_ms)
-            add_removed(draft)
+            remove_emptied_nodes(draft)
         # The append may fail, so plan again after any pass that produced records.
         self._planned_for = None if draft.records else key
         return self._with_alarm(draft.decision(), draft.state)
 
     def _with_alarm(self, decision: Decision, after: ClusterState) -> Decision:
         """Add an alert to the sentence whenever the set of unavailable shards changes."""
-        alarm = say_unavailable(after)
-        if alarm == self._said_unavailable:
+        alarm = describe_unavailable(after)
+        if alarm == self._last_alarm:
             return decision
-        self._said_unavailable = alarm
+        self._last_alarm = alarm
         alarm = f"{alarm[0].upper()}{alarm[1:]}." if alarm else "All shards have a primary again."
         return decision._replace(sentence=f"{decision.sentence} {alarm}".strip())

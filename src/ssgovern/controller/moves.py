@@ -26,8 +26,8 @@ def add_first_placement(draft: Draft, epoch: int) -> None:
     fresh = [
         ShardId(shard) for shard, row in enumerate(state.rows) if not row.holders and not row.epoch
     ]
-    takers = sum(node.takes_shards for node in state.nodes.values())
-    if not fresh or takers < max(1, state.settings.nodes_initial):
+    available = sum(node.takes_shards for node in state.nodes.values())
+    if not fresh or available < max(1, state.settings.nodes_initial):
         return
     placement = CopyBalance(state)
     for shard in fresh:
@@ -54,7 +54,7 @@ def add_first_placement(draft: Draft, epoch: int) -> None:
         holders = placement.holders[move.shard]
         tried.rows[move.shard] = rows.placed(state.rows[move.shard], holders, move.target, epoch)
     draft.change_rows(
-        f"placed {counted(len(fresh), 'empty shard')} on {counted(takers, 'node')}, "
+        f"placed {counted(len(fresh), 'empty shard')} on {counted(available, 'node')}, "
         f"{placement.copies} of each",
         [(shard, tried.rows[shard]) for shard in fresh],
     )
@@ -106,15 +106,15 @@ def _next_step(
         return "aborted the move (its target does not catch up) of", _without_incoming(row)
     soft.attempts.copy_done(row.incoming)
     gone = [node for node in row.holders if state.nodes[node].lost and node not in row.in_sync]
-    goes = gone[0] if gone else row.outgoing
-    if goes == NOBODY:
+    outgoing = gone[0] if gone else row.outgoing
+    if outgoing == NOBODY:
         return "added a copy of", rows.move_ended(row)
-    if goes == row.primary:
+    if outgoing == row.primary:
         if not soft.attempts.may_hand_over(shard):
             return "", None
         return "began to hand over", rows.handover_begun(row, row.incoming)
-    if may_drop(row, goes):
-        return "finished the move of", rows.dropped(row, goes)
+    if may_drop(row, outgoing):
+        return "finished the move of", rows.dropped(row, outgoing)
     # The outgoing copy cannot be dropped yet. Free the slot; `_drop_surplus` drops it later.
     return "added a copy of", rows.move_ended(row)
 
@@ -136,7 +136,7 @@ def may_drop(row: ShardRow, node: NodeId) -> bool:
 def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
     """Start moves and hand-overs in priority order, up to `moves_max`."""
     attempts = soft.attempts
-    _follow_the_lonely(draft, soft, rules, now_ms)
+    _replace_isolated_primaries(draft, soft, rules, now_ms)
     _empty_leaving_primaries(draft, attempts, rules)
     _restore_copies(draft, attempts, rules)
     _drop_surplus(draft, attempts, rules)
@@ -146,7 +146,7 @@ def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> Non
             _balance_primaries(draft, attempts, rules)
 
 
-def _follow_the_lonely(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
+def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
     """Replace a primary that stays below `min_in_sync` although eligible replicas are live.
 
     Those replicas have every committed entry, so the primary evidently cannot reach them: a link is
@@ -226,7 +226,7 @@ def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules)
     )
 
 
-def _goes_first(state: ClusterState, row: ShardRow) -> NodeId:
+def _departing_holder(state: ClusterState, row: ShardRow) -> NodeId:
     """Return a lost holder, else a leaving one, else NOBODY."""
     going = [node for node in row.holders if not state.nodes[node].stays]
     return min(going, key=lambda node: (not state.nodes[node].lost, node), default=NOBODY)
@@ -247,7 +247,7 @@ def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
         target = placement.best_target(shard)
         if target == NOBODY:
             continue
-        begun.append((shard, rows.move_begun(row, target, _goes_first(state, row))))
+        begun.append((shard, rows.move_begun(row, target, _departing_holder(state, row))))
         placement.add(shard, target)
     draft.change_rows(
         f"began to copy {named((shard for shard, _ in begun), 'shard') if begun else ''}, "
@@ -270,15 +270,15 @@ def _drop_surplus(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
         staying = placement.staying(shard)
         if len(staying) < placement.copies:
             continue
-        goes = _goes_first(state, row) or _least_wanted(placement, row, staying)
-        if goes == row.primary:
+        outgoing = _departing_holder(state, row) or _least_wanted(placement, row, staying)
+        if outgoing == row.primary:
             successor = _successor(state, attempts, row, count)
             if successor != NOBODY and room > 0 and attempts.may_hand_over(shard):
                 room -= 1
                 changed.append((shard, rows.handover_begun(row, successor)))
-        elif may_drop(row, goes):
-            placement.remove(shard, goes)
-            changed.append((shard, rows.dropped(row, goes)))
+        elif may_drop(row, outgoing):
+            placement.remove(shard, outgoing)
+            changed.append((shard, rows.dropped(row, outgoing)))
     draft.change_rows(
         f"dropped copies of {named((s for s, _ in changed), 'shard') if changed else ''}, "
         "which had more than wanted",

@@ -80,130 +80,133 @@ class NodeStopping:
 
 
 def decide_registration(
-    state: ClusterState, soft: SoftState, rules: Rules, asked: NodeRegistration, now_ms: float
+    state: ClusterState, soft: SoftState, rules: Rules, request: NodeRegistration, now_ms: float
 ) -> Decision:
     """Fence a node's old session and grant a new one. A retry produces no records.
 
     Raises InvalidArgumentError or UnsupportedVersionError if the node is rejected.
     """
-    _check_cluster(state, asked)
-    _check_identity(state, soft, asked, now_ms)
-    known = state.nodes.get(asked.node)
-    if known is not None and known.live and known.boot_id == asked.boot_id:
-        return Decision((), f"Node {asked.node} has session {known.session} already.")
+    _check_cluster(state, request)
+    _check_identity(state, soft, request, now_ms)
+    known = state.nodes.get(request.node)
+    if known is not None and known.live and known.boot_id == request.boot_id:
+        return Decision((), f"Node {request.node} has session {known.session} already.")
 
     draft = Draft(state)
     if known is not None and known.live:
-        add_fencing(draft, rules, [asked.node], "started again")
+        add_fencing(draft, rules, [request.node], "started again")
         add_promotions(draft, soft, rules)
     session = known.session + 1 if known is not None else 1
     leaving = known is not None and known.leaving
-    node = replace(node_of(asked, session), leaving=leaving)
+    node = replace(node_of(request, session), leaving=leaving)
     changed = [
-        (ShardId(shard), rows.without_eligible(row, asked.node))
+        (ShardId(shard), rows.without_eligible(row, request.node))
         for shard, row in enumerate(draft.state.rows)
-        if shard in asked.damaged and asked.node in row.eligible
+        if shard in request.damaged and request.node in row.eligible
     ]
-    said = f"granted session {session} to node {asked.node} ({asked.name}, {asked.address})"
+    summary = (
+        f"granted session {session} to node {request.node} ({request.name}, {request.address})"
+    )
     if changed:
         damaged = named((shard for shard, _ in changed), "shard")
-        said += f", which is no longer eligible for damaged {damaged}"
-    draft.add(Record(said, NodeRegistered(node), tuple(changed)))
+        summary += f", which is no longer eligible for damaged {damaged}"
+    draft.add(Record(summary, NodeRegistered(node), tuple(changed)))
     add_promotions(draft, soft, rules)
     return draft.decision()
 
 
-def node_of(asked: NodeRegistration, session: int) -> NodeRow:
+def node_of(request: NodeRegistration, session: int) -> NodeRow:
     """Build a node's row from its registration."""
     return NodeRow(
-        asked.node,
-        asked.name,
-        asked.address,
-        asked.zone,
-        asked.directory_id,
-        asked.boot_id,
+        request.node,
+        request.name,
+        request.address,
+        request.zone,
+        request.directory_id,
+        request.boot_id,
         session,
-        candidate=asked.candidate,
+        candidate=request.candidate,
     )
 
 
-def _check_cluster(state: ClusterState, asked: NodeRegistration) -> None:
+def _check_cluster(state: ClusterState, request: NodeRegistration) -> None:
     ours = state.cluster_id.hex()
-    if asked.cluster_id and asked.cluster_id != state.cluster_id:
+    if request.cluster_id and request.cluster_id != state.cluster_id:
         raise InvalidArgumentError(
-            f"node {asked.node} is configured for cluster {asked.cluster_id.hex()}, "
+            f"node {request.node} is configured for cluster {request.cluster_id.hex()}, "
             f"this is cluster {ours}: check its seed addresses and its cluster id",
             field="cluster_id",
         )
-    if asked.directory_cluster_id and asked.directory_cluster_id != state.cluster_id:
+    if request.directory_cluster_id and request.directory_cluster_id != state.cluster_id:
         raise InvalidArgumentError(
-            f"the data directory of node {asked.node} belongs to cluster "
-            f"{asked.directory_cluster_id.hex()}, this is cluster {ours}: "
+            f"the data directory of node {request.node} belongs to cluster "
+            f"{request.directory_cluster_id.hex()}, this is cluster {ours}: "
             "give it an empty data directory, or join the cluster it came from",
             field="data_directory",
         )
-    oldest, newest = asked.formats
+    oldest, newest = request.formats
     if not oldest <= state.settings.format_version <= newest:
         older = newest < state.settings.format_version
         raise UnsupportedVersionError(
-            f"node {asked.node} understands cluster format {oldest} to {newest}, the cluster "
+            f"node {request.node} understands cluster format {oldest} to {newest}, the cluster "
             f"uses {state.settings.format_version}: the node is too {'old' if older else 'new'}",
             format=state.settings.format_version,
         )
-    lacking = [each for each in state.settings.capabilities if each not in asked.capabilities]
+    lacking = [each for each in state.settings.capabilities if each not in request.capabilities]
     if lacking:
         raise UnsupportedVersionError(
-            f"node {asked.node} lacks {', '.join(lacking)}, which the cluster uses: install the "
+            f"node {request.node} lacks {', '.join(lacking)}, which the cluster uses: install the "
             "same packages as on the other nodes",
             lacking=",".join(lacking),
         )
 
 
 def _check_identity(
-    state: ClusterState, soft: SoftState, asked: NodeRegistration, now_ms: float
+    state: ClusterState, soft: SoftState, request: NodeRegistration, now_ms: float
 ) -> None:
-    if asked.node < 1:
+    if request.node < 1:
         raise InvalidArgumentError("a node id must be at least 1", field="node_id")
-    if asked.node in state.retired:
+    if request.node in state.retired:
         raise InvalidArgumentError(
-            f"node id {asked.node} left the cluster for good: choose an id that was never used",
+            f"node id {request.node} left the cluster for good: choose an id that was never used",
             field="node_id",
             left=1,
         )
-    known = state.nodes.get(asked.node)
-    if known is not None and known.directory_id != asked.directory_id:
+    known = state.nodes.get(request.node)
+    if known is not None and known.directory_id != request.directory_id:
         where = f"alive at {known.address}" if known.live else f"away, last at {known.address}"
         raise InvalidArgumentError(
-            f"node id {asked.node} belongs to another data directory ({known.name}, {where}): two "
-            "nodes with one id? If the node lost its directory, give it a new id and remove the "
-            "old id from the cluster",
+            f"node id {request.node} belongs to another data directory ({known.name}, {where}): "
+            "two nodes with one id? If the node lost its directory, give it a new id and remove "
+            "the old id from the cluster",
             field="node_id",
         )
     if (
         known is not None
         and known.live
-        and known.boot_id != asked.boot_id
-        and known.address != asked.address
-        and soft.silence_ms(asked.node, now_ms) < state.settings.fence_after_ms
+        and known.boot_id != request.boot_id
+        and known.address != request.address
+        and soft.silence_ms(request.node, now_ms) < state.settings.fence_after_ms
     ):
         # Only one process can listen on an address, so the same address means a restart. A new
         # address while the old process still sends heartbeats means a copied directory.
         error = InvalidArgumentError(
-            f"node {asked.node} is alive at {known.address}, and {asked.address} claims the same "
-            "id: a copied data directory? If the node moved, retry after its old session expires",
+            f"node {request.node} is alive at {known.address}, and {request.address} claims the "
+            "same id: a copied data directory? If the node moved, retry after its old session "
+            "expires",
             field="node_id",
         )
         error.retry = Retry.SAME_NODE
         raise error
     for other in state.sorted_nodes():
-        if other.id != asked.node and other.name == asked.name:
+        if other.id != request.node and other.name == request.name:
             raise InvalidArgumentError(
-                f"the name {asked.name} is taken by node {other.id} at {other.address}",
+                f"the name {request.name} is taken by node {other.id} at {other.address}",
                 field="name",
             )
-        if other.id != asked.node and other.live and other.address == asked.address:
+        if other.id != request.node and other.live and other.address == request.address:
             raise InvalidArgumentError(
-                f"the address {asked.address} is taken by node {other.id} ({other.name})",
+                f"the address {request.address} is taken by node {other.id} ({other.name})",
                 field="address",
             )
 
@@ -221,31 +224,31 @@ def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) 
         if any(node in gone for node in row.in_sync)
     ]
     lost = sum(draft.state.rows[shard].primary in gone for shard, _ in changed)
-    said = f"fenced {named(fenced, 'node')} ({why}), primary of {counted(lost, 'shard')}"
-    draft.add(Record(said, NodesFenced(tuple(fenced)), tuple(changed)))
+    summary = f"fenced {named(fenced, 'node')} ({why}), primary of {counted(lost, 'shard')}"
+    draft.add(Record(summary, NodesFenced(tuple(fenced)), tuple(changed)))
 
 
 def decide_stopping(
-    state: ClusterState, soft: SoftState, rules: Rules, asked: NodeStopping
+    state: ClusterState, soft: SoftState, rules: Rules, request: NodeStopping
 ) -> Decision:
     """Fence a stopping node and promote new primaries immediately.
 
     The node no longer accepts writes, so its lease need not expire first. Raises FencedError if the
     session has already ended, OverloadedError if `if_spared` is set and the node is needed.
     """
-    if not rules.session_is_current(state.nodes.get(asked.node), asked.session):
+    if not rules.session_is_current(state.nodes.get(request.node), request.session):
         raise FencedError(
-            f"session {asked.session} of node {asked.node} has ended", node=asked.node
+            f"session {request.session} of node {request.node} has ended", node=request.node
         )
-    if asked.if_spared and not can_spare(state, asked.node):
-        raise OverloadedError(f"the cluster cannot do without node {asked.node} now")
+    if request.if_spared and not can_spare(state, request.node):
+        raise OverloadedError(f"the cluster cannot do without node {request.node} now")
     draft = Draft(state)
-    add_fencing(draft, rules, [asked.node], "it is slow" if asked.if_spared else "it stops")
+    add_fencing(draft, rules, [request.node], "it is slow" if request.if_spared else "it stops")
     add_promotions(draft, soft, rules)
     return draft.decision()
 
 
-def add_silent_fenced(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
+def fence_silent_nodes(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
     """Fence the nodes that have been silent for too long, sooner if their process is gone."""
     settings = draft.state.settings
     silent: list[NodeId] = []
@@ -263,7 +266,7 @@ def add_silent_fenced(draft: Draft, soft: SoftState, rules: Rules, now_ms: float
         add_fencing(draft, rules, sorted([*silent, *gone]), " or ".join(why))
 
 
-def add_gone_left(draft: Draft, soft: SoftState, rules: Rules) -> None:
+def remove_exited_replicas(draft: Draft, soft: SoftState, rules: Rules) -> None:
     """Remove exited nodes from the in-sync sets of shards for which they are replicas.
 
     They block commits until removed, and a replica needs no lease. Shards for which they are
@@ -279,11 +282,11 @@ def add_gone_left(draft: Draft, soft: SoftState, rules: Rules) -> None:
         if row.primary in remaining and minimum <= len(remaining) < len(row.in_sync):
             changed.append((ShardId(shard), rules.with_in_sync(row, remaining, minimum)))
     if changed:
-        said = f"took {named(gone, 'node')} (its process is gone) out of the in-sync sets of "
-        draft.change_rows(f"{said}{counted(len(changed), 'shard')} that others lead", changed)
+        summary = f"took {named(gone, 'node')} (its process is gone) out of the in-sync sets of "
+        draft.change_rows(f"{summary}{counted(len(changed), 'shard')} that others lead", changed)
 
 
-def add_given_up(draft: Draft, soft: SoftState, now_ms: float) -> None:
+def mark_lost_nodes(draft: Draft, soft: SoftState, now_ms: float) -> None:
     """Mark nodes lost after `lost_after_ms`, so that their shards are copied elsewhere."""
     settings = draft.state.settings
     given_up = [
@@ -301,14 +304,14 @@ def add_given_up(draft: Draft, soft: SoftState, now_ms: float) -> None:
         clause = ""
 
 
-def add_removed(draft: Draft) -> None:
+def remove_emptied_nodes(draft: Draft) -> None:
     """Remove leaving nodes that no longer hold any shard."""
     holding = {node for row in draft.state.rows for node in row.holders}
     for node in draft.state.sorted_nodes():
         # A candidate must first be removed from the Raft voters.
         if node.leaving and node.id not in holding and not node.candidate:
-            said = f"node {node.id} ({node.name}) has left: it holds nothing any more"
-            draft.add(Record(said, NodeRemoved(node.id)))
+            summary = f"node {node.id} ({node.name}) has left: it holds nothing any more"
+            draft.add(Record(summary, NodeRemoved(node.id)))
 
 
 def decide_leave(state: ClusterState, node_id: NodeId) -> Decision:
@@ -337,10 +340,10 @@ def decide_leave(state: ClusterState, node_id: NodeId) -> Decision:
             field="node_id",
         )
     draft = Draft(state)
-    said = f"node {node_id} ({node.name}) was asked to leave"
+    summary = f"node {node_id} ({node.name}) was asked to leave"
     draft.add(
-        Record(said, NodeMarked(node_id, leaving=True, lost=node.lost)),
-        said + _votes_left(state, node) + _copies_left(state, remaining),
+        Record(summary, NodeMarked(node_id, leaving=True, lost=node.lost)),
+        summary + _votes_left(state, node) + _copies_left(state, remaining),
     )
     return draft.decision()
 
@@ -367,9 +370,9 @@ def decide_candidates(state: ClusterState, voters: Collection[NodeId]) -> Decisi
     draft = Draft(state)
     for node in state.sorted_nodes():
         if node.candidate != (node.id in voters):
-            said = f"node {node.id} is {'no longer' if node.candidate else 'now'} a candidate"
+            summary = f"node {node.id} is {'no longer' if node.candidate else 'now'} a candidate"
             changed = replace(node, candidate=not node.candidate)
-            draft.add(Record(said, NodeRegistered(changed)))
+            draft.add(Record(summary, NodeRegistered(changed)))
     return draft.decision()
 
 
@@ -379,8 +382,8 @@ def decide_stay(state: ClusterState, node_id: NodeId) -> Decision:
     if not node.leaving:
         return Decision((), f"Node {node_id} is not leaving.")
     draft = Draft(state)
-    said = f"node {node_id} ({node.name}) stays after all"
-    draft.add(Record(said, NodeMarked(node_id, leaving=False, lost=node.lost)))
+    summary = f"node {node_id} ({node.name}) stays after all"
+    draft.add(Record(summary, NodeMarked(node_id, leaving=False, lost=node.lost)))
     return draft.decision()
 
 

@@ -72,7 +72,7 @@ class CopyBalance:
     ) -> None:
         staying = [node for node in state.sorted_nodes() if node.stays]
         self.zone_of = {node.id: node.zone for node in state.sorted_nodes()}
-        self.takers = [node.id for node in staying if node.live and may_copy_to(node.id)]
+        self.available = [node.id for node in staying if node.live and may_copy_to(node.id)]
         self.zones: dict[str, list[NodeId]] = {}
         for node in staying:
             self.zones.setdefault(node.zone, []).append(node.id)
@@ -116,7 +116,7 @@ class CopyBalance:
         staying = [node for node in self.staying(shard) if node != without]
         taken = {self.zone_of[node] for node in staying}
         best, best_key = NOBODY, (False, 0, 0)
-        for node in self.takers:
+        for node in self.available:
             if node not in self.holders[shard]:
                 room = self.shares[node].most - self.load(node)
                 key = (self.zone_of[node] not in taken, room, _mixed(shard, node))
@@ -155,7 +155,7 @@ class CopyBalance:
         return None
 
     def _balance_move(self) -> Move | None:
-        nodes = [node for node in self.takers if node in self.shares]
+        nodes = [node for node in self.available if node in self.shares]
         over = [node for node in nodes if self.load(node) > self.shares[node].most]
         roomy = [node for node in nodes if self.load(node) < self.shares[node].most]
         move = shortest_chain(over, roomy, nodes, self._edge) if over and roomy else None

@@ -42,40 +42,40 @@ class Resigned:
     version: int
 
 
-def _row_of(state: ClusterState, rules: Rules, asked: InSyncRequest | Resigned) -> ShardRow:
-    row = _existing(state, asked.shard)
-    if not rules.session_is_current(state.nodes.get(asked.node), asked.session):
+def _row_of(state: ClusterState, rules: Rules, request: InSyncRequest | Resigned) -> ShardRow:
+    row = _existing(state, request.shard)
+    if not rules.session_is_current(state.nodes.get(request.node), request.session):
         raise FencedError(
-            f"session {asked.session} of node {asked.node} is fenced: register again",
-            node=asked.node,
+            f"session {request.session} of node {request.node} is fenced: register again",
+            node=request.node,
         )
-    if (row.primary, row.epoch, row.version) != (asked.node, asked.epoch, asked.version):
+    if (row.primary, row.epoch, row.version) != (request.node, request.epoch, request.version):
         raise FencedError(
-            f"shard {asked.shard} is at epoch {row.epoch}, version {row.version} with primary "
-            f"{row.primary}; node {asked.node} asked at epoch {asked.epoch}, version "
-            f"{asked.version}: refresh metadata and retry",
-            shard=asked.shard,
+            f"shard {request.shard} is at epoch {row.epoch}, version {row.version} with primary "
+            f"{row.primary}; node {request.node} asked at epoch {request.epoch}, version "
+            f"{request.version}: refresh metadata and retry",
+            shard=request.shard,
         )
     return row
 
 
-def decide_in_sync(state: ClusterState, rules: Rules, asked: InSyncRequest) -> Decision:
+def decide_in_sync(state: ClusterState, rules: Rules, request: InSyncRequest) -> Decision:
     """Change a shard's in-sync set.
 
     Raises FencedError if the row or any session in the request is stale, InvalidArgumentError if
     the set is invalid.
     """
-    row = _row_of(state, rules, asked)
-    nodes = tuple(sorted(node for node, _ in asked.in_sync))
-    if asked.node not in nodes or len(set(nodes)) != len(nodes):
+    row = _row_of(state, rules, request)
+    nodes = tuple(sorted(node for node, _ in request.in_sync))
+    if request.node not in nodes or len(set(nodes)) != len(nodes):
         raise InvalidArgumentError(
             f"an in-sync set must include the primary and have no duplicates: {nodes}",
             field="in_sync",
         )
-    for node, session in asked.in_sync:
+    for node, session in request.in_sync:
         if node not in row.holders:
             raise InvalidArgumentError(
-                f"node {node} does not hold shard {asked.shard}", field="in_sync"
+                f"node {node} does not hold shard {request.shard}", field="in_sync"
             )
         if not rules.session_is_current(state.nodes.get(node), session):
             raise FencedError(
@@ -86,22 +86,22 @@ def decide_in_sync(state: ClusterState, rules: Rules, asked: InSyncRequest) -> D
     if nodes == row.in_sync:
         # The primary requests an unchanged set after a rejection. The new row version invalidates
         # its earlier proposals, so its commits stop waiting for their members.
-        kept = f"kept the in-sync set of shard {asked.shard}, says its primary {asked.node}"
-        draft.change_rows(kept, [(asked.shard, replace(row, version=row.version + 1))])
+        kept = f"kept the in-sync set of shard {request.shard}, says its primary {request.node}"
+        draft.change_rows(kept, [(request.shard, replace(row, version=row.version + 1))])
         return draft.decision()
-    came = sorted(set(nodes) - set(row.in_sync))
-    went = sorted(set(row.in_sync) - set(nodes))
-    said = [f"{named(came, 'node')} caught up"] if came else []
-    said += [f"{named(went, 'node')} fell behind"] if went else []
+    joined = sorted(set(nodes) - set(row.in_sync))
+    dropped = sorted(set(row.in_sync) - set(nodes))
+    summary = [f"{named(joined, 'node')} caught up"] if joined else []
+    summary += [f"{named(dropped, 'node')} fell behind"] if dropped else []
     draft.change_rows(
-        f"{' and '.join(said)} in shard {asked.shard}, says its primary {asked.node}",
-        [(asked.shard, rules.with_in_sync(row, nodes, state.settings.min_in_sync))],
+        f"{' and '.join(summary)} in shard {request.shard}, says its primary {request.node}",
+        [(request.shard, rules.with_in_sync(row, nodes, state.settings.min_in_sync))],
     )
     return draft.decision()
 
 
 def decide_resigned(
-    state: ClusterState, soft: SoftState, rules: Rules, asked: Resigned
+    state: ClusterState, soft: SoftState, rules: Rules, request: Resigned
 ) -> Decision:
     """Promote a successor for a primary that has resigned.
 
@@ -113,27 +113,27 @@ def decide_resigned(
     shard and all possible successors are in backoff: another change would not help, and each one is
     broadcast to all nodes and clients.
     """
-    row = _row_of(state, rules, asked)
-    follows = row.successor
-    if follows == NOBODY:
+    row = _row_of(state, rules, request)
+    successor = row.successor
+    if successor == NOBODY:
         attempts = soft.attempts
         able = dict.fromkeys((*rules.candidates(state, row), *filter(state.is_live, row.eligible)))
-        others = [node for node in able if node != asked.node]
-        if not any(map(attempts.may_copy_to, others)) and not attempts.may_hand_over(asked.shard):
+        others = [node for node in able if node != request.node]
+        if not any(map(attempts.may_copy_to, others)) and not attempts.may_hand_over(request.shard):
             raise OverloadedError(
-                f"all nodes in sync with shard {asked.shard} recently failed to lead: retry later"
+                f"all nodes in sync with shard {request.shard} recently failed to lead: retry later"
             )
-        attempts.given_back(asked.shard, asked.node)
-        follows = max(
-            others or [asked.node],
-            key=lambda node: (soft.position(node, asked.shard), attempts.may_copy_to(node), node),
+        attempts.note_resigned(request.shard, request.node)
+        successor = max(
+            others or [request.node],
+            key=lambda node: (soft.position(node, request.shard), attempts.may_copy_to(node), node),
         )
-    elif not state.is_live(follows):
-        raise FencedError(f"successor node {follows} is gone: refresh metadata", node=follows)
+    elif not state.is_live(successor):
+        raise FencedError(f"successor node {successor} is gone: refresh metadata", node=successor)
     draft = Draft(state)
     draft.change_rows(
-        f"handed shard {asked.shard} over from node {asked.node} to node {follows}",
-        [(asked.shard, rules.promoted(row, follows, state.settings.min_in_sync))],
+        f"handed shard {request.shard} over from node {request.node} to node {successor}",
+        [(request.shard, rules.promoted(row, successor, state.settings.min_in_sync))],
     )
     return draft.decision()
 
@@ -158,8 +158,8 @@ def decide_transfer(state: ClusterState, shard: ShardId, to: NodeId) -> Decision
             field="node_id",
         )
     draft = Draft(state)
-    said = f"began to hand shard {shard} to node {to}, as asked"
-    draft.change_rows(said, [(shard, rows.handover_begun(row, to))])
+    summary = f"began to hand shard {shard} to node {to}, as asked"
+    draft.change_rows(summary, [(shard, rows.handover_begun(row, to))])
     return draft.decision()
 
 

@@ -97,10 +97,12 @@ class BatchDecision(NamedTuple):
     outcomes: tuple[Decision | SsGovernError, ...]
 
 
-def sentences(asked: Sequence[Request], outcomes: Sequence[Decision | SsGovernError]) -> list[str]:
+def sentences(
+    requests: Sequence[Request], outcomes: Sequence[Decision | SsGovernError]
+) -> list[str]:
     """Return the log lines for a batch, merging lines that differ only in the shard."""
     shards: dict[str, list[ShardId]] = {}
-    for request, outcome in zip(asked, outcomes, strict=True):
+    for request, outcome in zip(requests, outcomes, strict=True):
         if isinstance(outcome, SsGovernError) or not outcome.records:
             continue
         if isinstance(request, InSyncRequest | Resigned):
@@ -109,8 +111,8 @@ def sentences(asked: Sequence[Request], outcomes: Sequence[Decision | SsGovernEr
         else:
             shards.setdefault(outcome.sentence, [])
     return [
-        said.replace(_SHARDS, named(found, "shard")) if found else said
-        for said, found in shards.items()
+        sentence.replace(_SHARDS, named(found, "shard")) if found else sentence
+        for sentence, found in shards.items()
     ]
 
 

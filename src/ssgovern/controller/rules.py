@@ -80,9 +80,9 @@ class Draft:
         """Add a record. The summary uses `clause` if given, else the record's reason."""
         self.state.replay(record)
         self.records.append(record)
-        said = record.reason if clause is None else clause
-        if said:
-            self.clauses.append(said)
+        summary = record.reason if clause is None else clause
+        if summary:
+            self.clauses.append(summary)
 
     def change_rows(self, reason: str, changed: Iterable[tuple[ShardId, ShardRow]]) -> None:
         """Add a record for the changed rows, if there are any."""
@@ -169,20 +169,20 @@ def can_spare(state: ClusterState, node: NodeId) -> bool:
 
 def misses(state: ClusterState, node: NodeId) -> bool:
     """Whether a node holds a shard that is unavailable or read-only."""
-    helpless = (*unavailable(state), *refusing_writes(state))
-    return any(node in state.rows[shard].holders for shard in helpless)
+    degraded = (*unavailable(state), *refusing_writes(state))
+    return any(node in state.rows[shard].holders for shard in degraded)
 
 
-def say_unavailable(state: ClusterState) -> str:
+def describe_unavailable(state: ClusterState) -> str:
     """Describe the shards without a primary and the nodes they wait for; empty if none."""
     without = unavailable(state)
     if not without:
         return ""
     # Many shards usually wait for the same few nodes.
     waited_for = sorted({node for shard in without for node in state.rows[shard].eligible})
-    hope = (
+    outlook = (
         f"waiting for {named(waited_for, 'node')}"
         if waited_for
         else "and no copy is known to have every acknowledged write"
     )
-    return f"{named(without, 'shard')} UNAVAILABLE, {hope}"
+    return f"{named(without, 'shard')} UNAVAILABLE, {outlook}"

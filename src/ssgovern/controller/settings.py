@@ -63,7 +63,7 @@ def check_settings(settings: ClusterSettings) -> None:
             )
 
 
-def add_newly_known(draft: Draft, soft: SoftState) -> None:
+def enable_supported_features(draft: Draft, soft: SoftState) -> None:
     """Enable a newer format or a capability once every node has reported support for it.
 
     Fenced nodes count, because they may return with their old version. Lost nodes do not, and are
@@ -74,13 +74,13 @@ def add_newly_known(draft: Draft, soft: SoftState) -> None:
     newest = min(*(each for each, _ in known), FORMAT_VERSION_MAX) if known else 0
     if newest > settings.format_version:
         settings = replace(settings, format_version=newest)
-        said = f"every node understands format {newest}: it is used from now on"
-        draft.add(Record(said, SettingsChanged(settings)))
+        summary = f"every node understands format {newest}: it is used from now on"
+        draft.add(Record(summary, SettingsChanged(settings)))
     by_all = frozenset[str].intersection(*(each for _, each in known)) if known else frozenset()
     if fresh := sorted(by_all - {*settings.capabilities}):
         settings = replace(settings, capabilities=(*settings.capabilities, *fresh))
-        said = f"every node has {', '.join(fresh)}: it may be used from now on"
-        draft.add(Record(said, SettingsChanged(settings)))
+        summary = f"every node has {', '.join(fresh)}: it may be used from now on"
+        draft.add(Record(summary, SettingsChanged(settings)))
 
 
 def decide_settings(state: ClusterState, settings: ClusterSettings) -> Decision:
@@ -95,10 +95,10 @@ def decide_settings(state: ClusterState, settings: ClusterSettings) -> Decision:
         for shard, row in enumerate(state.rows)
         if row.eligible and len(row.in_sync) >= settings.min_in_sync
     )
-    said = ", ".join(
+    summary = ", ".join(
         f"{each.name} from {getattr(state.settings, each.name)} to {getattr(settings, each.name)}"
         for each in fields(settings)
         if getattr(state.settings, each.name) != getattr(settings, each.name)
     )
-    record = Record(f"changed the settings: {said}", SettingsChanged(settings), changed)
-    return Decision((record,), f"Changed the settings: {said}.")
+    record = Record(f"changed the settings: {summary}", SettingsChanged(settings), changed)
+    return Decision((record,), f"Changed the settings: {summary}.")

@@ -24,7 +24,7 @@ class SoftState:
         "_away_since",
         "_full",
         "_gone",
-        "_heard",
+        "_heartbeat_ms",
         "_known",
         "_positions",
         "_sessions",
@@ -33,7 +33,7 @@ class SoftState:
 
     def __init__(self, state: ClusterState, now_ms: float) -> None:
         self.attempts = MoveAttempts()
-        self._heard: dict[NodeId, float] = {}
+        self._heartbeat_ms: dict[NodeId, float] = {}
         self._away_since: dict[NodeId, float] = {}
         self._positions: dict[NodeId, dict[ShardId, LogPosition]] = {}
         self._sessions: dict[NodeId, int] = {}
@@ -41,7 +41,7 @@ class SoftState:
         self._full: dict[NodeId, None] = {}
         self._known: dict[NodeId, tuple[int, frozenset[str]]] = {}
         for node in state.nodes.values():
-            self._heard[node.id] = now_ms
+            self._heartbeat_ms[node.id] = now_ms
             self._away_since[node.id] = now_ms
             self._sessions[node.id] = node.session
 
@@ -49,14 +49,14 @@ class SoftState:
         self, node: NodeId, now_ms: float, positions: Mapping[ShardId, LogPosition] | None = None
     ) -> None:
         """Record a heartbeat and the log tails that changed since the previous one."""
-        self._heard[node] = now_ms
+        self._heartbeat_ms[node] = now_ms
         self._gone.pop(node, None)
         if positions:
             self._positions.setdefault(node, {}).update(positions)
 
     def suspend(self, ms: float) -> None:
         """Extend all node timers by the duration of a controller stall."""
-        for times in (self._heard, self._away_since):
+        for times in (self._heartbeat_ms, self._away_since):
             for node in times:
                 times[node] += ms
 
@@ -106,15 +106,15 @@ class SoftState:
 
     def silence_ms(self, node: NodeId, now_ms: float) -> float:
         """Return the time since a node's last heartbeat."""
-        return now_ms - self._heard.setdefault(node, now_ms)
+        return now_ms - self._heartbeat_ms.setdefault(node, now_ms)
 
     def doubtful(self) -> frozenset[NodeId]:
         """Return suspected nodes: exited, or silent while other nodes sent heartbeats."""
-        latest = max(self._heard.values(), default=0.0)
+        latest = max(self._heartbeat_ms.values(), default=0.0)
         return frozenset(
             node
-            for node, heard_ms in self._heard.items()
-            if node in self._gone or latest - heard_ms > DOUBTFUL_AFTER_MS
+            for node, heartbeat_ms in self._heartbeat_ms.items()
+            if node in self._gone or latest - heartbeat_ms > DOUBTFUL_AFTER_MS
         )
 
     def away_ms(self, node: NodeId, now_ms: float) -> float:
@@ -127,7 +127,7 @@ class SoftState:
 
     def prune(self, state: ClusterState) -> None:
         """Drop the state of removed nodes and of finished copies and hand-overs."""
-        tables = (self._heard, self._away_since, self._positions, self._sessions, self._gone)
+        tables = (self._heartbeat_ms, self._away_since, self._positions, self._sessions, self._gone)
         for table in (*tables, self._full, self._known):
             for node in [node for node in table if node not in state.nodes]:
                 del table[node]

@@ -253,7 +253,7 @@ def encode_snapshot_end(shard: ShardId, epoch: int, *, transfer: int) -> bytes:
     ).SerializeToString()
 
 
-class _Arriving:
+class _PartialSnapshot:
     """A partly received snapshot of one shard."""
 
     __slots__ = ("epoch", "parts", "position", "replaces", "size_bytes", "transfer")
@@ -294,7 +294,7 @@ class SnapshotAssembler:
         """`bytes_max` limits the total over all shards."""
         self._source = source
         self._bytes_max = bytes_max
-        self._arriving: dict[ShardId, _Arriving] = {}
+        self._arriving: dict[ShardId, _PartialSnapshot] = {}
         self._size_bytes = 0
         self.dropped = 0
         """Number of transfers aborted by the memory limit."""
@@ -328,7 +328,7 @@ class SnapshotAssembler:
             shard, self._source, epoch, arriving.position, state, arriving.replaces
         )
 
-    def _begin(self, shard: ShardId, piece: peer_pb2.ShardSnapshot) -> _Arriving:
+    def _begin(self, shard: ShardId, piece: peer_pb2.ShardSnapshot) -> _PartialSnapshot:
         position = _position_from_wire(piece.position)
         if position.epoch > piece.epoch:
             raise RemoteProtocolError(
@@ -336,11 +336,11 @@ class SnapshotAssembler:
             )
         replaces = _position_from_wire(piece.replaces) if piece.HasField("replaces") else None
         self._drop(shard)
-        arriving = _Arriving(piece.epoch, piece.transfer, position, replaces)
+        arriving = _PartialSnapshot(piece.epoch, piece.transfer, position, replaces)
         self._arriving[shard] = arriving
         return arriving
 
-    def _collect(self, shard: ShardId, arriving: _Arriving, chunk: bytes) -> bool:
+    def _collect(self, shard: ShardId, arriving: _PartialSnapshot, chunk: bytes) -> bool:
         size_bytes = len(chunk) + _LENGTH_BYTES
         if self._size_bytes + size_bytes > self._bytes_max:
             self.dropped += 1

@@ -24,14 +24,14 @@ class Waiter(Protocol):
         """Handle the result: the proposal was applied, or failed with `outcome.error`."""
 
 
-class _Nobody:
+class _NullWaiter:
     """Placeholder for a waiter that is gone or was already notified."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         """Discard the outcome."""
 
 
-NOBODY_WAITS = _Nobody()
+NOBODY_WAITS = _NullWaiter()
 
 
 class Proposal:

@@ -26,6 +26,7 @@ class ReplicaProgress:
 
     __slots__ = (
         "answered",
+        "commit_sent",
         "confirmed",
         "goal",
         "goal_ms",
@@ -40,7 +41,6 @@ class ReplicaProgress:
         "replaces",
         "silent_ticks",
         "since",
-        "told",
     )
 
     def __init__(self, node: NodeId, node_epoch: int, tail: int, now_ms: int, since: int) -> None:
@@ -54,7 +54,7 @@ class ReplicaProgress:
         """The last revision of each append in flight."""
         self.silent_ticks = 0
         """Ticks since the replica's last response."""
-        self.begin_life(node_epoch, tail)
+        self.reset(node_epoch, tail)
 
     def __repr__(self) -> str:
         return (
@@ -63,7 +63,7 @@ class ReplicaProgress:
             f"in_flight={len(self.in_flight)}>"
         )
 
-    def begin_life(self, node_epoch: int, tail: int) -> None:
+    def reset(self, node_epoch: int, tail: int) -> None:
         """Discard all of the replica's acknowledgements, for example after it restarted."""
         self.node_epoch = node_epoch
         self.matched = 0
@@ -77,7 +77,7 @@ class ReplicaProgress:
         self.mode = ReplicaMode.PROBE
         self.next_revision = next_revision
         self.probed = -1
-        self.told = -1
+        self.commit_sent = -1
         """The last commit position sent to the replica."""
         self.quiet_ticks = 0
         self.answered = False
@@ -89,7 +89,7 @@ class ReplicaProgress:
         self.replaces = replaces
 
     def on_sent(self, prev_revision: int, count: int, committed: int) -> None:
-        self.told = committed
+        self.commit_sent = committed
         self.in_flight.append(prev_revision + count)
         if self.mode is ReplicaMode.STREAM:
             self.next_revision = prev_revision + count + 1
@@ -102,10 +102,10 @@ class ReplicaProgress:
         self.confirmed = True
         self.matched = max(self.matched, held)
         if self.mode is not ReplicaMode.STREAM:
-            told = self.told
+            commit_sent = self.commit_sent
             self.probe(self.matched + 1)
             self.mode = ReplicaMode.STREAM
-            self.told = told
+            self.commit_sent = commit_sent
             return
         self.next_revision = max(self.next_revision, self.matched + 1)
         while self.in_flight and self.in_flight[0] <= held:

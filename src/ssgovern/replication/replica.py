@@ -35,7 +35,7 @@ from ssgovern.replication.shard_log import ShardLog
 STORY_LINES = 32
 
 
-class _Write:
+class _PendingWrite:
     """A `Persist` in flight, with the state to roll back to if the write fails."""
 
     __slots__ = ("committed", "end", "mark", "promised")
@@ -90,7 +90,7 @@ class ReplicaLog:
         self._writes = 0
         self.persisted = 0
         """The mark of the newest `Persist` that is on disk."""
-        self._pending: deque[_Write] = deque()
+        self._pending: deque[_PendingWrite] = deque()
         self._story: deque[str] = deque(maxlen=STORY_LINES)
 
     def __repr__(self) -> str:
@@ -139,12 +139,12 @@ class ReplicaLog:
         held = event.prev.revision + len(entries)
         # Fast path: a batch that starts at our tail needs no comparison.
         if not self.log.ends_at(event.prev):
-            unknown = self._unknown(event)
+            unknown = self._missing_entries(event)
             if isinstance(unknown, Send):
                 return [*effects, unknown]
             entries = unknown
         if entries:
-            effects.append(self._take(entries))
+            effects.append(self._append(entries))
         effects.append(self._appended(event.source, held))
         # Entries beyond `held` may come from another primary and must not be committed.
         committed = min(event.committed, held)
@@ -222,7 +222,7 @@ class ReplicaLog:
         limit = LogPosition(prev.epoch, min(prev.revision - 1, log.tail_revision))
         return log.last_up_to(limit) or log.base
 
-    def _unknown(self, event: AppendEntries) -> Sequence[LogItem] | Send:
+    def _missing_entries(self, event: AppendEntries) -> Sequence[LogItem] | Send:
         """Return the entries missing from this log, or a mismatch reply if it lacks `prev`."""
         prev, entries = event.prev, event.entries
         floor = self._floor()
@@ -237,9 +237,9 @@ class ReplicaLog:
             # Equal revisions would not be enough: two primaries may have given the same
             # revision to different entries. The epoch in `prev` tells them apart.
             return self._mismatch(event, self._hint(prev), floor)
-        return entries[self._first_unknown(entries) :]
+        return entries[self._first_missing(entries) :]
 
-    def _first_unknown(self, entries: Sequence[LogItem]) -> int:
+    def _first_missing(self, entries: Sequence[LogItem]) -> int:
         """Return the index of the first entry that this log does not have."""
         log = self.log
         for index, entry in enumerate(entries):
@@ -248,7 +248,7 @@ class ReplicaLog:
                 return index
         return len(entries)
 
-    def _take(self, entries: Sequence[LogItem]) -> Persist:
+    def _append(self, entries: Sequence[LogItem]) -> Persist:
         """Append entries after the matching prefix, truncating any conflicting suffix."""
         log = self.log
         keep = entries[0].revision - 1
@@ -284,7 +284,7 @@ class ReplicaLog:
     def _persist(self, epoch: int, keep: int | None, entries: Sequence[LogItem]) -> Persist:
         self._writes += 1
         self._pending.append(
-            _Write(self._writes, self.log.tail_revision, self._promised, self.committed)
+            _PendingWrite(self._writes, self.log.tail_revision, self._promised, self.committed)
         )
         self._promised = max(self._promised, epoch)
         return Persist(self.shard, epoch, keep, entries, self._writes)

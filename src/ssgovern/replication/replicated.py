@@ -50,7 +50,7 @@ from ssgovern.replication.shard_log import ShardLog
 from ssgovern.wire.records import Record
 
 STORY_LINES = 32
-_CATCHING_UP = 16
+_CATCH_UP_RETENTION_FACTOR = 16
 """Factor by which log retention may grow for a lagging replica."""
 
 
@@ -78,11 +78,11 @@ class ReplicatedPrimary(PrimaryLog):
     """Positions, waiting proposals, replicas and in-sync set of one shard."""
 
     __slots__ = (
-        "_asked",
         "_counted",
-        "_lives",
+        "_is_live",
         "_log",
         "_node_epoch",
+        "_pending_change",
         "_progress",
         "_proposed",
         "_sent",
@@ -118,7 +118,7 @@ class ReplicatedPrimary(PrimaryLog):
         self._waiting = deque(inherited)
         self.node = me.node
         self._node_epoch = me.node_epoch
-        self._lives = lives
+        self._is_live = lives
         self._log = log
         self._settings = settings
         self.epoch_start = self.tail + 1
@@ -130,13 +130,13 @@ class ReplicatedPrimary(PrimaryLog):
         self.lease_until_ms = 0
         self._proposed: list[tuple[Member, ...]] = []
         """In-sync sets proposed at this row version; the controller may have accepted one."""
-        self._asked: ProposeInSync | None = None
+        self._pending_change: ProposeInSync | None = None
         self._counted: list[ReplicaProgress | None] | None = None
         """Cache of the replicas that a commit waits for; None when invalidated."""
         self._sent = 0
         self._progress: dict[NodeId, ReplicaProgress] = {}
         self._story: deque[str] = deque(maxlen=STORY_LINES)
-        self._follow_row(assigned, now_ms)
+        self._apply_row(assigned, now_ms)
 
     def __repr__(self) -> str:
         members = ",".join(str(member.node) for member in self.in_sync)
@@ -182,8 +182,7 @@ class ReplicatedPrimary(PrimaryLog):
             return ShardMovedError(f"shard {self.shard} has moved: {self.deposed}")
         if now_ms >= self.lease_until_ms:
             return ShardUnavailableError(
-                f"the primary of shard {self.shard} has not heard from the "
-                "controller in time",
+                f"the primary of shard {self.shard} has not heard from the controller in time",
                 shard=self.shard,
             )
         if not self._has_minimum():
@@ -264,13 +263,13 @@ class ReplicatedPrimary(PrimaryLog):
             if progress.silent_ticks <= self._settings.catch_up_ticks_max
         ]
         behind = self.tail - min(following, default=self.tail)
-        retain = max(retain, min(behind, _CATCHING_UP * retain))
+        retain = max(retain, min(behind, _CATCH_UP_RETENTION_FACTOR * retain))
         self._log.release(min(self.committed, self.tail - retain))
 
     # --- events from replicas --------------------------------------------------------------
 
     def on_appended(self, event: Appended) -> list[Effect]:
-        progress = self._speaker(event)
+        progress = self._sender_progress(event)
         if progress is None:
             return self._maybe_outdated(event.epoch, event.source)
         if event.held > self.tail:
@@ -284,15 +283,17 @@ class ReplicatedPrimary(PrimaryLog):
             effects.append(Commit(self.shard, committed))
         # The commit position is piggybacked on the next append or `replicate` call. Sending it now
         # would double the number of messages under load.
-        self._send_to(progress, effects, news=False)
-        if self._asked is None and self._joins(progress):
+        self._send_to(progress, effects, allow_empty=False)
+        if self._pending_change is None and self._joins(progress):
             # Do not wait for the tick: a move, or a shard below `min_in_sync`, may be blocked.
-            self._asked = self._ask((*self.in_sync, Member(progress.node, progress.node_epoch)))
-            effects.append(self._asked)
+            self._pending_change = self._propose_in_sync(
+                (*self.in_sync, Member(progress.node, progress.node_epoch))
+            )
+            effects.append(self._pending_change)
         return effects
 
     def on_mismatch(self, event: Mismatch) -> list[Effect]:
-        progress = self._speaker(event)
+        progress = self._sender_progress(event)
         if progress is None:
             return self._maybe_outdated(event.epoch, event.source)
         progress.answered = True
@@ -300,7 +301,7 @@ class ReplicatedPrimary(PrimaryLog):
             return []
         if progress.confirmed and event.hint.revision < progress.matched:
             self._story.append(f"node {event.source} lost acknowledged entries")
-            progress.begin_life(progress.node_epoch, self.tail)
+            progress.reset(progress.node_epoch, self.tail)
         log, floor = self._log, event.floor
         agreed = log.last_up_to(event.hint)
         if log.position_at(floor.revision) != floor:
@@ -341,11 +342,11 @@ class ReplicatedPrimary(PrimaryLog):
         self.in_sync = event.in_sync
         # Proposals made at an older row version can no longer be accepted.
         self._proposed.clear()
-        self._asked = None
-        self._follow_row(event, now_ms)
+        self._pending_change = None
+        self._apply_row(event, now_ms)
         for progress in [self._progress[node] for node in left if node in self._progress]:
             # The node may be dead: require a new response before proposing it again.
-            progress.begin_life(progress.node_epoch, self.tail)
+            progress.reset(progress.node_epoch, self.tail)
         members = ",".join(str(member.node) for member in event.in_sync)
         self._story.append(f"in-sync set {members} at version {event.version}")
         committed = self._advance()
@@ -364,13 +365,16 @@ class ReplicatedPrimary(PrimaryLog):
         The rejected set still counts until the row version increases: the controller may yet accept
         a duplicate of the request.
         """
-        if self._asked is None or (event.epoch, event.version) != (self.epoch, self.version):
+        if self._pending_change is None or (event.epoch, event.version) != (
+            self.epoch,
+            self.version,
+        ):
             return
-        for member in self._asked.in_sync:
+        for member in self._pending_change.in_sync:
             progress = self._progress.get(member.node)
             if member not in self.in_sync and progress is not None:
-                progress.begin_life(progress.node_epoch, self.tail)
-        self._asked = None
+                progress.reset(progress.node_epoch, self.tail)
+        self._pending_change = None
 
     def on_tick(self, now_ms: int) -> list[Effect]:
         """Retransmit lost messages and propose an in-sync set based on replica lag."""
@@ -379,20 +383,20 @@ class ReplicatedPrimary(PrimaryLog):
         effects: list[Effect] = []
         for progress in self._progress.values():
             progress.on_tick(self._settings.snapshot_ticks_max)
-            if self._asked is None and self._is_outdated(progress):
+            if self._pending_change is None and self._is_outdated(progress):
                 # Probe for a new session: a replica that is up to date sends nothing by itself.
-                progress.begin_life(progress.node_epoch, self.tail)
+                progress.reset(progress.node_epoch, self.tail)
             self._send_to(progress, effects)
         desired = self._desired_in_sync(now_ms)
-        if self._asked is None and (desired != self.in_sync or self._proposed):
-            self._asked = self._ask(desired)
-        if self._asked is not None:
-            effects.append(self._asked)
+        if self._pending_change is None and (desired != self.in_sync or self._proposed):
+            self._pending_change = self._propose_in_sync(desired)
+        if self._pending_change is not None:
+            effects.append(self._pending_change)
         return effects
 
     # --- internals -------------------------------------------------------------------------
 
-    def _follow_row(self, row: Assigned, now_ms: int) -> None:
+    def _apply_row(self, row: Assigned, now_ms: int) -> None:
         self._counted = None
         node_epochs = dict(row.in_sync)
         before, self._progress = self._progress, {}
@@ -407,10 +411,10 @@ class ReplicatedPrimary(PrimaryLog):
                 since = 0 if node in node_epochs else row.version
                 progress = ReplicaProgress(node, node_epoch, self.tail, now_ms, since)
             elif node_epoch > progress.node_epoch:
-                progress.begin_life(node_epoch, self.tail)
+                progress.reset(node_epoch, self.tail)
             self._progress[node] = progress
 
-    def _speaker(self, event: Appended | Mismatch) -> ReplicaProgress | None:
+    def _sender_progress(self, event: Appended | Mismatch) -> ReplicaProgress | None:
         """Return the sender's progress, or None if its epoch, session or row is not current."""
         if self.deposed or event.epoch != self.epoch:
             return None
@@ -420,7 +424,7 @@ class ReplicatedPrimary(PrimaryLog):
         if event.version < progress.since:
             return None
         if event.node_epoch > progress.node_epoch:
-            progress.begin_life(event.node_epoch, self.tail)
+            progress.reset(event.node_epoch, self.tail)
             self._counted = None
         progress.silent_ticks = 0
         return progress
@@ -441,7 +445,7 @@ class ReplicatedPrimary(PrimaryLog):
         self._story.append(f"deposed: {reason}")
 
     def _send_to(
-        self, progress: ReplicaProgress, effects: list[Effect], *, news: bool = True
+        self, progress: ReplicaProgress, effects: list[Effect], *, allow_empty: bool = True
     ) -> None:
         """Fill a replica's send window. `allow_empty` permits commit-only appends."""
         settings = self._settings
@@ -450,7 +454,11 @@ class ReplicatedPrimary(PrimaryLog):
             if len(progress.in_flight) >= (settings.in_flight_max if streaming else 1):
                 return
             after = progress.next_revision - 1
-            if streaming and after >= self.tail and (not news or progress.told >= self.committed):
+            if (
+                streaming
+                and after >= self.tail
+                and (not allow_empty or progress.commit_sent >= self.committed)
+            ):
                 return
             append = self._append_after(after, effects)
             if append is None:
@@ -511,7 +519,7 @@ class ReplicatedPrimary(PrimaryLog):
         """Return the matched revision of each replica that a commit waits for."""
         counted = self._counted
         if counted is None:
-            counted = self._counted = [self._in_life(member) for member in self._maximal()]
+            counted = self._counted = [self._current_progress(member) for member in self._maximal()]
         return [0 if each is None or not each.confirmed else each.matched for each in counted]
 
     def _maximal(self) -> list[Member]:
@@ -521,7 +529,7 @@ class ReplicatedPrimary(PrimaryLog):
             members += proposed
         return [member for member in dict.fromkeys(members) if member.node != self.node]
 
-    def _in_life(self, member: Member) -> ReplicaProgress | None:
+    def _current_progress(self, member: Member) -> ReplicaProgress | None:
         """Return a member's progress, or None if it has restarted.
 
         The controller removes a restarted node from the set and may have promoted another primary,
@@ -552,7 +560,7 @@ class ReplicatedPrimary(PrimaryLog):
             and self._may_join(progress)
         )
 
-    def _ask(self, desired: Sequence[Member]) -> ProposeInSync:
+    def _propose_in_sync(self, desired: Sequence[Member]) -> ProposeInSync:
         """Propose an in-sync set. Commits wait for its members from now on."""
         wanted = tuple(sorted(desired))
         if wanted not in self._proposed:
@@ -568,7 +576,7 @@ class ReplicatedPrimary(PrimaryLog):
         return (
             progress.confirmed
             and progress.matched >= max(self.committed, self.epoch_start)
-            and self._lives(Member(progress.node, progress.node_epoch))
+            and self._is_live(Member(progress.node, progress.node_epoch))
         )
 
     def _is_outdated(self, progress: ReplicaProgress) -> bool:
@@ -576,7 +584,7 @@ class ReplicatedPrimary(PrimaryLog):
         return (
             progress.confirmed
             and all(member.node != progress.node for member in self.in_sync)
-            and not self._lives(Member(progress.node, progress.node_epoch))
+            and not self._is_live(Member(progress.node, progress.node_epoch))
         )
 
     def replicates_to(self, node: NodeId) -> bool:

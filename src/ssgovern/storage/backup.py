@@ -387,7 +387,7 @@ class Backup:
             if (shard, LogPosition(epoch, revision)) != (saved.shard, saved.position):
                 raise self._corruption(offset, "shard does not match the manifest", shard)
             offset += _PIECE.size + len(body)
-            cursor = _Cursor(offset)
+            cursor = _ChunkCursor(offset)
             yield saved, self._chunks(saved, cursor)
             assert cursor.done, "the previous shard's chunks were not consumed"
             offset = cursor.offset
@@ -401,7 +401,7 @@ class Backup:
             for _ in chunks:
                 pass
 
-    def _chunks(self, saved: ShardSaved, cursor: _Cursor) -> Iterator[bytes]:
+    def _chunks(self, saved: ShardSaved, cursor: _ChunkCursor) -> Iterator[bytes]:
         tally = _Tally(saved.shard, saved.position)
         for _ in range(saved.chunks):
             kind, chunk = self._read_piece(cursor.offset)
@@ -458,7 +458,7 @@ class Backup:
         return CorruptionError(message, segment=self._name, offset=offset, shard=shard)
 
 
-class _Cursor:
+class _ChunkCursor:
     """The read position within a shard's chunks."""
 
     __slots__ = ("done", "offset")

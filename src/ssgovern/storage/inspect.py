@@ -72,13 +72,13 @@ def inspect_wal(disk: Disk) -> Iterator[SegmentSeen | RecordSeen | EndSeen]:
                 proven_lsn = max(proven_lsn, record.synced_lsn)
                 offset = record.lsn - file.header.base_lsn + SEGMENT_HEADER_BYTES
                 yield RecordSeen(file.name, offset, record)
-        end = _judge(reader, file, proven_lsn)
+        end = _classify_end(reader, file, proven_lsn)
         if end.verdict is Verdict.CORRUPT:
             break
     yield end
 
 
-def _judge(reader: SegmentReader, file: SegmentFile, proven_lsn: int) -> EndSeen:
+def _classify_end(reader: SegmentReader, file: SegmentFile, proven_lsn: int) -> EndSeen:
     try:
         reader.check_end(proven_lsn)
     except CorruptionError as error:

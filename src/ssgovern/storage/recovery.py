@@ -72,7 +72,7 @@ class RecoveryProgress(NamedTuple):
 
 
 @dataclass(slots=True)
-class Segment:
+class WalSegment:
     """A live segment. `last` maps each shard with entries or cuts here to its resulting tail.
 
     A snapshot of the same log at or after that position covers all of the shard's surviving entries
@@ -103,7 +103,7 @@ class LogState:
     """The state of the whole WAL. `promises` maps each shard to the highest epoch promised."""
 
     identity: bytes
-    segments: list[Segment] = field(default_factory=list)
+    segments: list[WalSegment] = field(default_factory=list)
     promises: dict[int, int] = field(default_factory=dict)
     end_lsn: int = 0
     synced_lsn: int = 0
@@ -131,7 +131,7 @@ async def open_segment(
     previous = state.segments[-1].sequence if state.segments else 0
     sequence = previous if replace_last else previous + 1
     base_lsn = lsn = state.end_lsn - sum(map(len, tail))
-    segment = Segment(sequence, base_lsn, 0)
+    segment = WalSegment(sequence, base_lsn, 0)
     promises = dict(state.promises)
     for encoded in tail:
         for record in parse_records(encoded, lsn, salt).records:
@@ -152,7 +152,7 @@ async def open_segment(
     state.is_closed = False
 
 
-class Recovery:
+class WalRecovery:
     """Replays the log on `disk` and prepares it for appending.
 
     The records passed to `on_record` are durable only once `run` returns.
@@ -238,7 +238,7 @@ class Recovery:
 
     async def _replay(self, file: SegmentFile) -> None:
         state = self._state
-        segment = Segment(file.header.sequence, file.header.base_lsn, file.file_bytes)
+        segment = WalSegment(file.header.sequence, file.header.base_lsn, file.file_bytes)
         state.segments.append(segment)
         state.proven_lsn = max(state.proven_lsn, file.header.synced_lsn)
         reader = SegmentReader(self._disk, file, chunk_bytes=self.chunk_bytes)
@@ -248,7 +248,7 @@ class Recovery:
                 self._keep(piece)
             await self._report(segment.name, self._bytes_done + reader.offset)
         self._bytes_done += file.file_bytes
-        self._judge_end(reader)
+        self._check_end(reader)
         state.end_lsn = reader.lsn
 
     def _keep(self, piece: Piece) -> None:
@@ -267,10 +267,10 @@ class Recovery:
         ):
             self._kept_bytes -= len(kept.popleft())
 
-    def _judge_end(self, reader: SegmentReader) -> None:
+    def _check_end(self, reader: SegmentReader) -> None:
         reader.check_end(self._state.proven_lsn)
 
-    def _deliver(self, piece: Piece, segment: Segment) -> None:
+    def _deliver(self, piece: Piece, segment: WalSegment) -> None:
         promises, deliver = self._state.promises, self._on_record
         proven_lsn = self._state.proven_lsn
         for record in piece.records:

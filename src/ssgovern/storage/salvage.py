@@ -101,7 +101,7 @@ class Salvage:
         return max([0, *self.promises.values(), *(s.position.epoch for s in self.shards)])
 
 
-class _Follower:
+class _ShardSalvager:
     """Replays one shard across the holes in the log."""
 
     __slots__ = ("_only_grows", "_replay", "_snapshot", "broken", "doubt")
@@ -121,14 +121,14 @@ class _Follower:
         if self.broken:
             return
         if self.doubt:
-            self._on_record_behind_hole(record)
+            self._on_record_after_hole(record)
             return
         try:
             self._replay.on_record(record)
         except CorruptionError as error:
             self._break(error.message)
 
-    def _on_record_behind_hole(self, record: WalRecord) -> None:
+    def _on_record_after_hole(self, record: WalRecord) -> None:
         tail = self._replay.tail
         if record.kind != ENTRY:
             self._break(f"{self.doubt}; later records cannot be used")
@@ -170,20 +170,20 @@ def salvage(
     """
     found = Salvage([])
     good = _read_snapshots(snapshots, identity, found)
-    followers = [
-        _Follower(
+    salvagers = [
+        _ShardSalvager(
             shard, good[shard].position if shard in good else ORIGIN, only_grows=not clustered
         )
         for shard in range(SHARDS)
     ]
-    _read_log(wal, identity, found, followers)
+    _read_log(wal, identity, found, salvagers)
     if (good or has_log) and not found.segments:
-        _note_hole(found, followers, Hole("wal", 0, "there is no log any more"))
+        _note_hole(found, salvagers, Hole("wal", 0, "there is no log any more"))
     lost = {bad.shard: bad for bad in found.bad_snapshots}
-    for shard, follower in enumerate(followers):
+    for shard, salvager in enumerate(salvagers):
         # Call before reading `doubt`: this may find a gap after the snapshot.
-        entries = follower.entries()
-        left = ShardSalvaged(shard, good.get(shard), entries, follower.doubt)
+        entries = salvager.entries()
+        left = ShardSalvaged(shard, good.get(shard), entries, salvager.doubt)
         bad = lost.get(shard)
         if bad is not None and not left.doubt and left.position.revision < bad.position.revision:
             left.doubt = f"its snapshot {bad.name} is damaged, and the log does not cover it"
@@ -220,28 +220,28 @@ def _read_snapshots(disk: Disk, identity: bytes, found: Salvage) -> dict[int, Sn
     return good
 
 
-def _read_log(disk: Disk, identity: bytes, found: Salvage, followers: list[_Follower]) -> None:
-    headers = _read_headers(disk, identity, found, followers)
+def _read_log(disk: Disk, identity: bytes, found: Salvage, salvagers: list[_ShardSalvager]) -> None:
+    headers = _read_headers(disk, identity, found, salvagers)
     proven_lsn = 0
     expected = 0
     for number, (name, header) in enumerate(headers):
         if expected and header.sequence != expected:
             missing = segment_name(expected)
-            _note_hole(found, followers, Hole(missing, 0, "the segment is missing or unreadable"))
+            _note_hole(found, salvagers, Hole(missing, 0, "the segment is missing or unreadable"))
         expected = header.sequence + 1
         following = headers[number + 1][1] if number + 1 < len(headers) else None
         ends = following is not None and following.sequence == expected
         end_lsn = following.base_lsn if following is not None and ends else None
         file = SegmentFile(name, header, disk.size(name), end_lsn)
         proven_lsn = max(proven_lsn, header.synced_lsn)
-        proven_lsn = _read_segment(disk, file, found, followers, proven_lsn)
+        proven_lsn = _read_segment(disk, file, found, salvagers, proven_lsn)
     if found.sequence >= expected > 0:
         unreadable = segment_name(found.sequence)
-        _note_hole(found, followers, Hole(unreadable, 0, "the header is damaged"))
+        _note_hole(found, salvagers, Hole(unreadable, 0, "the header is damaged"))
 
 
 def _read_headers(
-    disk: Disk, identity: bytes, found: Salvage, followers: list[_Follower]
+    disk: Disk, identity: bytes, found: Salvage, salvagers: list[_ShardSalvager]
 ) -> list[tuple[str, SegmentHeader]]:
     headers: list[tuple[str, SegmentHeader]] = []
     file_bytes = 0
@@ -256,7 +256,7 @@ def _read_headers(
             header = decode_segment_header(disk.read(name, 0, SEGMENT_HEADER_BYTES), name)
         except CorruptionError as error:
             if not headers:
-                _note_hole(found, followers, Hole(name, 0, error.message))
+                _note_hole(found, salvagers, Hole(name, 0, error.message))
             continue
         check_identity(header.identity, identity, name=name)
         headers.append((name, header))
@@ -267,25 +267,25 @@ def _read_headers(
 
 
 def _read_segment(
-    disk: Disk, file: SegmentFile, found: Salvage, followers: list[_Follower], proven_lsn: int
+    disk: Disk, file: SegmentFile, found: Salvage, salvagers: list[_ShardSalvager], proven_lsn: int
 ) -> int:
     reader = SegmentReader(disk, file)
     while (piece := reader.next_piece()) is not None:
-        proven_lsn = _deliver(piece.records, found, followers, proven_lsn)
+        proven_lsn = _deliver(piece.records, found, salvagers, proven_lsn)
     try:
         reader.check_end(proven_lsn)
     except CorruptionError as error:
-        _note_hole(found, followers, Hole(file.name, error.offset, error.message))
-        proven_lsn = _read_behind(disk, file, reader.lsn, found, followers, proven_lsn)
+        _note_hole(found, salvagers, Hole(file.name, error.offset, error.message))
+        proven_lsn = _read_past_damage(disk, file, reader.lsn, found, salvagers, proven_lsn)
     return proven_lsn
 
 
-def _read_behind(
+def _read_past_damage(
     disk: Disk,
     file: SegmentFile,
     lsn: int,
     found: Salvage,
-    followers: list[_Follower],
+    salvagers: list[_ShardSalvager],
     proven_lsn: int,
 ) -> int:
     """Skip a damaged record by its length field and continue, if a valid record follows."""
@@ -303,18 +303,18 @@ def _read_behind(
         parsed = parse_records(encoded, lsn, salt)
         if not parsed.records:
             continue
-        proven_lsn = _deliver(parsed.records, found, followers, proven_lsn)
+        proven_lsn = _deliver(parsed.records, found, salvagers, proven_lsn)
         lsn, encoded = lsn + parsed.consumed, encoded[parsed.consumed :]
         rest_is_empty = not encoded.rstrip(b"\0")
         if rest_is_empty:
             return proven_lsn
         offset = lsn - base_lsn + SEGMENT_HEADER_BYTES
-        _note_hole(found, followers, Hole(file.name, offset, "a record is damaged"))
+        _note_hole(found, salvagers, Hole(file.name, offset, "a record is damaged"))
     return proven_lsn
 
 
 def _deliver(
-    records: list[WalRecord], found: Salvage, followers: list[_Follower], proven_lsn: int
+    records: list[WalRecord], found: Salvage, salvagers: list[_ShardSalvager], proven_lsn: int
 ) -> int:
     for record in records:
         proven_lsn = max(proven_lsn, record.synced_lsn)
@@ -323,11 +323,11 @@ def _deliver(
         epoch = max(found.promises.get(record.shard, 0), record.epoch)
         found.promises[record.shard] = epoch
         if record.kind not in (EPOCH, COMMITTED):
-            followers[record.shard].on_record(record)
+            salvagers[record.shard].on_record(record)
     return proven_lsn
 
 
-def _note_hole(found: Salvage, followers: list[_Follower], hole: Hole) -> None:
+def _note_hole(found: Salvage, salvagers: list[_ShardSalvager], hole: Hole) -> None:
     found.holes.append(hole)
-    for follower in followers:
-        follower.on_hole(hole)
+    for salvager in salvagers:
+        salvager.on_hole(hole)

@@ -30,8 +30,8 @@ from ssgovern.storage.recovery import (
     LogState,
     OnProgress,
     OnRecord,
-    Recovery,
-    Segment,
+    WalRecovery,
+    WalSegment,
     open_segment,
 )
 
@@ -46,7 +46,7 @@ class SegmentSize(NamedTuple):
 class Wal:
     """The log of a node, recovered and open for appending. Made by `Wal.recover`."""
 
-    recovery: ClassVar[type[Recovery]] = Recovery
+    recovery: ClassVar[type[WalRecovery]] = WalRecovery
 
     def __init__(self, disk: Disk, state: LogState, *, segment_bytes: int) -> None:
         self._disk = disk
@@ -55,10 +55,10 @@ class Wal:
         self._salt = salt_of(state.identity)
         self._data_end_lsn = state.end_lsn
         self._failure: StorageFailedError | None = None
-        self._under_way = False
+        self._busy = False
         self._reserved = ("", 0)
         """The name and size of the latest preallocation."""
-        self._owed: tuple[LogEntry, ...] = ()
+        self._deferred: tuple[LogEntry, ...] = ()
         """Entries deferred by a full disk, to be written before any others."""
 
     @classmethod
@@ -133,7 +133,7 @@ class Wal:
 
         Raises DiskFullError (nothing changed), StorageFailedError, LimitExceededError.
         """
-        await self._alone(lambda: self._append(entries, sync=sync))
+        await self._run_exclusive(lambda: self._append(entries, sync=sync))
 
     async def append_first(self, entries: Sequence[LogEntry]) -> None:
         """Append entries that later ones depend on, or defer them if the disk is full.
@@ -144,7 +144,7 @@ class Wal:
         try:
             await self.append(entries)
         except DiskFullError:
-            self._owed = tuple(entries)
+            self._deferred = tuple(entries)
 
     async def write_again(self, entries: Sequence[LogEntry]) -> int:
         """Copy live entries to the end of the log, so that older segments can be released.
@@ -158,14 +158,14 @@ class Wal:
 
     async def sync(self) -> None:
         """Make all appended records durable. Raises StorageFailedError."""
-        await self._alone(self._sync)
+        await self._run_exclusive(self._sync)
 
     async def roll(self) -> None:
         """Begin a new segment, so that `release` may remove the one in use until now.
 
         Raises DiskFullError (nothing changed), StorageFailedError.
         """
-        await self._alone(self._roll)
+        await self._run_exclusive(self._roll)
 
     async def mark(self) -> None:
         """Append an unsynced record that proves the last synced batch durable.
@@ -173,7 +173,7 @@ class Wal:
         Without it, damage to that batch looks like a torn write. Does nothing if a later record
         already proves it. Call when the log has been idle for a while.
         """
-        await self._alone(self._mark)
+        await self._run_exclusive(self._mark)
 
     def holding(self, snapshotted: Mapping[int, LogPosition]) -> set[int]:
         """Return the shards that keep closed segments from being released.
@@ -204,7 +204,7 @@ class Wal:
         """
         freed_bytes = 0
         segments = self._state.segments
-        if self._owed:
+        if self._deferred:
             # An installed snapshot's cut record may be among the deferred entries.
             return 0
         # Fix the bound now: `snapshotted` does not cover concurrent appends.
@@ -223,28 +223,28 @@ class Wal:
             freed_bytes += oldest.file_bytes
         return freed_bytes
 
-    async def _alone(self, work: Callable[[], Awaitable[None]]) -> None:
+    async def _run_exclusive(self, work: Callable[[], Awaitable[None]]) -> None:
         self._refuse_if_failed()
-        if self._under_way:
+        if self._busy:
             raise StorageFailedError("another call on the log is under way or was cancelled")
         # Stays set on cancellation, because the file's length is then unknown.
-        self._under_way = True
+        self._busy = True
         try:
             await work()
         except StorageFailedError as failure:
             self._failure = failure
             raise
         except (DiskFullError, LimitExceededError):
-            self._under_way = False
+            self._busy = False
             raise
-        self._under_way = False
+        self._busy = False
 
     def _refuse_if_failed(self) -> None:
         if self._failure is not None:
             raise StorageFailedError(f"the log is closed: {self._failure.message}")
 
     async def _append(self, entries: Sequence[LogEntry], *, sync: bool) -> None:
-        entries = [*self._owed, *entries] if self._owed else entries
+        entries = [*self._deferred, *entries] if self._deferred else entries
         if not entries:
             if sync:
                 await self._sync()
@@ -253,7 +253,7 @@ class Wal:
         if state.is_closed or state.segments[-1].file_bytes >= self._segment_bytes:
             await self._roll()
         await self._write(entries, sync=sync)
-        self._owed = ()
+        self._deferred = ()
         segment = state.segments[-1]
         for shard, epoch, revision, _, kind in entries:
             if kind in (ENTRY, CUT):
@@ -301,14 +301,14 @@ class Wal:
         if sync:
             state.synced_lsn = state.end_lsn
 
-    async def _reserve(self, segment: Segment, size: int) -> None:
+    async def _reserve(self, segment: WalSegment, size: int) -> None:
         """Preallocate space in steps: a sync is faster if the file's length is unchanged."""
         # Space beyond the segment size would be wasted.
         size = max(size, min(size + limits.WAL_RESERVE_BYTES, self._segment_bytes))
         self._reserved = (segment.name, size)
         await self._disk.reserve(segment.name, size)
 
-    async def _take_back(self, segment: Segment, cause: OSError) -> None:
+    async def _take_back(self, segment: WalSegment, cause: OSError) -> None:
         """Durably truncate a partly written batch, so that rejected entries cannot reappear."""
         try:
             self._reserved = (segment.name, segment.file_bytes)
@@ -319,5 +319,5 @@ class Wal:
         self._state.synced_lsn = self._state.end_lsn
 
 
-def _covers(snapshotted: Mapping[int, LogPosition], segment: Segment) -> bool:
+def _covers(snapshotted: Mapping[int, LogPosition], segment: WalSegment) -> bool:
     return all(snapshotted.get(shard, ORIGIN) >= last for shard, last in segment.last.items())

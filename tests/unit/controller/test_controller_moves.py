@@ -11,7 +11,7 @@ from ssgovern.controller.attempts import (
     COPY_PAUSE_MS,
     COPY_PAUSE_MS_MAX,
     COPY_TIMEOUT_MS,
-    GIVEN_BACK_PAUSE_MS,
+    RESIGNED_PAUSE_MS,
 )
 from ssgovern.controller.controller import Controller
 from ssgovern.controller.placement import Share, shares
@@ -257,7 +257,7 @@ def test_a_shard_that_nobody_can_lead_does_not_go_round(make_cluster: MakeCluste
         cluster.look()
     tried = cluster.state.rows[0].epoch - epoch
     assert tried == 2, "the others, once each"
-    cluster.wait(GIVEN_BACK_PAUSE_MS)
+    cluster.wait(RESIGNED_PAUSE_MS)
     cluster.look()
     give_back()
     assert cluster.state.rows[0].epoch - epoch == tried + 1

@@ -103,7 +103,7 @@ REFUSED: dict[str, tuple[dict[str, Any], type[SsGovernError], str]] = {
     "newer": ({"formats": (2, 3)}, UnsupportedVersionError, "too new"),
     "older": ({"formats": (0, 0)}, UnsupportedVersionError, "too old"),
     "name taken": ({"name": "node-1"}, InvalidArgumentError, "taken by node 1"),
-    "no id": ({"node": NodeId(0)}, InvalidArgumentError, "from 1"),
+    "no id": ({"node": NodeId(0)}, InvalidArgumentError, "at least 1"),
     "address taken": (
         {"node": NodeId(9), "name": "x", "address": "node-1.example.internal:7420"},
         InvalidArgumentError,

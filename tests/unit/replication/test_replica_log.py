@@ -235,7 +235,7 @@ def test_the_story_tells_what_was_unusual(make: Callable[..., ReplicaLog]) -> No
     replica.on_append(append(3, (2, 1), entries(3, 2, 2)))
     replica.on_append(append(2, (2, 1), []))
     assert replica.story() == [
-        "obeys epoch 3 instead of 2",
-        "cut 2 entries after 1",
-        "refused epoch 2 of node 1: obeys 3",
+        "adopted epoch 3, was 2",
+        "truncated 2 entries after 1",
+        "rejected epoch 2 of node 1: now at 3",
     ]

@@ -148,7 +148,7 @@ def test_who_is_back_under_another_session_is_asked_though_nothing_is_written(ma
     """A replica that was cut off and has all there is joins again on an idle shard, too."""
     over = {Member(B, 1)}
     primary = make(ME, B, C)
-    primary._lives = lambda member: member not in over
+    primary._is_live = lambda member: member not in over
     for node in (B, C):
         held(primary, node, 11)
     own(primary, 11)

@@ -65,5 +65,5 @@ def test_release_and_truncate(log: ShardLog) -> None:
     assert log.tail == LogPosition(5, 14)
     log.release(99)
     assert log.tail == LogPosition(5, 14)
-    with pytest.raises(AssertionError, match="cut to 12"):
+    with pytest.raises(AssertionError, match="truncate to 12"):
         log.truncate(12)

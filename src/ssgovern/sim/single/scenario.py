@@ -25,7 +25,7 @@ from ssgovern.node.config.keys import (
 from ssgovern.sim.world import streams
 from ssgovern.sim.world.disk import PowerCut
 from ssgovern.sim.world.machine import DiskTiming
-from ssgovern.storage.recovery import Recovery
+from ssgovern.storage.recovery import WalRecovery
 
 FAULTS = (
     "kill",
@@ -251,7 +251,7 @@ def with_knobs(knobs: Mapping[str, int]) -> Iterator[None]:
     One world runs at a time in a process, and limits are looked up where they are used.
     """
     owners = {
-        name: next(owner for owner in (limits, streams, Recovery) if hasattr(owner, name))
+        name: next(owner for owner in (limits, streams, WalRecovery) if hasattr(owner, name))
         for name in knobs
     }
     before = {name: getattr(owner, name) for name, owner in owners.items()}

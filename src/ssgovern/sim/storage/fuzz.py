@@ -60,7 +60,7 @@ from ssgovern.storage import (
 )
 from ssgovern.storage.format import SEGMENT_HEADER_BYTES
 from ssgovern.storage.reader import find_segments
-from ssgovern.storage.recovery import Recovery
+from ssgovern.storage.recovery import WalRecovery
 
 IDENTITY: Final = b"crash-fuzz-node!"
 LIVES_PER_RUN: Final = 10
@@ -93,7 +93,7 @@ class _Task:
         return done, self.operation
 
 
-class _SmallChunkRecovery(Recovery):
+class _SmallChunkRecovery(WalRecovery):
     chunk_bytes = 200
     rewrite_bytes_max = 700
 

@@ -19,7 +19,7 @@ from ssgovern.storage import LogEntry, SnapshotFile, Wal, WalRecord, load_snapsh
 from ssgovern.storage.files import storage_failed
 from ssgovern.storage.format import SEGMENT_HEADER_BYTES
 from ssgovern.storage.reader import SegmentReader
-from ssgovern.storage.recovery import Recovery, Segment
+from ssgovern.storage.recovery import WalRecovery, WalSegment
 from ssgovern.storage.replay import ShardReplay
 
 
@@ -89,7 +89,7 @@ class _TrustPagesInCache(PassingDisk):
         pass
 
 
-class _TailTrustingRecovery(Recovery):
+class _TailTrustingRecovery(WalRecovery):
     """Cuts the old file at the last good record and goes on writing there."""
 
     async def _settle_end(self) -> None:
@@ -107,7 +107,7 @@ class _TailTrustingRecovery(Recovery):
         state.synced_lsn = state.end_lsn
 
 
-class _ProvenEndTrustingRecovery(Recovery):
+class _ProvenEndTrustingRecovery(WalRecovery):
     """Goes on in the old file if that ends where it is proven to be durable."""
 
     async def _settle_end(self) -> None:
@@ -129,10 +129,10 @@ class _TailTrustingWal(Wal):
     recovery = _TailTrustingRecovery
 
 
-class _SilentRecovery(Recovery):
+class _SilentRecovery(WalRecovery):
     """Takes every damage for a torn write."""
 
-    def _judge_end(self, reader: SegmentReader) -> None:
+    def _check_end(self, reader: SegmentReader) -> None:
         pass
 
 
@@ -143,14 +143,14 @@ class _SilentWal(Wal):
 class _HalfTakingBackWal(Wal):
     """Cuts a batch that did not fit, but only in the page cache."""
 
-    async def _take_back(self, segment: Segment, cause: OSError) -> None:
+    async def _take_back(self, segment: WalSegment, cause: OSError) -> None:
         await self._disk.truncate(segment.name, segment.file_bytes)
 
 
 class _NotTakingBackWal(Wal):
     """Leaves a part of a batch that did not fit in the file."""
 
-    async def _take_back(self, segment: Segment, cause: OSError) -> None:
+    async def _take_back(self, segment: WalSegment, cause: OSError) -> None:
         pass
 
 
