@@ -68,7 +68,7 @@ def test_a_bug_in_releases_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -
     """Programs that see a part, versions that nobody decided, and items that wait for ever."""
     match bug:
         case "parts are used":
-            monkeypatch.setattr(following, "usable", lambda _used, told, _holds: dict(told))
+            monkeypatch.setattr(following, "usable", lambda _used, pending, _: dict(pending))
         case "prepared is published":
             monkeypatch.setattr(Preparing, "_prepare", _uses_at_once)
         case "not locked":
@@ -91,7 +91,7 @@ def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> No
         case "snapshots lack items":
             monkeypatch.setattr(FrozenItems, "pieces", lambda _self: iter(()))
         case _:
-            monkeypatch.setattr(Config, "_take", lambda _self, _version: None)
+            monkeypatch.setattr(Config, "_apply", lambda _self, _version: None)
     result = simulate_cluster(PUBLISHING)
 
     assert not result.is_clean

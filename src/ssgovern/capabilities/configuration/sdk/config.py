@@ -1,8 +1,7 @@
-"""An item of the configuration as a program uses it: a value that follows what is published.
+"""The live, parsed value of one configuration item.
 
-Knows the versions that `Following` tells it. Invariants: `value` is always that of one whole
-version, the last that could be read as what the program wants; a version that cannot be is told in
-the log and in `fault`, and changes nothing else.
+Invariant: `value` comes from the last version that could be converted to the program's model. A
+version that cannot be converted is logged, reported in `fault`, and otherwise ignored.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar, cast
 
-from ssgovern.capabilities.configuration.sdk.following import Following, Source
+from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
 from ssgovern.capabilities.configuration.sdk.model import converted, unknown_names
 from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
@@ -26,8 +25,8 @@ T = TypeVar("T")
 OnChange = Callable[[T, T], object]
 
 
-def read(version: ConfigVersion, model: type[T] | None) -> T:
-    """Return what a version says, as a program wants it. Raises InvalidArgumentError."""
+def parse_version(version: ConfigVersion, model: type[T] | None) -> T:
+    """Parse a version's content and convert it to `model`. Raises InvalidArgumentError."""
     if model in (str, bytes):
         return cast("T", version.text if model is str else version.content)
     value = plain_value(version.text, version.type)
@@ -35,7 +34,7 @@ def read(version: ConfigVersion, model: type[T] | None) -> T:
         return cast("T", value)
     if unknown := unknown_names(value, model):
         _logger.warning(
-            "version %d has names that %s does not, which are not used: %s",
+            "version %d has keys that %s does not declare, ignored: %s",
             version.version,
             model.__name__,
             ", ".join(unknown),
@@ -47,18 +46,18 @@ class Config(Generic[T]):
     """The present value of an item. Made by `Registry.config`."""
 
     def __init__(
-        self, source: Source, topic: ServiceKey, model: type[T] | None, default: T | None
+        self, source: ItemSource, topic: ServiceKey, model: type[T] | None, default: T | None
     ) -> None:
         self.name = topic.service
         self.fault = ""
-        """Why the newest version is not used; empty: it is."""
+        """Why the newest version is not in use; empty if it is."""
         self._model = model
         self._default = default
         self._value: T | None = default
         self._version: ConfigVersion | None = None
         self._listeners: list[OnChange[T]] = []
         self._changed = asyncio.Event()
-        self._following = Following(source, [topic], self._on_versions, self._on_failed)
+        self._follower = ItemFollower(source, [topic], self._on_versions, self._on_failed)
 
     def __repr__(self) -> str:
         number = "default" if self._version is None else f"version {self._version.version}"
@@ -66,39 +65,40 @@ class Config(Generic[T]):
 
     @property
     def value(self) -> T:
-        """What the item says, as one object that does not change: another takes its place."""
+        """The parsed content. An update replaces this object and never mutates it."""
         return cast("T", self._value)
 
     @property
     def version(self) -> ConfigVersion | None:
-        """The version that `value` is of; None: it is the default."""
+        """The version that `value` comes from; None while the default applies."""
         return self._version
 
     def on_change(self, listener: OnChange[T]) -> None:
-        """Call a function with the old and the new value, whenever there is a new one."""
+        """Call `listener(old, new)` on every change."""
         self._listeners.append(listener)
 
     async def changed(self) -> T:
-        """Return the newest value as soon as there is one that this did not return before."""
+        """Wait until the value has changed since the previous call, and return the newest."""
         await self._changed.wait()
         self._changed.clear()
         return self.value
 
     def close(self) -> None:
-        """Follow the item no more. The last value stays."""
-        self._following.close()
+        """Stop following the item. The last value stays readable."""
+        self._follower.close()
 
     async def open(self, timeout_s: float) -> None:
-        """Start to follow; return when there is a value.
+        """Subscribe, and wait for the first value.
 
-        Raises NotFoundError if there is neither an item nor a default, UnavailableError if no
-        node answers and nothing is kept on disk, InvalidArgumentError if it does not fit.
+        Raises NotFoundError if there is neither an item nor a default, UnavailableError if no node
+        answers and nothing is cached on disk, InvalidArgumentError if the content does not match
+        the model.
         """
-        await self._following.open(timeout_s)
+        await self._follower.open(timeout_s)
         try:
-            version = self._following.versions.get(self.name)
+            version = self._follower.versions.get(self.name)
             if version is not None:
-                self._value, self._version = read(version, self._model), version
+                self._value, self._version = parse_version(version, self._model), version
             elif self._default is None:
                 raise NotFoundError(f"there is no {self.name}", name=self.name)
         except BaseException:
@@ -111,16 +111,16 @@ class Config(Generic[T]):
             self.fault = "it was deleted"
             _logger.warning("%s was deleted: the last value stays", self.name)
         else:
-            self._take(version)
+            self._apply(version)
 
-    def _take(self, version: ConfigVersion) -> None:
+    def _apply(self, version: ConfigVersion) -> None:
         present = self._version
         if present is not None and present.says_the_same(version):
-            # The version that was on trial here holds for all: nothing changes for the program.
+            # Same content, as when this program's trial version is promoted.
             self._version, self.fault = version, ""
             return
         try:
-            value = read(version, self._model)
+            value = parse_version(version, self._model)
         except SsGovernError as error:
             self.fault = f"version {version.version} does not fit: {error.message}"
             _logger.error("%s: %s: the last value stays", self.name, self.fault)
@@ -129,9 +129,9 @@ class Config(Generic[T]):
         old, self._value, self._version = self.value, value, version
         self._changed.set()
         for listener in list(self._listeners):
-            # By the loop: what the caller's code raises is not ours to handle.
+            # Scheduled, so that a listener's exception goes to the loop's handler.
             asyncio.get_running_loop().call_soon(listener, old, value)
 
-    def _on_failed(self, why: str) -> None:
-        self.fault = why
-        _logger.warning("%s: %s: the last value stays", self.name, why)
+    def _on_failed(self, reason: str) -> None:
+        self.fault = reason
+        _logger.warning("%s: %s: the last value stays", self.name, reason)

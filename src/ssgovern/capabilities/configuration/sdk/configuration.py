@@ -1,6 +1,6 @@
-"""Items of the configuration for who keeps them: publish, read, list, and what there was before.
+"""SDK calls that manage configuration items: publish, read, list, history, trials.
 
-Knows how such requests are worded. What a program itself runs with is `Config`.
+A program follows its own configuration with `Config`.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, cast, overload
 
 from ssgovern.capabilities.configuration.sdk.approving import Approving
+from ssgovern.capabilities.configuration.sdk.atomicity import ItemState
 from ssgovern.capabilities.configuration.sdk.audience import Identity
 from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.capabilities.configuration.sdk.content import bytes_of, type_of
@@ -17,7 +18,7 @@ from ssgovern.capabilities.configuration.sdk.documents import (
     audience_to_wire,
     version_from_wire,
 )
-from ssgovern.capabilities.configuration.sdk.following import Source
+from ssgovern.capabilities.configuration.sdk.following import ItemSource
 from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers
 from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
 from ssgovern.capabilities.configuration.sdk.releases import ReleaseCalls
@@ -26,7 +27,6 @@ from ssgovern.capabilities.configuration.sdk.values import (
     ConfigItem,
     ConfigVersion,
 )
-from ssgovern.capabilities.configuration.sdk.whole import State
 from ssgovern.client import arguments
 from ssgovern.client.capability import CapabilityClient, Client
 from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
@@ -40,8 +40,8 @@ T = TypeVar("T")
 
 _CAPABILITY = "config"
 _NEWEST = (1 << 64) - 1
-_NEVER_TOLD = LogPosition(_NEWEST, _NEWEST)
-"""As of which an item is not there for who may not read it."""
+_UNREADABLE = LogPosition(_NEWEST, _NEWEST)
+"""Position of an item that the client may not read, so that no release waits for it."""
 
 
 class Configuration(Approving, ReleaseCalls):
@@ -68,16 +68,19 @@ class Configuration(Approving, ReleaseCalls):
     ) -> ConfigVersion:
         """Publish a new version of an item and return it, without its content.
 
-        `type` None: as the name ends, `.yaml` for example. With `if_version` only if that is the
-        newest version, 0 if there is none; raises RevisionConflictError otherwise. What is the
-        same as the present version makes no new one. With an `audience` it is on trial with some
-        programs, until `promote`, `abandon` or the next version for all. `secret`: nodes keep the
-        content encrypted and show it to who has the right `config-read-secret`; None: as before.
-        `NAME.schema.json` is the JSON Schema of NAME, whose present version has to fit, but with
-        `force`.
+        `type` defaults to the name's extension, such as `.yaml`. `if_version` must be the newest
+        version, or 0 if the item must not exist; otherwise RevisionConflictError is raised.
+        Publishing the present version unchanged creates no new one.
 
-        Where somebody else has to approve it, a `proposal` is returned, and its `version` is 0; so
-        do all that change an item.
+        With an `audience`, only those programs receive the version, until `promote`, `abandon` or
+        the next version for all. With `secret`, nodes store the content encrypted and reading it
+        requires the right `config-read-secret`; None keeps the item's setting.
+
+        `NAME.schema.json` is the JSON Schema of NAME. It is rejected if NAME's present version
+        violates it, unless `force` is set.
+
+        If the item requires approval, the result has `proposal` set and `version` 0. The same
+        holds for every other call that changes an item.
         """
         version = pb.ConfigVersion(
             content=bytes_of(content),
@@ -101,7 +104,7 @@ class Configuration(Approving, ReleaseCalls):
         force: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Raise InvalidArgumentError if `publish` would refuse a content, and publish nothing."""
+        """Validate content as `publish` does, without publishing. Raises InvalidArgumentError."""
         key = self._client.key(name, group)
         version = pb.ConfigVersion(
             content=content.encode() if isinstance(content, str) else content,
@@ -121,7 +124,7 @@ class Configuration(Approving, ReleaseCalls):
         if_version: int | None = None,
         timeout: float | None = None,
     ) -> ConfigVersion:
-        """Delete an item. That is a version, too: `restore` brings an earlier one back."""
+        """Delete an item. The deletion is a new version; `restore` brings an earlier one back."""
         version = pb.ConfigVersion(deleted=True, comment=arguments.text("comment", comment))
         return await self._publish(name, group, version, if_version, timeout)
 
@@ -147,7 +150,7 @@ class Configuration(Approving, ReleaseCalls):
     async def trial(
         self, name: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
     ) -> ConfigVersion | None:
-        """Return what is said of the version that is on trial; None: none is."""
+        """Return the metadata of the version on trial, or None if there is no trial."""
         key = self._client.key(name, group)
         request = pb.ReadConfigRequest(item=key_to_wire(key), before=_NEWEST)
         newest = version_from_wire((await self._read(key, request, timeout)).versions[0])
@@ -185,7 +188,7 @@ class Configuration(Approving, ReleaseCalls):
         comment: str = "",
         timeout: float | None = None,
     ) -> ConfigVersion:
-        """End a trial: all programs go on with the version that the others have."""
+        """End a trial and return its audience to the present version."""
         trial = await self._on_trial(name, group, timeout)
         present = await self.get(name, group=group, masked=True, timeout=timeout)
         return await self.restore(
@@ -212,9 +215,9 @@ class Configuration(Approving, ReleaseCalls):
         masked: bool = False,
         timeout: float | None = None,
     ) -> ConfigVersion:
-        """Read a version with its content; 0: the present one. Raises NotFoundError.
+        """Read a version with its content; by default the present one. Raises NotFoundError.
 
-        `masked`: of a secret without it, which takes no right of its own.
+        With `masked`, secret content is omitted and `config-read-secret` is not required.
         """
         key = self._client.key(name, group)
         request = pb.ReadConfigRequest(item=key_to_wire(key), version=version, secret=not masked)
@@ -224,7 +227,7 @@ class Configuration(Approving, ReleaseCalls):
     async def history(
         self, name: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
     ) -> list[ConfigVersion]:
-        """Return what is said of all versions that are kept, the newest first."""
+        """Return the metadata of all kept versions, newest first."""
         key = self._client.key(name, group)
         found: list[ConfigVersion] = []
         before = _NEWEST
@@ -246,7 +249,7 @@ class Configuration(Approving, ReleaseCalls):
     ) -> list[ConfigItem]:
         """List the items whose names start with a prefix, with their present versions.
 
-        `search`: only those that have this text in it, in any letter case.
+        With `search`, list only items whose content contains that text, ignoring case.
         """
         arguments.text("search", search)
         check_prefix("prefix", arguments.text("prefix", prefix))
@@ -297,10 +300,10 @@ class Configuration(Approving, ReleaseCalls):
         on_progress: Callable[[int], object] | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Have every secret version of all namespaces encrypted with the first key of the nodes.
+        """Re-encrypt the secret versions of all namespaces with the nodes' first key.
 
-        Returns how many were not before; `on_progress` is told how many are done. May be repeated
-        at any time. Takes the right `admin`.
+        Returns the number of re-encrypted versions; `on_progress` receives the running count.
+        Idempotent. Requires the right `admin`.
         """
         done = 0
 
@@ -327,9 +330,9 @@ class Configuration(Approving, ReleaseCalls):
     async def followers(
         self, name: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
     ) -> ServiceSubscribers:
-        """Ask all nodes which programs follow an item and what each has.
+        """Ask all nodes which programs follow an item, and which revision each has applied.
 
-        Programs say so with their heartbeats, so it may be a second old.
+        Programs report this in heartbeats, so the result may be a second old.
         """
         return await self._client.followers(self._client.key(name, group), timeout=timeout)
 
@@ -341,10 +344,10 @@ class Configuration(Approving, ReleaseCalls):
         timeout: float | None = None,
         on_progress: OnDelivery | None = None,
     ) -> Delivery:
-        """Wait until every live program that follows an item has its present version.
+        """Wait until every live follower of an item has applied its present version.
 
-        Returns when they have, or when the time is up, with those who have not: look at
-        `complete`. `on_progress` hears about once a second how far it is.
+        On timeout, the result lists the lagging followers and `complete` is false. `on_progress` is
+        called about once a second.
         """
         key = self._client.key(name, group)
         response = await self._read(key, pb.ReadConfigRequest(item=key_to_wire(key)), timeout)
@@ -353,18 +356,18 @@ class Configuration(Approving, ReleaseCalls):
             key, position, timeout=timeout, on_progress=on_progress
         )
 
-    async def _find(self, key: ServiceKey, timeout: float | None) -> State | None:
-        """Return since when an item is gone, or not for this client; None: it is there."""
+    async def _find(self, key: ServiceKey, timeout: float | None) -> ItemState | None:
+        """Return the state of a deleted or unreadable item; None for any other."""
         request = pb.ReadConfigRequest(item=key_to_wire(key), before=1)
         try:
             found = await self._read(key, request, timeout)
         except PermissionDeniedError:
-            return State(None, _NEVER_TOLD)
+            return ItemState(None, _UNREADABLE)
         except NotFoundError:
             return None
         if found.present or found.prepared:
             return None
-        return State(None, LogPosition(found.epoch, found.revision))
+        return ItemState(None, LogPosition(found.epoch, found.revision))
 
     async def _read(
         self, key: ServiceKey, request: pb.ReadConfigRequest, timeout: float | None
@@ -397,7 +400,7 @@ class Configuration(Approving, ReleaseCalls):
             request,
             pb.PublishConfigResponse,
             key=key,
-            # What was published already makes no other version.
+            # Publishing the same version again is a no-op.
             repeatable=True,
             timeout=timeout,
         )
@@ -450,13 +453,14 @@ class Configuring:
         key: str = "",
         timeout: float | None = None,
     ) -> Config[Any]:
-        """Return the value of an item, which follows what is published from now on.
+        """Return the live value of an item, updated on every publish.
 
-        `model`: a dataclass, a model of pydantic or a struct of msgspec; None: what the file holds,
-        names with values for json, yaml, toml and properties, else text. `default`: what holds
-        while there is no such item. With a `cache_dir` the last value is there without servers.
-        `labels` and `key` decide whether it gets versions that are on trial: what it says of
-        itself, and what it is called over all its lives, by default as its host.
+        `model` is a dataclass, a pydantic model or a msgspec struct. Without one, json, yaml, toml
+        and properties are parsed into plain values and anything else is text. `default` applies
+        until the item exists. With a `cache_dir`, the last value is available without a server.
+
+        `labels` and `key` are matched against the audience of a trial. `key` identifies the program
+        across restarts and defaults to the host name.
         """
         client = CapabilityClient(_CAPABILITY, cast("Client", self))
         source = self._source(client, group, labels, key, timeout)
@@ -475,10 +479,10 @@ class Configuring:
         key: str = "",
         timeout: float | None = None,
     ) -> ConfigLayers[T]:
-        """Return several items as one value: later ones over earlier ones.
+        """Return several items merged into one live value; later items override earlier ones.
 
-        For what many programs share and some have otherwise: `["common.yaml", "orders.yaml"]`. One
-        that does not exist yet says nothing; all others as in `config`.
+        Example: `["common.yaml", "orders.yaml"]`. An item that does not exist yet counts as empty.
+        The other arguments are as in `config`.
         """
         if isinstance(names, str):
             raise InvalidArgumentError("names: a list of items is needed", field="names")
@@ -523,9 +527,9 @@ class Configuring:
         key: str = "",
         timeout: float | None = None,
     ) -> ConfigPrefix[Any]:
-        """Return the values of all items whose names start with a prefix, `shop/` for example.
+        """Return the live values of all items whose names start with a prefix, such as `shop/`.
 
-        They follow what is published, added and deleted from now on. All as in `config`.
+        Items added or deleted later are tracked too. The other arguments are as in `config`.
         """
         check_prefix("prefix", arguments.text("prefix", prefix))
         check_name("group", arguments.text("group", group))
@@ -543,8 +547,8 @@ class Configuring:
         labels: Mapping[str, str] | None,
         key: str,
         timeout: float | None,
-    ) -> Source:
-        """Return where items are followed for a program that says this of itself."""
+    ) -> ItemSource:
+        """Return the source of a group's items for a program with these labels and key."""
         host = socket.gethostname()
         identity = Identity(
             arguments.text("key", key) or host,
@@ -556,8 +560,8 @@ class Configuring:
         async def fetch(name: str, version: int) -> ConfigVersion:
             return await self.configuration.get(name, version, group=group, timeout=timeout)
 
-        async def find(name: str) -> State | None:
-            asked = client.key(name, group)
-            return await self.configuration._find(asked, timeout)
+        async def find(name: str) -> ItemState | None:
+            item = client.key(name, group)
+            return await self.configuration._find(item, timeout)
 
-        return Source(client.watches, identity, fetch, find)
+        return ItemSource(client.watches, identity, fetch, find)

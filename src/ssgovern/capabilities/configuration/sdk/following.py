@@ -1,9 +1,9 @@
-"""What a program runs with of some items: the versions that nodes tell it, each with its content.
+"""Follows configuration items and decides which version of each a program uses.
 
-Knows the watches behind it and nothing of what the contents mean. Invariants: a version is there
-only with its content, one that was not told, because it is long or secret, is read first; a secret
-one is never on the program's disk; a version for some is there only for a program that is meant;
-versions of one release are there all at once (`whole`); nothing is told before `open` returns.
+Does not parse content. Invariants: content that was not pushed (too long, or secret) is fetched
+before its version is used; secret content is never cached on disk; only its audience uses a trial
+version; the versions of a release are used together (see `atomicity`); `on_versions` is not called
+before `open` returns.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import NamedTuple, cast
 
+from ssgovern.capabilities.configuration.sdk.atomicity import ItemState, missing_members, usable
 from ssgovern.capabilities.configuration.sdk.audience import Identity, is_in
 from ssgovern.capabilities.configuration.sdk.documents import (
     prepared_in,
@@ -19,7 +20,6 @@ from ssgovern.capabilities.configuration.sdk.documents import (
     write_version,
 )
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.capabilities.configuration.sdk.whole import State, lacking, usable
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.view import ServiceView
 from ssgovern.client.following.watch import Target, Watch
@@ -31,22 +31,22 @@ from ssgovern.model import Pattern, ServiceKey
 Fetch = Callable[[str, int], Awaitable[ConfigVersion]]
 """Reads a version of an item with its content."""
 OnVersions = Callable[[Mapping[str, ConfigVersion | None]], object]
-"""Hears of items that have another version, by their names; None: there is none any more."""
+"""Receives the new versions by item name; None for a deleted item."""
 
 _CACHE_GRACE_S = 1.0
-"""How long a program waits for a node before it starts from what is kept on disk."""
-_FETCH_AGAIN_S = 1.0
-_GONE_MAX = 1_000
-_LOOK_AGAIN_S = 0.5
-"""How often it is looked for the rest of a release that nobody tells."""
+"""How long a program waits for a node before it starts from the disk cache."""
+_FETCH_RETRY_S = 1.0
+_ABSENT_MAX = 1_000
+_RELEASE_POLL_S = 0.5
+"""Polling interval for the missing items of a release."""
 
 
-Find = Callable[[str], Awaitable[State | None]]
-"""Asks the primary of an item that no node tells of; None: there is one, or will be."""
+Find = Callable[[str], Awaitable[ItemState | None]]
+"""Asks the primary about an item that was not pushed; None if it exists or is prepared."""
 
 
-class Source(NamedTuple):
-    """Where items are followed, and for whom."""
+class ItemSource(NamedTuple):
+    """The client's access to items, and the identity that trial audiences are matched against."""
 
     watches: Watches
     identity: Identity
@@ -54,31 +54,31 @@ class Source(NamedTuple):
     find: Find
 
 
-class Following:
-    """Items that are followed together: some by their names, or all of a prefix."""
+class ItemFollower:
+    """Follows a set of items, selected by name or by prefix."""
 
     def __init__(
         self,
-        source: Source,
+        source: ItemSource,
         targets: Iterable[Target],
         on_versions: OnVersions,
         on_failed: Callable[[str], object],
     ) -> None:
         self.versions: dict[str, ConfigVersion] = {}
-        """By the names of the items."""
+        """The versions in use, by item name."""
         self._watches, self._identity, self._fetch, self._find = source
         self._targets = tuple(targets)
         self._on_versions = on_versions
         self._on_failed = on_failed
         self._opened: list[Watch] = []
         self._is_open = False
-        self._used: dict[str, State] = {}
-        self._gone: dict[str, None] = {}
-        """Those of `_used` that have no version: the last ones. A release may name them."""
-        self._told: dict[str, State] = {}
-        """What is not used yet, because the rest of a release is not here."""
-        self._lacking: dict[str, ServiceView] = {}
-        """Items whose newest version was told without its content."""
+        self._used: dict[str, ItemState] = {}
+        self._absent: dict[str, None] = {}
+        """The most recent entries of `_used` without a version. Kept: a release may name them."""
+        self._pending: dict[str, ItemState] = {}
+        """Received states that wait for the rest of their release."""
+        self._unfetched: dict[str, ServiceView] = {}
+        """Items whose newest version was pushed without its content."""
         self._fetching: asyncio.Task[None] | None = None
         self._completing: asyncio.Task[None] | None = None
 
@@ -88,27 +88,27 @@ class Following:
         )
 
     async def open(self, timeout_s: float) -> None:
-        """Start to follow; return when it is known which versions there are.
+        """Subscribe, and wait for the initial versions.
 
-        Raises UnavailableError if no node answers and nothing is kept on disk, or the node's
-        refusal.
+        Raises UnavailableError if no node answers and nothing is cached on disk, or the error with
+        which a node rejected the subscription.
         """
         deadline = asyncio.get_running_loop().time() + timeout_s
         try:
             for target in self._targets:
                 self._opened.append(self._watches.open(target, self))
             for watch in self._opened:
-                await self._settled(watch, deadline)
+                await self._wait_loaded(watch, deadline)
                 for view in list(watch.views.values()):
-                    self._look(view)
-            await self._complete_at_first(deadline)
+                    self._receive(view)
+            await self._load_initial(deadline)
             self._is_open = True
         except BaseException:
             self.close()
             raise
 
     def close(self) -> None:
-        """Follow the items no more."""
+        """Stop following the items."""
         for task in (self._fetching, self._completing):
             if task is not None:
                 task.cancel()
@@ -116,7 +116,7 @@ class Following:
         for watch in opened:
             self._watches.release(watch, self)
 
-    async def _settled(self, watch: Watch, deadline: float) -> None:
+    async def _wait_loaded(self, watch: Watch, deadline: float) -> None:
         loop = asyncio.get_running_loop()
         if watch.is_loaded and not self._watches.is_outdated(watch):
             deadline = min(loop.time() + _CACHE_GRACE_S, deadline)
@@ -125,10 +125,10 @@ class Following:
                 await watch.settled.wait()
         except TimeoutError:
             if not watch.is_loaded:
-                why = self._watches.obstacle
+                reason = self._watches.obstacle
                 raise UnavailableError(
-                    f"{_name_of(watch.target)}: no node told it in time and it is not kept on "
-                    f"disk{why and f' ({why})'}"
+                    f"{_name_of(watch.target)}: no node sent it in time and it is not cached on "
+                    f"disk{reason and f' ({reason})'}"
                 ) from None
         if watch.error is not None:
             raise watch.error
@@ -136,84 +136,86 @@ class Following:
     # --- Reader ----------------------------------------------------------------------------
 
     def on_change(self, change: Change) -> None:
-        """Take a change from a watch."""
+        """Handle a change from a watch."""
         for watch in self._opened:
             view = watch.views.get(change.key)
             if view is not None:
-                self._look(view)
+                self._receive(view)
         if self._is_open:
-            self._use()
+            self._apply_pending()
 
     def on_ended(self) -> None:
-        """Hear that a watch failed or the client was closed: the last versions stay."""
+        """Handle a failed watch or a closed client. The last versions stay in use."""
         for watch in self._opened:
             if watch.error is not None and not isinstance(watch.error, ClosedError):
                 self._on_failed(watch.error.message)
 
     # --- versions --------------------------------------------------------------------------
 
-    def _look(self, view: ServiceView, read: ConfigVersion | None = None) -> None:
-        """Take what nodes tell of an item now. `read`: a version of it that has its content."""
+    def _receive(self, view: ServiceView, fetched: ConfigVersion | None = None) -> None:
+        """Queue an item's pushed state. `fetched` supplies content that was not pushed."""
         name = view.key.service
         documents = cast("tuple[ReceivedDocument, ...]", view.instances)
-        told = self._meant(name, documents)
-        self._lacking.pop(name, None)
-        version = None if told is None else told.version
-        if told is not None and told.version.content is None:
-            revision = told.version.revision
-            whole = [
-                each for each in (read, self._known(name)) if each and each.revision == revision
+        pushed = self._select(name, documents)
+        self._unfetched.pop(name, None)
+        version = None if pushed is None else pushed.version
+        if pushed is not None and pushed.version.content is None:
+            revision = pushed.version.revision
+            with_content = [
+                each for each in (fetched, self._newest(name)) if each and each.revision == revision
             ]
-            if not whole:
-                self._lacking[name] = view
+            if not with_content:
+                self._unfetched[name] = view
                 return
-            version = whole[0]
+            version = with_content[0]
             if not version.secret:
-                self._watches.complete(view.key, told.document, write_version(version))
-        self._told[name] = State(version, view.position, prepared_in(documents))
+                self._watches.complete(view.key, pushed.document, write_version(version))
+        self._pending[name] = ItemState(version, view.position, prepared_in(documents))
 
-    def _known(self, name: str) -> ConfigVersion | None:
-        """Return the newest version of an item whose content is here."""
-        state = self._told.get(name) or self._used.get(name)
+    def _newest(self, name: str) -> ConfigVersion | None:
+        """Return the newest version of an item that needs no fetch."""
+        state = self._pending.get(name) or self._used.get(name)
         return None if state is None else state.version
 
-    def _meant(self, name: str, documents: Iterable[ReceivedDocument]) -> _Told | None:
-        """Return the version that is told to this program."""
-        present: _Told | None = None
-        for each in map(_Told._make, versions_in(documents)):
+    def _select(self, name: str, documents: Iterable[ReceivedDocument]) -> _Pushed | None:
+        """Return the trial version if this program is in its audience, else the present one."""
+        present: _Pushed | None = None
+        for each in map(_Pushed._make, versions_in(documents)):
             if each.version.audience is None:
                 present = each
             elif is_in(each.version.audience, self._identity, name):
                 return each
         return present
 
-    def _use(self) -> None:
-        """Use what was told, as far as it belongs together."""
+    def _apply_pending(self) -> None:
+        """Start using the pending states, except those of incomplete releases."""
         changed: dict[str, ConfigVersion | None] = {}
-        for name, state in usable(self._used, self._told, self._holds).items():
-            del self._told[name]
+        for name, state in usable(self._used, self._pending, self._is_followed).items():
+            del self._pending[name]
             before = self.versions.get(name)
             self._used[name] = state
             if state.version is None:
                 self.versions.pop(name, None)
-                self._gone[name] = None
+                self._absent[name] = None
             else:
                 self.versions[name] = state.version
-                self._gone.pop(name, None)
+                self._absent.pop(name, None)
             if (before and before.revision) != (state.version and state.version.revision):
                 changed[name] = state.version
-        while len(self._gone) > _GONE_MAX:
-            oldest = next(iter(self._gone))
-            del self._gone[oldest], self._used[oldest]
+        while len(self._absent) > _ABSENT_MAX:
+            oldest = next(iter(self._absent))
+            del self._absent[oldest], self._used[oldest]
         if self._is_open:
             if changed:
                 self._on_versions(changed)
-            if self._lacking and self._fetching is None:
+            if self._unfetched and self._fetching is None:
                 self._fetching = asyncio.create_task(self._fetch_all(), name=f"ssgovern {self!r}")
-            if self._told and self._completing is None:
-                self._completing = asyncio.create_task(self._complete(), name=f"ssgovern {self!r}")
+            if self._pending and self._completing is None:
+                self._completing = asyncio.create_task(
+                    self._complete_releases(), name=f"ssgovern {self!r}"
+                )
 
-    def _holds(self, name: str) -> bool:
+    def _is_followed(self, name: str) -> bool:
         return any(
             target.service == name
             if isinstance(target, ServiceKey)
@@ -223,48 +225,48 @@ class Following:
 
     # --- the rest of a release -------------------------------------------------------------
 
-    async def _complete_at_first(self, deadline: float) -> None:
-        """Wait until everything that is told is here, and belongs together."""
+    async def _load_initial(self, deadline: float) -> None:
+        """Wait until all content is fetched and all releases are complete."""
         loop = asyncio.get_running_loop()
         while True:
-            while self._lacking:
-                await self._fetch_one(next(iter(self._lacking)))
-            self._use()
-            if not self._told:
+            while self._unfetched:
+                await self._fetch_one(next(iter(self._unfetched)))
+            self._apply_pending()
+            if not self._pending:
                 return
             if loop.time() >= deadline:
-                names = ", ".join(self._told)
-                raise UnavailableError(f"{names}: the rest of a release was not told in time")
-            await self._look_for_rest()
-            await asyncio.sleep(_LOOK_AGAIN_S)
+                names = ", ".join(self._pending)
+                raise UnavailableError(f"{names}: the rest of a release did not arrive in time")
+            await self._poll_missing()
+            await asyncio.sleep(_RELEASE_POLL_S)
 
-    async def _complete(self) -> None:
-        """Look for what nodes do not tell by themselves, until all that they told is used."""
+    async def _complete_releases(self) -> None:
+        """Poll for the missing items of releases until nothing is pending."""
         try:
-            while self._told:
-                await asyncio.sleep(_LOOK_AGAIN_S)
+            while self._pending:
+                await asyncio.sleep(_RELEASE_POLL_S)
                 try:
-                    await self._look_for_rest()
+                    await self._poll_missing()
                 except SsGovernError as error:
                     self._on_failed(f"the rest of a release cannot be read: {error}")
-                self._use()
+                self._apply_pending()
         finally:
             self._completing = None
 
-    async def _look_for_rest(self) -> None:
+    async def _poll_missing(self) -> None:
         missing = {
             member.item: None
-            for state in self._told.values()
-            for member in lacking(state, self._used, self._told, self._holds)
+            for state in self._pending.values()
+            for member in missing_members(state, self._used, self._pending, self._is_followed)
         }
         for name in missing:
             view = self._view_of(name)
             if view is not None:
-                # Its position may have moved while nothing changed.
-                self._look(view)
+                # The view's position can advance without a change event.
+                self._receive(view)
             elif (found := await self._find(name)) is not None:
-                # Deleted long ago: of a prefix only what there is is told.
-                self._told.setdefault(name, found)
+                # Deleted long ago: a prefix subscription only receives existing items.
+                self._pending.setdefault(name, found)
 
     def _view_of(self, name: str) -> ServiceView | None:
         target = self._targets[0]
@@ -272,43 +274,43 @@ class Following:
         return next((each.views[key] for each in self._opened if key in each.views), None)
 
     async def _fetch_all(self) -> None:
-        """Read what was told without its content; later versions may come meanwhile."""
-        said = ""
+        """Fetch all content that was not pushed. Newer versions may arrive meanwhile."""
+        reported = ""
         try:
-            while self._lacking:
-                name = next(iter(self._lacking))
+            while self._unfetched:
+                name = next(iter(self._unfetched))
                 try:
                     await self._fetch_one(name)
                 except SsGovernError as error:
-                    why = f"the newest version of {name} cannot be read: {error}"
-                    if why != said:
-                        self._on_failed(why)
-                    said = why
-                    await asyncio.sleep(_FETCH_AGAIN_S)
+                    reason = f"the newest version of {name} cannot be read: {error}"
+                    if reason != reported:
+                        self._on_failed(reason)
+                    reported = reason
+                    await asyncio.sleep(_FETCH_RETRY_S)
         finally:
             self._fetching = None
 
     async def _fetch_one(self, name: str) -> None:
         """Read the newest version of an item."""
-        view = self._lacking[name]
-        told = self._meant(name, cast("tuple[ReceivedDocument, ...]", view.instances))
-        assert told is not None, "what is gone is not lacking"
+        view = self._unfetched[name]
+        pushed = self._select(name, cast("tuple[ReceivedDocument, ...]", view.instances))
+        assert pushed is not None, "a deleted item is removed from _unfetched"
         try:
-            version = await self._fetch(name, told.version.version)
+            version = await self._fetch(name, pushed.version.version)
         except PermissionDeniedError:
-            is_all = any(isinstance(each, Pattern) for each in self._targets)
-            if not (self._is_open or is_all):
+            is_prefix = any(isinstance(each, Pattern) for each in self._targets)
+            if not (self._is_open or is_prefix):
                 raise
-            # A secret of others: it is there without its content, and keeps no other item waiting.
-            version = told.version
-        if self._lacking.get(name) is view:
-            self._look(view, version)
+            # Use an unreadable secret without its content, so that it does not block other items.
+            version = pushed.version
+        if self._unfetched.get(name) is view:
+            self._receive(view, version)
             if self._is_open:
-                self._use()
+                self._apply_pending()
 
 
-class _Told(NamedTuple):
-    """A version that nodes tell, and as what they do."""
+class _Pushed(NamedTuple):
+    """A pushed version and the document that carried it."""
 
     document: ReceivedDocument
     version: ConfigVersion

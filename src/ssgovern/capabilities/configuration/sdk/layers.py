@@ -1,7 +1,7 @@
-"""Several items as one value: later ones over earlier ones.
+"""Several items merged into one live value; later items override earlier ones.
 
-Knows the versions that `Following` tells it. Invariant: `value` is made of the last good value of
-every item, as one object; what does not fit the wanted type changes nothing and is told in `fault`.
+Invariant: `value` is merged from the last valid value of every item. An update that does not match
+the model leaves `value` unchanged and is reported in `fault`.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ import logging
 from collections.abc import Mapping, Sequence
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
-from ssgovern.capabilities.configuration.sdk.config import OnChange, read
-from ssgovern.capabilities.configuration.sdk.following import Following, Source
+from ssgovern.capabilities.configuration.sdk.config import OnChange, parse_version
+from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
 from ssgovern.capabilities.configuration.sdk.model import converted
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
@@ -31,72 +31,74 @@ class Origin(NamedTuple):
 
 
 class _Layer(NamedTuple):
-    """The last good value of an item; version 0: there is none yet."""
+    """The last valid value of an item. Version 0 means that it has none yet."""
 
     version: int
     value: dict[str, Any]
 
 
 class ConfigLayers(Generic[T]):
-    """Made by `Registry.config_layers`."""
+    """The merged value of several items. Made by `Registry.config_layers`."""
 
-    def __init__(self, source: Source, topics: Sequence[ServiceKey], model: type[T] | None) -> None:
+    def __init__(
+        self, source: ItemSource, topics: Sequence[ServiceKey], model: type[T] | None
+    ) -> None:
         self._faults: dict[str, str] = {}
-        """Why the newest version of an item is not used; under an empty name: of all together."""
+        """Errors by item name. The empty name holds an error that concerns all items."""
         self._layers = {topic.service: _Layer(0, {}) for topic in topics}
         self._model = model
         self._value: T | None = None
         self._listeners: list[OnChange[T]] = []
         self._changed = asyncio.Event()
-        self._following = Following(source, topics, self._on_versions, self._on_failed)
+        self._follower = ItemFollower(source, topics, self._on_versions, self._on_failed)
 
     def __repr__(self) -> str:
         return f"<ConfigLayers {' < '.join(self._layers)}>"
 
     @property
     def fault(self) -> str:
-        """Why the newest versions are not used; empty: they are."""
+        """Why the newest versions are not in use; empty if they are."""
         of_items = (f"{name}: {fault}" if name else fault for name, fault in self._faults.items())
         return next(of_items, "")
 
     @property
     def value(self) -> T:
-        """What the items say together, as one object that does not change."""
+        """The merged value. An update replaces this object and never mutates it."""
         return cast("T", self._value)
 
     def explain(self, path: str) -> Origin:
-        """Return which item a value comes from, `pool.size` for example. Raises NotFoundError."""
+        """Return the item that sets a path such as `pool.size`. Raises NotFoundError."""
         for name, layer in reversed(self._layers.items()):
             if _has(layer.value, path.split(".")):
                 return Origin(name, layer.version)
-        raise NotFoundError(f"no item says {path}", name=path)
+        raise NotFoundError(f"no item sets {path}", name=path)
 
     def on_change(self, listener: OnChange[T]) -> None:
-        """Call a function with the old and the new value, whenever there is a new one."""
+        """Call `listener(old, new)` on every change."""
         self._listeners.append(listener)
 
     async def changed(self) -> T:
-        """Return the newest value as soon as there is one that this did not return before."""
+        """Wait until the value has changed since the previous call, and return the newest."""
         await self._changed.wait()
         self._changed.clear()
         return self.value
 
     def close(self) -> None:
-        """Follow the items no more. The last value stays."""
-        self._following.close()
+        """Stop following the items. The last value stays readable."""
+        self._follower.close()
 
     async def open(self, timeout_s: float) -> None:
-        """Start to follow; return when there is a value. Raises as `Config.open`."""
-        await self._following.open(timeout_s)
+        """Subscribe, and wait for the first value. Raises the same errors as `Config.open`."""
+        await self._follower.open(timeout_s)
         try:
-            for name, version in self._following.versions.items():
+            for name, version in self._follower.versions.items():
                 self._layers[name] = _layer_of(name, version)
-            self._value = self._made()
+            self._value = self._merge_layers()
         except BaseException:
             self.close()
             raise
 
-    def _made(self) -> T:
+    def _merge_layers(self) -> T:
         merged: dict[str, Any] = {}
         for layer in self._layers.values():
             merged = _merged(merged, layer.value)
@@ -114,7 +116,7 @@ class ConfigLayers(Generic[T]):
                 self._on_fault(name, error.message)
         self._faults.pop("", None)
         try:
-            value = self._made()
+            value = self._merge_layers()
         except SsGovernError as error:
             self._on_fault("", error.message)
             return
@@ -123,29 +125,29 @@ class ConfigLayers(Generic[T]):
             return
         self._changed.set()
         for listener in list(self._listeners):
-            # By the loop: what the caller's code raises is not ours to handle.
+            # Scheduled, so that a listener's exception goes to the loop's handler.
             asyncio.get_running_loop().call_soon(listener, old, value)
 
-    def _on_fault(self, name: str, why: str) -> None:
-        self._faults[name] = why
-        _logger.error("%r: %s: the last value stays", self, f"{name}: {why}" if name else why)
+    def _on_fault(self, name: str, reason: str) -> None:
+        self._faults[name] = reason
+        _logger.error("%r: %s: the last value stays", self, f"{name}: {reason}" if name else reason)
 
-    def _on_failed(self, why: str) -> None:
-        self._on_fault("", why)
+    def _on_failed(self, reason: str) -> None:
+        self._on_fault("", reason)
 
 
 def _layer_of(name: str, version: ConfigVersion) -> _Layer:
-    # A file with nothing in it, or with comments alone, says nothing.
-    value: object = read(version, None)
+    # A file that is empty or has only comments is an empty layer.
+    value: object = parse_version(version, None)
     if value is None:
         value = {}
     if not isinstance(value, dict):
-        raise InvalidArgumentError(f"{name}: names with values are needed")
+        raise InvalidArgumentError(f"{name}: expected a mapping")
     return _Layer(version.version, value)
 
 
 def _merged(under: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:
-    """Put values over others; names within names one by one, lists as a whole."""
+    """Merge `over` into a copy of `under`. Mappings merge recursively; lists are replaced."""
     merged = dict(under)
     for name, value in over.items():
         before = merged.get(name)

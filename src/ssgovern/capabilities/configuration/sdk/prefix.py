@@ -1,8 +1,7 @@
-"""All items whose names start with a prefix, as values by their names.
+"""The live values of all items whose names start with a prefix.
 
-Knows the versions that `Following` tells it. Invariants: `values` is never changed, another one
-takes its place; an item that does not fit the wanted type keeps its last good value and is told in
-`faults`.
+Invariants: `values` is replaced, never mutated; an item that does not match the model keeps its
+last valid value and is reported in `faults`.
 """
 
 from __future__ import annotations
@@ -14,8 +13,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Generic, TypeVar
 
-from ssgovern.capabilities.configuration.sdk.config import read
-from ssgovern.capabilities.configuration.sdk.following import Following, Source
+from ssgovern.capabilities.configuration.sdk.config import parse_version
+from ssgovern.capabilities.configuration.sdk.following import ItemFollower, ItemSource
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
@@ -27,7 +26,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ConfigChange(Generic[T]):
-    """What became of some items, by their names: values as they are now, or as they last were."""
+    """One update, as values by item name. A removed item has its last value."""
 
     added: Mapping[str, T]
     changed: Mapping[str, T]
@@ -35,55 +34,55 @@ class ConfigChange(Generic[T]):
 
 
 class ConfigPrefix(Generic[T]):
-    """Made by `Registry.config_prefix`."""
+    """The values of all items under a prefix. Made by `Registry.config_prefix`."""
 
-    def __init__(self, source: Source, pattern: Pattern, model: type[T] | None) -> None:
+    def __init__(self, source: ItemSource, pattern: Pattern, model: type[T] | None) -> None:
         self.prefix = pattern.prefix
         self.values: Mapping[str, T] = MappingProxyType({})
-        """What the items say, in the order of their names."""
+        """The parsed items, sorted by name."""
         self.versions: Mapping[str, ConfigVersion] = MappingProxyType({})
-        """The versions that `values` are of."""
+        """The versions that `values` come from."""
         self.faults: Mapping[str, str] = MappingProxyType({})
-        """Why the newest versions of some items are not used."""
+        """By item name, why its newest version is not in use."""
         self.fault = ""
-        """Why the newest versions cannot be had; empty: they can."""
+        """Why updates cannot be received; empty if they can."""
         self._model = model
         self._listeners: list[Callable[[ConfigChange[T]], object]] = []
         self._changed = asyncio.Event()
-        self._following = Following(source, [pattern], self._on_versions, self._on_failed)
+        self._follower = ItemFollower(source, [pattern], self._on_versions, self._on_failed)
 
     def __repr__(self) -> str:
         return f"<ConfigPrefix {self.prefix}* items={len(self.values)} faults={len(self.faults)}>"
 
     def on_change(self, listener: Callable[[ConfigChange[T]], object]) -> None:
-        """Call a function with what was added, changed and removed."""
+        """Call `listener(change)` whenever items are added, changed or removed."""
         self._listeners.append(listener)
 
     async def changed(self) -> Mapping[str, T]:
-        """Return the newest values as soon as there are some that this did not return before."""
+        """Wait until the values have changed since the previous call, and return the newest."""
         await self._changed.wait()
         self._changed.clear()
         return self.values
 
     def close(self) -> None:
-        """Follow the items no more. The last values stay."""
-        self._following.close()
+        """Stop following the items. The last values stay readable."""
+        self._follower.close()
 
     async def open(self, timeout_s: float) -> None:
-        """Start to follow; return when all values are there. Raises UnavailableError."""
-        await self._following.open(timeout_s)
-        self._take(self._following.versions)
+        """Subscribe, and wait for all initial values. Raises UnavailableError."""
+        await self._follower.open(timeout_s)
+        self._apply(self._follower.versions)
 
     def _on_versions(self, versions: Mapping[str, ConfigVersion | None]) -> None:
-        change = self._take(versions)
+        change = self._apply(versions)
         self.fault = ""
         if change.added or change.changed or change.removed:
             self._changed.set()
             for listener in list(self._listeners):
-                # By the loop: what the caller's code raises is not ours to handle.
+                # Scheduled, so that a listener's exception goes to the loop's handler.
                 asyncio.get_running_loop().call_soon(listener, change)
 
-    def _take(self, versions: Mapping[str, ConfigVersion | None]) -> ConfigChange[T]:
+    def _apply(self, versions: Mapping[str, ConfigVersion | None]) -> ConfigChange[T]:
         values, kept, faults = dict(self.values), dict(self.versions), dict(self.faults)
         added: dict[str, T] = {}
         changed: dict[str, T] = {}
@@ -99,7 +98,7 @@ class ConfigPrefix(Generic[T]):
                 kept[name] = version
             else:
                 try:
-                    value = read(version, self._model)
+                    value = parse_version(version, self._model)
                 except SsGovernError as error:
                     faults[name] = f"version {version.version} does not fit: {error.message}"
                     _logger.error("%s: %s: its last value stays", name, faults[name])
@@ -112,6 +111,6 @@ class ConfigPrefix(Generic[T]):
         self.faults = MappingProxyType(faults)
         return change
 
-    def _on_failed(self, why: str) -> None:
-        self.fault = why
-        _logger.warning("%r: %s: the last values stay", self, why)
+    def _on_failed(self, reason: str) -> None:
+        self.fault = reason
+        _logger.warning("%r: %s: the last values stay", self, reason)

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from ssgovern.capabilities.configuration.sdk.atomicity import ItemState, usable
 from ssgovern.capabilities.configuration.sdk.values import (
     ConfigMember,
     ConfigRelease,
     ConfigVersion,
 )
-from ssgovern.capabilities.configuration.sdk.whole import State, usable
 from ssgovern.model import LogPosition
 
 ALL: Callable[[str], bool] = lambda _: True  # noqa: E731
@@ -23,10 +23,10 @@ def release(name: str, **prepared_at: int) -> ConfigRelease:
     return ConfigRelease(name, tuple(members))
 
 
-def state(at: int, of: ConfigRelease | None = None, waits_for: str = "") -> State:
+def state(at: int, of: ConfigRelease | None = None, waits_for: str = "") -> ItemState:
     """Return what is known as of a revision: a version that came then."""
     version = ConfigVersion(at, "text", b"", 0, "", 0, "", "", "", {}, False, 0, at, release=of)
-    return State(version, LogPosition(1, at), waits_for)
+    return ItemState(version, LogPosition(1, at), waits_for)
 
 
 BOTH = release("one", a=10, b=20)
@@ -45,7 +45,7 @@ def test_a_part_waits_for_the_rest() -> None:
 
 def test_what_came_later_is_as_good() -> None:
     """Another version, one that waits for another release, or none any more."""
-    for later in (state(30), state(30, waits_for="two"), State(None, LogPosition(1, 30))):
+    for later in (state(30), state(30, waits_for="two"), ItemState(None, LogPosition(1, 30))):
         told = {"a": state(11, BOTH), "b": later}
         assert usable(OLD, told, ALL) == told
 

@@ -1,0 +1,63 @@
+"""Makes releases atomic for a program: it uses all versions of a release or none. Pure.
+
+Each version of a release lists all member items, with the log position at which each was prepared.
+A member is missing if the client's state of it is older than that position, or is still prepared
+for the release. Any other state, including a deletion, is the release's or a later one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import NamedTuple
+
+from ssgovern.capabilities.configuration.sdk.values import ConfigMember, ConfigVersion
+from ssgovern.model import LogPosition
+
+
+class ItemState(NamedTuple):
+    """The state of an item at a log position of its shard."""
+
+    version: ConfigVersion | None
+    at: LogPosition
+    waits_for: str = ""
+    """Name of the release that the item is prepared for, if any."""
+
+
+def usable(
+    used: Mapping[str, ItemState],
+    pending: Mapping[str, ItemState],
+    is_followed: Callable[[str], bool],
+) -> dict[str, ItemState]:
+    """Return the pending states that can replace the used ones without splitting a release.
+
+    Members of a release for which `is_followed` is false are not waited for.
+    """
+    candidates = dict(pending)
+
+    def is_incomplete(name: str) -> bool:
+        state, before = candidates[name], used.get(name)
+        is_new = before is None or before.version != state.version
+        return is_new and any(missing_members(state, used, candidates, is_followed))
+
+    while incomplete := [name for name in candidates if is_incomplete(name)]:
+        # Dropping these can make another release incomplete.
+        for name in incomplete:
+            del candidates[name]
+    return candidates
+
+
+def missing_members(
+    state: ItemState,
+    used: Mapping[str, ItemState],
+    candidates: Mapping[str, ItemState],
+    is_followed: Callable[[str], bool],
+) -> Iterator[ConfigMember]:
+    """Yield the members of a state's release that have not arrived yet."""
+    release = None if state.version is None else state.version.release
+    if release is None:
+        return
+    for member in release.members:
+        if is_followed(member.item):
+            known = candidates.get(member.item) or used.get(member.item)
+            if known is None or known.at < member.prepared_at or known.waits_for == release.name:
+                yield member
