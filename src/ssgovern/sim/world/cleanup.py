@@ -1,8 +1,8 @@
-"""Ending what a dead process left half-done, without a sound.
+"""Finalizes the coroutines of killed processes without warnings.
 
-A killed process runs no more code. Its coroutines still exist as Python objects, and dropping
-them would warn ("never awaited", "ignored GeneratorExit") and run their `finally` blocks at a
-moment the garbage collector chooses. They are ended here instead, at the end of the world.
+A killed process runs no more code, but its coroutine objects remain. Dropping them would emit
+warnings ("never awaited", "ignored GeneratorExit") and run their `finally` blocks whenever the
+garbage collector chooses. They are finalized here instead, when the world closes.
 """
 
 from __future__ import annotations
@@ -10,26 +10,26 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, Coroutine, Generator
 from typing import Any, Final
 
-# A `finally` block that awaits needs another throw for each await; one that loops is left.
+# Each await in a `finally` block needs one more throw; the limit stops endless loops.
 _ATTEMPTS_MAX: Final = 100
 
 
 class _Buried(BaseException):
-    """Ends a coroutine from its innermost await outwards.
+    """Thrown into a coroutine to unwind it from its innermost await outwards.
 
-    Closing would not do: a coroutine that awaits while it is closed makes the one around it
-    end first, and stays behind itself.
+    `close()` is not enough: if an inner coroutine awaits while closing, the outer one ends first
+    and the inner one leaks.
     """
 
 
 def bury_coroutine(coroutine: Coroutine[Any, Any, object] | Generator[Any, Any, object]) -> None:
-    """End a coroutine however often its `finally` blocks await; what they raise is dropped."""
+    """Unwind a coroutine even if its `finally` blocks await; discard their exceptions."""
     for _ in range(_ATTEMPTS_MAX):
         try:
             coroutine.throw(_Buried())
         except KeyboardInterrupt:
             raise
-        except BaseException:  # noqa: BLE001 - its last words, StopIteration if it has none
+        except BaseException:  # noqa: BLE001 - any exception means that it has ended
             return
 
 
@@ -40,6 +40,6 @@ def bury_async_generator(generator: AsyncGenerator[object, object]) -> None:
         closing.send(None)
     except KeyboardInterrupt:
         raise
-    except BaseException:  # noqa: BLE001 - its last words, StopIteration if it has none
+    except BaseException:  # noqa: BLE001 - any exception means that it has ended
         return
     bury_coroutine(closing)

@@ -1,18 +1,19 @@
-"""A simulated disk at its least helpful: what survives is no more than POSIX promises.
+"""A simulated disk that guarantees only what POSIX does.
 
-`DiskImage` is the platter and the page cache of one directory, pure and without time; it outlives
-the processes that use it. `SimDisk` is the `ssgovern.runtime.Disk` of one process life on it.
+`DiskImage` holds the durable bytes and the page cache of one directory. It is pure, has no clock,
+and outlives processes. `SimDisk` is one process incarnation's `ssgovern.runtime.Disk` on top of it.
 
-What is modelled, because each has destroyed data somewhere:
-- A killed process keeps the page cache; a power cut keeps of the unsynced writes a prefix, any
-  sectors, or nothing, and any subset of the unsynced directory operations.
-- A failed sync drops what it should have written: the page cache still shows it, the next sync
-  succeeds, and a hole stays on the platter (fsyncgate). Clean pages may be evicted at any time.
-- A full disk takes a part of a write before it says ENOSPC.
-- Bits rot.
+Modelled, because each has lost data in real systems:
 
-Not modelled: failing reads, failing removes and renames, file-system bugs. A failed directory
-sync loses nothing (file systems keep their metadata in a journal).
+- The page cache survives a process kill. After a power cut, unsynced writes survive as a prefix, as
+  arbitrary sectors, or not at all; any subset of unsynced directory operations survives.
+- A failed sync drops its writes: the page cache still shows them, the next sync succeeds, and a
+  hole remains on disk (fsyncgate). Clean pages may be evicted at any time.
+- A full disk writes partially before it raises ENOSPC.
+- Bit rot.
+
+Not modelled: failing reads, removes and renames, and file-system bugs. A failed directory sync
+loses nothing, because file systems journal their metadata.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ UNLIMITED: Final = 1 << 62
 
 
 class PowerCut(Enum):
-    """What a power cut leaves of unsynced writes."""
+    """Which unsynced writes survive a power cut."""
 
     PREFIX = "prefix"
     SECTORS = "sectors"
@@ -37,7 +38,7 @@ class PowerCut(Enum):
 
 
 class _Write(NamedTuple):
-    """A write at `offset`, or with `written` None a cut of the file to `offset` bytes."""
+    """A write at `offset`, or a truncation to `offset` bytes if `written` is None."""
 
     number: int
     offset: int
@@ -49,14 +50,14 @@ class _File:
 
     def __init__(self) -> None:
         self.reserved = 0
-        """Up to here there is room; behind the cache it is seen by later processes only."""
+        """Preallocated size. The part beyond `cache` is visible only to later processes."""
         self.durable = bytearray()
         self.cache = bytearray()
         self.pending: list[_Write] = []
 
 
 class _NameChange(NamedTuple):
-    """`removed` no longer is a name, `added` is the name of `file`."""
+    """A directory operation: unlinks the name `removed` and links `file` as `added`."""
 
     number: int
     removed: str | None
@@ -65,12 +66,12 @@ class _NameChange(NamedTuple):
 
 
 class DiskImage:
-    """The bytes of one directory, as processes see them and as they are on the platter."""
+    """One directory's contents, both as processes see them and as they are durably stored."""
 
     def __init__(self, *, capacity_bytes: int = UNLIMITED) -> None:
         self.capacity_bytes = capacity_bytes
         self.fail_syncs = 0
-        """So many of the next syncs raise EIO."""
+        """Number of upcoming syncs that raise EIO."""
         self.syncs = 0
         self.appends = 0
         self._files: dict[str, _File] = {}
@@ -111,28 +112,28 @@ class DiskImage:
             raise OSError(errno.ENOSPC, "no space left on device", name)
 
     def rewrite(self, name: str, offset: int, chunks: Iterable[bytes]) -> None:
-        """Write again what the cache shows: its pages are dirty then, whatever was lost."""
+        """Overwrite cached bytes, which makes their pages dirty again even after a failed sync."""
         file = self._file(name)
         written = b"".join(chunks)
-        assert offset + len(written) <= len(file.cache), f"{name} does not have that yet"
+        assert offset + len(written) <= len(file.cache), f"rewrite beyond the end of {name}"
         file.pending.append(_Write(self.next_number(), offset, written))
         _apply(file.cache, offset, written)
 
     def reserve(self, name: str, size: int) -> None:
-        """Make room for a file, if there is any: it reads as zeros in later lives."""
+        """Preallocate space if it is available; later processes read it as zeros."""
         file = self._file(name)
         grows = size - max(len(file.cache), file.reserved)
         if 0 < grows <= self.capacity_bytes - self.used_bytes:
             file.reserved = size
 
     def begin_life(self) -> None:
-        """A new process looks at the directory: what the last one reserved is zeros now."""
+        """Expose the previous process's preallocated space as zeros to a new process."""
         for file in self._all_files():
             _extend(file.cache, file.reserved)
             file.reserved = 0
 
     def give_back_reserved(self) -> None:
-        """The process ends in an orderly way and cuts what it did not use."""
+        """Release unused preallocated space, as a clean shutdown does."""
         for file in self._all_files():
             file.reserved = 0
 
@@ -166,7 +167,7 @@ class DiskImage:
         return self._number
 
     def start_sync(self, name: str) -> Callable[[], None]:
-        """Return the end of a sync that begins now: it covers what was written before."""
+        """Start a sync of all writes so far; return the function that completes it."""
         file = self._file(name)
         number = self.next_number()
 
@@ -180,7 +181,7 @@ class DiskImage:
         return finish
 
     def start_sync_directory(self) -> Callable[[], None]:
-        """Return the end of a directory sync that begins now."""
+        """Start a directory sync; return the function that completes it."""
         number = self.next_number()
 
         def finish() -> None:
@@ -201,7 +202,7 @@ class DiskImage:
     # --- faults ----------------------------------------------------------------------------
 
     def cut_power(self, rng: Rng, mode: PowerCut) -> None:
-        """Lose what was not synced. The image is then as the next boot finds it."""
+        """Discard unsynced data according to `mode`, leaving the state the next boot sees."""
         for file in self._all_files():
             if mode is PowerCut.PREFIX:
                 _keep_prefix(file, rng)
@@ -219,17 +220,17 @@ class DiskImage:
         self._files = dict(self._durable_files)
 
     def evict_clean_pages(self) -> None:
-        """Drop cached pages that need no writing: what a failed sync lost is then seen no more."""
+        """Drop clean cached pages, which exposes the data loss of a failed sync."""
         for file in self._all_files():
             cache = bytearray(file.durable)
             for write in file.pending:
                 _apply(cache, write.offset, write.written)
-            # The size is metadata, and is kept; what is missing reads as zeros.
+            # The size is metadata and survives; missing bytes read as zeros.
             _extend(cache, len(file.cache))
             file.cache = cache
 
     def flip_bit(self, name: str, offset: int, bit: int) -> None:
-        """Let a bit rot, on the platter and (as after a restart) in the cache."""
+        """Flip a bit on disk and, as after a restart, in the cache."""
         file = self._file(name)
         for stored in (file.durable, file.cache):
             if offset < len(stored):
@@ -249,7 +250,7 @@ class DiskImage:
         files += [change.file for change in self._name_changes if change.file is not None]
         unique: dict[int, _File] = {}
         for file in files:
-            # Identity only finds duplicates; the order is that of the list.
+            # `id` only detects duplicates, so the order stays deterministic.
             unique.setdefault(id(file), file)
         return list(unique.values())
 
@@ -359,7 +360,7 @@ def _apply_name_change(names: dict[str, _File], change: _NameChange) -> None:
 
 
 def _keep_prefix(file: _File, rng: Rng) -> None:
-    """All writes up to one, and often a part of that one."""
+    """Persist a random prefix of the pending writes, often followed by a torn write."""
     kept = rng.randrange(len(file.pending) + 1)
     for write in file.pending[:kept]:
         _apply(file.durable, write.offset, write.written)
@@ -371,7 +372,7 @@ def _keep_prefix(file: _File, rng: Rng) -> None:
 
 
 def _keep_sectors(file: _File, rng: Rng) -> None:
-    """Any sectors of any write, and sometimes the size of the file without its bytes."""
+    """Persist random sectors of the pending writes, and sometimes the size without the data."""
     for write in file.pending:
         if write.written is None:
             if rng.random() < 0.5:

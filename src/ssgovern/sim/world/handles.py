@@ -1,6 +1,6 @@
-"""What a simulated loop has to run: asyncio's handles, without what its debug mode costs.
+"""asyncio's callback handles, without the overhead of debug mode.
 
-More than half of what a simulation does is to make and run these.
+Creating and running handles is more than half of a simulation's work.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class SimHandle(Handle):
-    """A callback that waits for its turn."""
+    """A callback in the ready queue."""
 
     __slots__ = ()
 
@@ -42,7 +42,7 @@ class SimHandle(Handle):
 
 
 class SimTimer(SimHandle, TimerHandle):
-    """A callback that waits for a moment."""
+    """A callback scheduled for a deadline."""
 
     __slots__ = ()
 

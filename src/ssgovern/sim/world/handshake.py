@@ -1,7 +1,7 @@
-"""How a TCP connection begins: SYN, SYN-ACK, and the first segment of the client.
+"""The TCP handshake: SYN, SYN-ACK, and the client's first segment.
 
-Kernels shake hands without their processes: a paused one is connected to until its backlog is
-full. A SYN that gets no answer is sent again; a machine without a listener refuses.
+The kernel completes handshakes, so a paused process receives connections until its backlog is full.
+An unanswered SYN is retransmitted; a port without a listener refuses the connection.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from ssgovern.sim.world.trace import TraceKind
 if TYPE_CHECKING:
     from ssgovern.sim.world.world import World
 
-# Linux's figure: seven packets, and after 127 seconds the connection has timed out.
+# As in Linux: seven packets, and a timeout after 127 seconds.
 SYN_RETRIES: Final = 6
 
 
@@ -41,7 +41,7 @@ class Handshake:
         self._world.after(float(1 << attempt), self.send_syn, attempt + 1)
 
     def _on_syn(self) -> None:
-        """The SYN is at the server's machine."""
+        """Handle the SYN at the server's machine."""
         client, network = self._client, self._world.network
         machine = client.remote_machine
         if client.link.cut or not machine.powered:
@@ -54,7 +54,7 @@ class Handshake:
                     self._world.at(arrival, self._on_refused)
                 return
             if listener.is_full():
-                # As if it had been lost; the client tries again.
+                # Drop the SYN; the client retransmits it.
                 return
             self._server = Endpoint(
                 self._world,
@@ -75,7 +75,7 @@ class Handshake:
             client.fail(errno.ECONNREFUSED)
 
     def _on_syn_ack(self, server: Endpoint) -> None:
-        """The server's answer is at the client's machine."""
+        """Handle the SYN-ACK at the client's machine."""
         client, world = self._client, self._world
         if client.return_link.cut or not client.machine.powered or server is not self._server:
             return

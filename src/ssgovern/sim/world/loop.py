@@ -1,13 +1,13 @@
 """The event loop of one simulated process.
 
-It is an asyncio loop in all that code running on it can observe: callbacks run first in, first
-out; timers in the order of their deadlines; input and output are signalled when the loop has
-gone through what was ready. It never sleeps, has no selector and no threads: the world calls it.
+Behaves like an asyncio loop: callbacks run in FIFO order, timers in deadline order, and I/O is
+signalled after the ready callbacks. It never sleeps and has no selector or threads; the scheduler
+drives it.
 
 Invariants:
-- the loop is current exactly while one of its batches runs;
-- a dead loop runs nothing, ever, and accepts anything: a killed process does not notice;
-- one process never schedules a callback on the loop of another: that is a value that leaked.
+- it is the running loop exactly while one of its batches runs;
+- a dead loop accepts callbacks but never runs them, so killed code sees no error;
+- no process schedules a callback on another's loop; that would mean an object leaked.
 """
 
 from __future__ import annotations
@@ -35,20 +35,20 @@ Ts = TypeVarTuple("Ts")
 _get_running_loop: Final = events._get_running_loop
 _set_running_loop: Final = events._set_running_loop
 
-# Finished tasks are forgotten when this many more than last time have been made.
+# Finished tasks are pruned when the list exceeds twice its last pruned size plus this.
 _TASKS_SLACK: Final = 256
 
 
 class SimCrash(SystemExit):
-    """Ends the callback in which a failpoint killed its process.
+    """Aborts the callback in which a failpoint killed its process.
 
-    A `SystemExit`, because that is what passes through asyncio's tasks and handles. By the time
-    it is raised the process is dead, so code it passes on its way out has no effect.
+    Derives from `SystemExit` because asyncio's tasks and handles propagate that. The process is
+    already dead when it is raised, so code that runs during unwinding has no effect.
     """
 
 
 class SimTask(asyncio.Task[T]):
-    """A task that hashes by a number given out in order, so that sets of tasks have an order."""
+    """A task hashed by a sequence number, so that sets of tasks iterate deterministically."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class SimTask(asyncio.Task[T]):
         name: str | None,
         context: Context | None,
     ) -> None:
-        # First of all: the constructor adds the task to a set.
+        # Must come first: the base constructor hashes the task.
         self._identity = loop.process.world.next_identity()
         if name is None:
             name = f"{loop.process.name}-{self._identity}"
@@ -69,7 +69,7 @@ class SimTask(asyncio.Task[T]):
 
 
 class SimFuture(asyncio.Future[T]):
-    """A future that hashes by a number given out in order, by the loop that makes it."""
+    """A future hashed by a sequence number that its loop assigns."""
 
     _identity: int
 
@@ -84,7 +84,7 @@ class SimLoop(LoopNetwork):
         super().__init__()
         self.process = process
         self._world = process.world
-        # A machine's clock begins anew with its power, and then no loop of before is alive.
+        # Safe to cache: the origin changes only at power-on, when all earlier loops are dead.
         self._clock_origin = process.machine.clock_origin
         self._ready: collections.deque[SimHandle] = collections.deque()
         # Timers that came due while the process was paused.
@@ -176,13 +176,13 @@ class SimLoop(LoopNetwork):
         self._world.at(self._next_turn(), self._run)
 
     def _next_turn(self) -> float:
-        """Return when the machine comes to this process, which has work to do."""
+        """Return the virtual time at which this runnable process next gets the CPU."""
         world = self._world
         when = world.now + world.sched_rng.random() * world.wake_jitter
         return when if when > self._busy_until else self._busy_until
 
     def _run(self) -> None:
-        """Run one batch after the other, as long as nothing happens elsewhere in between."""
+        """Run batches back to back until another event is due first."""
         ready, world = self._ready, self._world
         while not self._dead:
             if self.process.paused:
@@ -199,7 +199,7 @@ class SimLoop(LoopNetwork):
 
     def _run_batch(self) -> None:
         process, world, ready = self.process, self._world, self._ready
-        # What becomes ready meanwhile waits for the next batch, as in asyncio.
+        # Callbacks queued during this batch wait for the next one, as in asyncio.
         count = len(ready)
         ran = 0
         _set_running_loop(self)
@@ -257,7 +257,7 @@ class SimLoop(LoopNetwork):
         task = SimTask(coro, loop=self, name=name, context=context)
         self._tasks.append(task)
         if len(self._tasks) > self._tasks_limit:
-            # One that failed unseen stays: somebody may yet look, or `report_unseen` will.
+            # Keep tasks with an unretrieved exception for `report_unseen`.
             self._tasks = [task for task in self._tasks if not task.done() or _is_unseen(task)]
             self._tasks_limit = 2 * len(self._tasks) + _TASKS_SLACK
         return task
@@ -289,8 +289,8 @@ class SimLoop(LoopNetwork):
         self, executor: Executor | None, func: Callable[[*Ts], T], *args: *Ts
     ) -> asyncio.Future[T]:
         raise RuntimeError(
-            f"{func!r} asks for a thread, which a simulated process has not: "
-            "blocking work belongs behind ssgovern.runtime"
+            f"{func!r} asks for a thread, but a simulated process has none: blocking work "
+            "belongs behind ssgovern.runtime"
         )
 
     # Signals
@@ -330,27 +330,27 @@ class SimLoop(LoopNetwork):
         else:
             self._exception_handler(self, context)
 
-    # The end
+    # Shutdown
 
     def die(self) -> None:
-        """Run nothing more."""
+        """Stop the loop permanently and drop its pending callbacks."""
         self._dead = True
         self._ready.clear()
         self._overdue.clear()
 
     def report_unseen(self) -> None:
-        """Report tasks that failed and that nobody looked at, while the loop still lives."""
+        """Report tasks whose exception was never retrieved. Call before `die`."""
         for task in self._tasks:
             if task.done() and _is_unseen(task):
                 error = None if task.cancelled() else task.exception()
                 name = task.get_name()
                 self._world.record_error(
-                    self.process.name, f"nobody saw the failure of task {name}", error
+                    self.process.name, f"unretrieved exception in task {name}", error
                 )
 
     def bury(self) -> None:
-        """Close what the dead loop left. Only `World.close()` does this."""
-        assert self._dead, "only the dead are buried"
+        """Finalize a dead loop's sockets and coroutines. Called only by `World.close()`."""
+        assert self._dead, "only a dead loop can be finalized"
         self._bury_sockets()
         while self._tasks:
             tasks, self._tasks = self._tasks, []

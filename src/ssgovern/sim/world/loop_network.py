@@ -1,9 +1,9 @@
 """The network half of a simulated loop: servers, connections and readiness.
 
-Only the kernel below is simulated. Transports and servers are asyncio's own classes; what they
-ask of a selector loop (`_add_reader` and its like) is answered here.
+Only the kernel is simulated. Transports and servers are asyncio's own classes; this module
+implements the selector-loop methods that they call, such as `_add_reader`.
 
-It refuses what the simulator does not model (TLS, foreign sockets, datagrams) by name.
+Features that are not modelled (TLS, external sockets, datagrams) raise NotImplementedError.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 ProtocolT = TypeVar("ProtocolT", bound=asyncio.BaseProtocol)
 
-# Options that change nothing here; any other that is set is refused.
+# Options that are accepted and ignored; setting any other raises an error.
 _HARMLESS_OPTIONS: Final = frozenset(
     {"family", "proto", "flags", "interleave", "happy_eyeballs_delay"}
     | {"reuse_address", "reuse_port", "keep_alive"}
@@ -38,7 +38,7 @@ class LoopNetwork(asyncio.AbstractEventLoop):
 
     def __init__(self) -> None:
         self._descriptors: dict[int, Descriptor] = {}
-        # asyncio's transports enter themselves here.
+        # asyncio's transports register themselves here.
         self._transports: dict[int, SimTransport] = {}
 
     def _signal(self, handle: SimHandle) -> None:
@@ -46,11 +46,11 @@ class LoopNetwork(asyncio.AbstractEventLoop):
         raise NotImplementedError
 
     def on_timer_cancelled(self) -> None:
-        """A timer will never fire; the world has it still."""
+        """Report a cancelled timer, which is still in the scheduler's heap."""
         raise NotImplementedError
 
     async def _end_if_dead(self) -> None:
-        """A dead process gets no further: what it does on its way out reaches no kernel."""
+        """Suspend forever if the process is dead, so that its unwinding code cannot do I/O."""
         if self.is_closed():
             await self.create_future()
 
@@ -112,7 +112,7 @@ class LoopNetwork(asyncio.AbstractEventLoop):
         start_serving: bool = True,
         **options: object,
     ) -> base_events.Server:
-        """Listen on a port of this machine: of loopback only, if `host` says so."""
+        """Listen on a port of this machine; only on loopback if `host` is a loopback name."""
         _refuse(options)
         if host is not None and not isinstance(host, str):
             raise NotImplementedError("the simulator binds one host name or all")
@@ -157,7 +157,7 @@ class LoopNetwork(asyncio.AbstractEventLoop):
             connection.close()
             raise
 
-    # Readiness, as asyncio's transports ask for it
+    # Readiness methods that asyncio's transports call
 
     def _add_reader(
         self,
@@ -187,24 +187,24 @@ class LoopNetwork(asyncio.AbstractEventLoop):
 
     @property
     def _selector(self) -> _NoSelector:
-        """What `repr` of a transport looks into."""
+        """Read by a transport's `repr`."""
         return _NoSelector()
 
-    # For descriptors and the end
+    # Descriptor table
 
     def adopt(self, descriptor: Descriptor) -> int:
-        """Give a descriptor its number."""
+        """Register a descriptor and return its number."""
         fd = self.process.next_descriptor()
         self._descriptors[fd] = descriptor
         return fd
 
     def forget(self, fd: int) -> None:
-        """A descriptor was closed."""
+        """Unregister a closed descriptor."""
         self._descriptors.pop(fd, None)
         self._transports.pop(fd, None)
 
     def release_descriptors(self) -> None:
-        """What the kernel does for a process that is gone: close all it had open."""
+        """Close all descriptors, as the kernel does when a process dies."""
         for descriptor in list(self._descriptors.values()):
             descriptor.release()
 
@@ -216,7 +216,7 @@ class LoopNetwork(asyncio.AbstractEventLoop):
 
 
 class _NoSelector:
-    """Knows no descriptor, so that `repr` shows every transport as idle."""
+    """An empty selector, so that `repr` shows every transport as idle."""
 
     def get_key(self, fd: int) -> object:
         raise KeyError(fd)

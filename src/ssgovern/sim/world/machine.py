@@ -1,7 +1,7 @@
-"""A simulated machine: power, ports, disks and a wall clock; what survives a process.
+"""A simulated machine: the power, ports, disks and wall clock that outlive a process.
 
-A process killed on a machine leaves the kernel alive: its page cache, its half-sent segments and
-the goodbyes of its sockets. A power cut leaves what reached the platters and nothing else.
+Killing a process leaves the kernel running: it keeps the page cache, delivers buffered segments and
+closes the sockets. Only durable data survives a power cut.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ _ANY_HOSTS: Final = frozenset({"", "0.0.0.0", "::"})
 
 @dataclass(slots=True)
 class DiskTiming:
-    """How long disk operations take, in virtual seconds: `(least, most)`, drawn evenly."""
+    """Disk latencies in virtual seconds, drawn uniformly from `(min, max)`."""
 
     write: tuple[float, float] = (5e-6, 50e-6)
     sync: tuple[float, float] = (0.0002, 0.002)
-    # Any operation may be stuck behind something else.
+    # Probability that an operation stalls for an extra time drawn from `slow`.
     slow_probability: float = 0.0
     slow: tuple[float, float] = (0.5, 5.0)
 
 
 class Listener:
-    """A bound port. Nothing connects before `backlog` is set, which is what `listen` does."""
+    """A bound port. It refuses connections until `listen` sets `backlog`."""
 
     def __init__(self, machine: Machine, port: int, *, loopback_only: bool) -> None:
         self.address: Address = (machine.name, port)
@@ -54,13 +54,13 @@ class Listener:
         return len(self.queue) > self.backlog
 
     def offer(self, endpoint: Endpoint) -> None:
-        """A handshake is over: the process may accept, when it comes to it."""
+        """Queue an established connection for the process to accept."""
         self.queue.append(endpoint)
         if self.owner is not None:
             self.owner.on_readable()
 
     def close(self) -> None:
-        """Reset what nobody accepted, and free the port."""
+        """Reset connections that were not accepted, and free the port."""
         if not self.is_open:
             return
         self.is_open = False
@@ -71,7 +71,7 @@ class Listener:
 
 
 class Machine:
-    """One machine. `World.machine(name)` makes it; its name is its host name."""
+    """A machine, created by `World.machine(name)`. Its name is its host name."""
 
     def __init__(self, world: World, name: str, number: int) -> None:
         self.world = world
@@ -81,14 +81,13 @@ class Machine:
         self.processes: list[Process] = []
         self.disks: dict[str, DiskImage] = {}
         self.disk_timing = DiskTiming()
-        # What a power cut leaves of unsynced writes.
         self.power_cut = PowerCut.PREFIX
         # Kernel objects, in order of creation.
         self.listeners: dict[int, Listener] = {}
         self.endpoints: dict[Endpoint, None] = {}
         self._port = _FIRST_EPHEMERAL_PORT
         self._wall_offset_ms = 0
-        # Monotonic clocks begin anywhere, so that comparing those of two machines shows.
+        # A random origin exposes code that compares the monotonic clocks of two machines.
         self.clock_origin = world.sched_rng.uniform(1e3, 1e5)
 
     def __repr__(self) -> str:
@@ -97,7 +96,7 @@ class Machine:
     # Power
 
     def power_off(self) -> None:
-        """Cut the power: every process is gone, and what was not synced is lost."""
+        """Cut the power: kill every process, and lose unsynced data according to `power_cut`."""
         if not self.powered:
             return
         world = self.world
@@ -113,7 +112,7 @@ class Machine:
             self.disks[path].cut_power(world.disk_rng, self.power_cut)
 
     def power_on(self) -> None:
-        """Boot. The monotonic clock begins anew; processes are not started."""
+        """Boot with a new monotonic clock origin. Does not start processes."""
         if not self.powered:
             self.powered = True
             self.clock_origin = self.world.sched_rng.uniform(1e3, 1e5) - self.world.now
@@ -131,7 +130,7 @@ class Machine:
         return _EPOCH_MS + int(self.world.now * 1000) + self._wall_offset_ms
 
     def step_wall_clock(self, offset_ms: int) -> None:
-        """Turn the wall clock forth or back. Monotonic clocks do not notice."""
+        """Step the wall clock forward or back, without affecting monotonic clocks."""
         self.world.trace.add(self.world.now, TraceKind.CLOCK, self.number, offset_ms)
         self._wall_offset_ms += offset_ms
 
@@ -154,7 +153,7 @@ class Machine:
         return listener
 
     def listener(self, port: int, *, loopback: bool) -> Listener | None:
-        """Return what listens on a port, for a caller on this machine or another one."""
+        """Return the listener that accepts connections on a port, or None."""
         listener = self.listeners.get(port)
         if listener is None or not listener.backlog or (listener.loopback_only and not loopback):
             return None

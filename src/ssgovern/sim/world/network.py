@@ -1,11 +1,6 @@
-"""The simulated network: links between machines, and what is done to them.
+"""The simulated network: resolves host names, opens connections and injects faults.
 
-A link is one direction between two machines. It has a latency, jitter, a loss rate, a bandwidth
-that all its connections share, and may be cut. What TCP makes of a link is
-`ssgovern.sim.world.tcp`.
-
-Invariants: a machine always reaches itself; a link keeps its identity for the life of the world,
-so endpoints may hold on to it.
+`links` models packet transit and `tcp` the connections. Invariant: a machine always reaches itself.
 """
 
 from __future__ import annotations
@@ -29,19 +24,19 @@ _LOOPBACK_NAMES: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 @dataclass(slots=True)
 class Link:
-    """One direction between two machines. Times in seconds; change it whenever you like."""
+    """One direction between two machines. Times are in seconds; fields may change at any time."""
 
     latency: float = 0.0005
     jitter: float = 0.0005
     loss: float = 0.0
     bytes_per_second: float = 125e6
     cut: bool = False
-    # When the wire has sent what was given to it.
+    # When the link finishes transmitting its queued packets.
     free_at: float = 0.0
 
 
 class Network:
-    """All links. `defaults` is copied into links on their first use."""
+    """The links between a world's machines, with fault injection."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -74,7 +69,7 @@ class Network:
         bytes_per_second: float | None = None,
         both: bool = True,
     ) -> None:
-        """Change what is given of a link, and of its opposite unless told otherwise."""
+        """Change the given properties of a link, and with `both` of the reverse link too."""
         self._record(source, target, "set")
         for link in self._directions(source, target, both=both):
             link.latency = link.latency if latency is None else latency
@@ -84,7 +79,7 @@ class Network:
                 link.bytes_per_second = bytes_per_second
 
     def cut(self, source: str, target: str, *, both: bool = True) -> None:
-        """Let nothing pass from now on, in one direction or both. Senders are not told."""
+        """Silently drop all packets from now on, in one direction or both."""
         if source == target:
             raise ValueError(f"machine {source!r} cannot be cut off from itself")
         self._record(source, target, "cut both" if both else "cut")
@@ -105,7 +100,7 @@ class Network:
                 self.cut(source, target)
 
     def isolate(self, name: str) -> None:
-        """Cut a machine off from all others there are."""
+        """Cut a machine off from all other machines."""
         self.partition([name], [other for other in self._world.machines if other != name])
 
     def heal(self) -> None:
@@ -122,9 +117,9 @@ class Network:
         return len(hit)
 
     def delay_connections(self, source: str, target: str, delay_s: float) -> int:
-        """Hold back what the connections there are will carry one way; return how many.
+        """Delay one direction of the existing connections; return how many there are.
 
-        New connections are not slower: what comes by them overtakes what was sent before.
+        New connections are unaffected, so their data can overtake data sent earlier.
         """
         hit = self._connections(source, target)
         for endpoint in hit:
@@ -132,12 +127,12 @@ class Network:
         return len(hit)
 
     def damage_connections(self, target: str, source: str) -> None:
-        """Turn one bit of what a machine receives next over each connection with another."""
+        """Flip one bit in the next read on each of `target`'s connections with `source`."""
         for endpoint in self._connections(target, source):
             endpoint.is_damaging = True
 
     def _connections(self, left: str, right: str) -> list[Endpoint]:
-        """Return the ends at the first machine of all connections with the second."""
+        """Return `left`'s endpoints of its established connections with `right`."""
         return [
             endpoint
             for endpoint in self._world.machine(left).endpoints
@@ -162,13 +157,13 @@ class Network:
     # Connections
 
     def resolve(self, source: Machine, host: str) -> Machine | None:
-        """Return the machine a name means, seen from `source`."""
+        """Resolve a host name on `source`; return None if it is unknown."""
         if host in _LOOPBACK_NAMES:
             return source
         return self._world.machines.get(host)
 
     def connect(self, source: Machine, target: Machine, port: int) -> Endpoint:
-        """Begin a handshake; the endpoint's owner is told how it ends."""
+        """Start a handshake; the endpoint's owner is notified of the result."""
         local = (source.name, source.next_port())
         endpoint = Endpoint(self._world, source, target, local, (target.name, port))
         Handshake(self._world, endpoint).send_syn()
@@ -196,7 +191,7 @@ class Network:
         return arrival
 
     def close(self) -> None:
-        """Forget everything."""
+        """Drop all endpoints, listeners and links."""
         for machine in self._world.machines.values():
             machine.endpoints.clear()
             machine.listeners.clear()

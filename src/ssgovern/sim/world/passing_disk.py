@@ -1,4 +1,4 @@
-"""A disk that does what another one does, and two planted bugs that are disks of this kind."""
+"""A delegating disk wrapper, and two planted bugs built on it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from ssgovern.runtime import Disk, SyncError
 
 
 class PassingDisk:
-    """Passes all calls on; who derives from it overrides some."""
+    """Delegates every call to another disk; subclasses override some."""
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
@@ -54,14 +54,14 @@ class PassingDisk:
 
 
 class AckBeforeSyncDisk(PassingDisk):
-    """Says "durable" when a batch is in the page cache."""
+    """Reports a batch as durable while it is only in the page cache."""
 
     async def append(self, name: str, chunks: Sequence[bytes], *, sync: bool) -> None:
         await self._disk.append(name, chunks, sync=False)
 
 
 class RetrySyncDisk(PassingDisk):
-    """Takes the second sync's word for it (fsyncgate)."""
+    """Retries a failed sync and trusts the result (fsyncgate)."""
 
     async def append(self, name: str, chunks: Sequence[bytes], *, sync: bool) -> None:
         await self._disk.append(name, chunks, sync=False)

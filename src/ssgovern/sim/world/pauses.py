@@ -1,4 +1,4 @@
-"""Where coroutines that are driven by hand, without an event loop, give control back."""
+"""Suspension points for coroutines that the crash fuzz steps without an event loop."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Generator
 
 
 class _Pause:
-    """What a disk operation awaits: control goes back to the machine."""
+    """An awaitable that yields an operation's name to the fuzzer."""
 
     __slots__ = ("operation",)
 
@@ -18,5 +18,5 @@ class _Pause:
 
 
 async def pause(operation: str) -> None:
-    """Stand before an operation until whoever drives this goes on with it."""
+    """Suspend before an operation until the fuzzer resumes the coroutine."""
     await _Pause(operation)

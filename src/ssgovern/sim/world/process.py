@@ -1,9 +1,8 @@
 """A simulated process: a main coroutine on a loop of its own, on a machine.
 
-Killing drops the loop: no `finally`, no cancellation, no callback runs any more, as after
-SIGKILL. What the kernel does for the dead (closing sockets, keeping the page cache) is done by the
-machine. Each start is a new incarnation; dead loops are kept until the world ends, so that nothing
-of them is finalized in the middle of a run.
+Killing drops the loop: as after SIGKILL, no `finally` block, cancellation or callback runs. The
+machine closes the sockets and keeps the page cache. Each start is a new incarnation. Dead loops are
+kept until the world closes, so that nothing is finalized in the middle of a run.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Process:
-    """One process, through all its lives. `World.process()` makes it, `start()` starts it."""
+    """A process across all its restarts. Created by `World.process()`; run with `start()`."""
 
     def __init__(
         self,
@@ -65,7 +64,7 @@ class Process:
         self._record(TraceKind.START, self.incarnation, note=self.name)
         self.loop = loop = SimLoop(self)  # type: ignore[abstract]
         self.runtime = runtime = SimRuntime(self, loop)
-        # As an event of its own: we may be inside a callback of another process.
+        # Boot in a separate event, because the caller may be a callback of another process.
         self.world.after(0.0, self._boot, loop, runtime)
 
     def _boot(self, loop: SimLoop, runtime: SimRuntime) -> None:
@@ -75,10 +74,10 @@ class Process:
             )
 
     def kill(self, *, power: bool = False) -> None:
-        """End it at once, as SIGKILL does; with `power`, cut the power of its machine.
+        """Kill the process like SIGKILL; with `power`, cut the power of its machine.
 
-        Called from inside the process's own code, the rest of that callback still runs, without
-        effect; `crash()` does not even let it.
+        If the process kills itself, the rest of the current callback still runs, without effect.
+        Use `crash()` to abort the callback too.
         """
         if power:
             self.machine.power_off()
@@ -90,7 +89,7 @@ class Process:
             loop.release_descriptors()
 
     def crash(self, *, power: bool = False) -> NoReturn:
-        """Kill it, and leave the callback that is running. For failpoints."""
+        """Kill the process and abort the running callback. For failpoints."""
         self.kill(power=power)
         raise SimCrash
 
@@ -100,7 +99,7 @@ class Process:
             self.kill()
 
     def pause(self) -> None:
-        """Stop running it, as SIGSTOP does. The kernel goes on for it."""
+        """Suspend the process like SIGSTOP. The kernel keeps serving its sockets."""
         if self.alive and not self.paused:
             self.paused = True
             self._record(TraceKind.PAUSE)
@@ -115,14 +114,14 @@ class Process:
         """Return its monotonic time."""
         return self.machine.clock_origin + self.world.now * self.clock_rate
 
-    # For its loop and machine
+    # Called by the loop, the machine and the world
 
     def next_descriptor(self) -> int:
         self._descriptors += 1
         return self._descriptors
 
     def drop(self) -> None:
-        """Run nothing more of the current incarnation."""
+        """Stop the current incarnation without closing its sockets."""
         if self.loop is not None:
             self.loop.die()
             self._graveyard.append(self.loop)
@@ -130,7 +129,7 @@ class Process:
             self.paused = False
 
     def on_exit(self, cause: BaseException | None) -> None:
-        """The process ended by itself: its main coroutine did, or it called `sys.exit`."""
+        """Handle the end of the main coroutine, or a call of `sys.exit`."""
         self._record(TraceKind.EXIT)
         self.world.record_exit(self.name, self.incarnation, cause)
         self.kill()
@@ -143,7 +142,7 @@ class Process:
         self.on_exit(cause)
 
     def end(self) -> list[SimLoop]:
-        """The world ends: report what nobody saw, and return all loops there were."""
+        """Report unretrieved task exceptions, stop, and return the loops of all incarnations."""
         if self.loop is not None:
             self.loop.report_unseen()
         self.drop()

@@ -1,7 +1,7 @@
-"""What a simulated process is given besides its loop: `ssgovern.runtime.Runtime`, from the seed.
+"""The deterministic `ssgovern.runtime.Runtime` of a simulated process.
 
-Every life of a process draws from streams of its own, named by seed, process and incarnation, so
-that one process drawing more or less changes no other.
+Each incarnation has its own random streams, keyed by seed, process and incarnation, so extra draws
+in one process do not affect another.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class SimRuntime:
         return _ProcessDisk(self._loop, self.process.machine, path)
 
     def beside(self, function: Callable[[*Ts], T], *args: *Ts) -> Future[T]:
-        """Call it a moment later, at once as far as simulated time goes."""
+        """Simulate the worker process: call the function inline after a fixed delay."""
         answer: Future[T] = self._loop.create_future()
         self._loop.call_later(_BESIDE_S, _answer, answer, partial(function, *args))
         return answer
@@ -64,7 +64,7 @@ class SimRuntime:
 
 
 class _ProcessDisk(SimDisk):
-    """A disk in the hands of one incarnation: its operations queue up, and end with it."""
+    """One incarnation's disk handle: operations are queued, and stop when the process dies."""
 
     def __init__(self, loop: SimLoop, machine: Machine, path: str) -> None:
         super().__init__(machine.disk(path), self._take_time)
@@ -74,7 +74,7 @@ class _ProcessDisk(SimDisk):
 
     def _check_open(self) -> None:
         if self._loop.is_closed():
-            # The process is dead, and what it still does in leaving its callback has no effect.
+            # A killed process must not touch the disk while its last callback unwinds.
             raise os_error(errno.EBADF)
         super()._check_open()
 

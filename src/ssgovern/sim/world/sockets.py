@@ -21,8 +21,8 @@ from ssgovern.sim.world.tcp import Endpoint
 if TYPE_CHECKING:
     from ssgovern.sim.world.loop_network import LoopNetwork
 
-# Accepted and remembered. Keep-alive probes are not simulated: their period is hours, and what
-# must notice a silent peer sooner has its own pings.
+# Stored but without effect. Keep-alive probes are not simulated: their period is hours, and code
+# that must detect a dead peer sooner sends its own pings.
 _HARMLESS_OPTIONS: Final = frozenset(
     {
         (socket.IPPROTO_TCP, socket.TCP_NODELAY),
@@ -38,7 +38,7 @@ _TCP_USER_TIMEOUT: Final = getattr(socket, "TCP_USER_TIMEOUT", 18)
 
 
 class Descriptor:
-    """What a loop can watch."""
+    """A file descriptor that a loop can watch for readiness."""
 
     family: Final = socket.AF_INET
     type: Final = socket.SOCK_STREAM
@@ -64,7 +64,7 @@ class Descriptor:
         return False
 
     def release(self) -> None:
-        """Give up the kernel's side of it."""
+        """Close the underlying kernel object."""
         raise NotImplementedError
 
     def close(self) -> None:
@@ -79,13 +79,13 @@ class Descriptor:
     # Readiness
 
     def on_readable(self) -> None:
-        """Tell the loop, if it watches and has not been told."""
+        """Queue the read callback, if there is one and it is not queued yet."""
         if self._reader is not None and not self._read_signalled and self.is_readable():
             self._read_signalled = True
             self._loop._signal(self._reader)
 
     def on_writable(self) -> None:
-        """Tell the loop, if it watches and has not been told."""
+        """Queue the write callback, if there is one and it is not queued yet."""
         if self._writer is not None and not self._write_signalled and self.is_writable():
             self._write_signalled = True
             self._loop._signal(self._writer)
@@ -130,13 +130,13 @@ class Descriptor:
 
 
 class StreamSocket(Descriptor):
-    """One end of a connection, as a process holds it."""
+    """A process's socket for one end of a connection."""
 
     def __init__(self, loop: LoopNetwork, endpoint: Endpoint) -> None:
         super().__init__(loop)
         self._endpoint = endpoint
         endpoint.owner = self
-        # Resolved when the handshake ends, if somebody waits for that.
+        # Set on outgoing connections; resolved when the handshake ends.
         self.connected: Future[None] | None = None
 
     def on_connected(self, error: OSError | None) -> None:

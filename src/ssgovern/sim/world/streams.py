@@ -1,8 +1,7 @@
-"""The two halves of a TCP byte stream: what was sent and not acknowledged, what was received.
+"""The send and receive buffers of a TCP byte stream.
 
-Pure bookkeeping over sequence numbers: no time, no network. The first segment takes the number 0
-and carries nothing (the end of the handshake), bytes follow from 1, and the last segment takes
-one number more.
+Pure sequence-number bookkeeping, without time or network. Number 0 is the empty segment that
+completes the handshake, data starts at 1, and the FIN consumes one more number.
 """
 
 from __future__ import annotations
@@ -12,14 +11,14 @@ from typing import Final, NamedTuple, TypeAlias
 
 Bytes: TypeAlias = bytes | bytearray | memoryview
 
-# Looked up where they are used: some worlds have smaller ones.
+# Read these through the module at each use: some simulations override them.
 SEND_BUFFER_BYTES: Final = 256 * 1024
 RECEIVE_BUFFER_BYTES: Final = 256 * 1024
 SEGMENT_BYTES_MAX: Final = 64 * 1024
 
 
 class Segment(NamedTuple):
-    """A piece of the stream, `[start, end)` of the numbers. It is never cut anew."""
+    """The sequence range `[start, end)` of a stream. Retransmissions never re-split it."""
 
     start: int
     end: int
@@ -28,13 +27,13 @@ class Segment(NamedTuple):
 
 
 class SendStream:
-    """Bytes on their way out. `start` is 0 for the end that opens the connection, else 1."""
+    """The send buffer. `start` is 0 for the client and 1 for the server."""
 
     __slots__ = ("_last_queued", "_last_sent", "_limit", "_next", "_unsent", "unacked")
 
     def __init__(self, start: int) -> None:
         self._next = start
-        # Numbers below it fit the peer's buffer.
+        # The end of the peer's receive window, exclusive.
         self._limit = 1 + RECEIVE_BUFFER_BYTES
         self._unsent = bytearray()
         self._last_queued = False
@@ -43,7 +42,7 @@ class SendStream:
 
     @property
     def room(self) -> int:
-        """How many bytes `write` takes."""
+        """Free buffer space in bytes."""
         in_flight = self._next - self.unacked[0].start if self.unacked else 0
         return SEND_BUFFER_BYTES - in_flight - len(self._unsent)
 
@@ -53,12 +52,12 @@ class SendStream:
 
     @property
     def is_finished(self) -> bool:
-        """Whether the peer has everything and knows that there is no more."""
+        """Whether the peer has acknowledged all data and the FIN."""
         return self._last_sent and not self.unacked
 
     @property
     def is_outstanding(self) -> bool:
-        """Whether something is left to do by a timer: to retransmit, or to ask for a window."""
+        """Whether a timer is needed, for a retransmission or a window probe."""
         return bool(self.unacked) or bool(self._unsent)
 
     def write(self, payload: Bytes) -> None:
@@ -66,11 +65,11 @@ class SendStream:
         self._unsent += payload
 
     def finish(self) -> None:
-        """No more will be written."""
+        """Queue the FIN."""
         self._last_queued = True
 
     def next_segment(self) -> Segment | None:
-        """Cut the next segment that may be sent now; it counts as sent."""
+        """Return the next segment that fits the window, and mark it as sent."""
         start, unsent = self._next, self._unsent
         if start == 0:
             segment = Segment(0, 1, b"")
@@ -90,7 +89,7 @@ class SendStream:
         return segment
 
     def on_ack(self, upto: int, limit: int) -> bool:
-        """The peer has all below `upto` and room up to `limit`. Return whether that is news."""
+        """Apply an acknowledgement and a window limit; return whether new data was acked."""
         if limit > self._limit:
             self._limit = limit
         unacked, advanced = self.unacked, False
@@ -100,13 +99,13 @@ class SendStream:
         return advanced
 
     def discard(self) -> None:
-        """Forget what was not acknowledged: nobody will ask for it."""
+        """Drop all unsent and unacknowledged data."""
         self._unsent.clear()
         self.unacked.clear()
 
 
 class ReceiveStream:
-    """Bytes that came in and were not read. `start` is the first number expected."""
+    """The receive buffer. `start` is the first expected sequence number."""
 
     __slots__ = ("_beyond", "is_last_received", "next", "received")
 
@@ -114,7 +113,7 @@ class ReceiveStream:
         self.next = start
         self.is_last_received = False
         self.received = bytearray()
-        # Segments that arrived before one that was lost.
+        # Out-of-order segments, by start.
         self._beyond: dict[int, Segment] = {}
 
     @property
@@ -123,11 +122,11 @@ class ReceiveStream:
 
     @property
     def limit(self) -> int:
-        """Numbers below it fit the buffer."""
+        """The end of the receive window, exclusive."""
         return (self.next or 1) + RECEIVE_BUFFER_BYTES - len(self.received)
 
     def accept(self, segment: Segment) -> bool:
-        """Take a segment. Return whether there is more to read than before."""
+        """Store a segment; return whether the stream advanced."""
         if segment.start != self.next:
             if segment.start > self.next:
                 self._beyond[segment.start] = segment

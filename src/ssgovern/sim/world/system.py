@@ -1,6 +1,6 @@
-"""What a simulated kernel and the processes on it say to each other: addresses, errors, readiness.
+"""The interface between a simulated kernel and its processes: addresses, errors, readiness.
 
-The kernel's side (`tcp`, `machine`) knows the owners of its objects by these protocols only.
+The kernel side (`tcp`) refers to sockets only through these protocols.
 """
 
 from __future__ import annotations
@@ -12,13 +12,13 @@ Address: TypeAlias = tuple[str, int]
 
 
 class Acceptor(Protocol):
-    """The descriptor of a process that listens."""
+    """The socket that owns a listener."""
 
     def on_readable(self) -> None: ...
 
 
 class Owner(Acceptor, Protocol):
-    """The descriptor of a process that holds one end of a connection."""
+    """The socket that owns one end of a connection."""
 
     def on_connected(self, error: OSError | None) -> None: ...
 

@@ -1,17 +1,16 @@
-"""One end of a TCP connection, as the kernel of a simulated machine keeps it.
+"""The TCP stack of a simulated machine: ports, listeners and connection endpoints.
 
-Simulated: the handshake with its retries; segments that are acknowledged, lost, retransmitted
-with back-off and given up after the user timeout; buffers and windows at both ends; half close,
-close, reset; ends that vanish with their machine's power. Not simulated: congestion control,
-keep-alive probes, selective retransmission.
+Simulated: the handshake with retries; acknowledgement, loss, retransmission with back-off and the
+user timeout; buffers and windows; half close, close and reset; endpoints lost in a power cut. Not
+simulated: congestion control, keep-alive probes, selective retransmission.
 
-It refuses to know about loops and processes: an `Owner` is told when there is something to do,
-and an end without one (its process has closed it or is dead) still says goodbye properly.
+Independent of loops and processes: an endpoint notifies its owner of readiness, and still completes
+the close after its process has closed the socket or died.
 
 Invariants:
-- bytes are received in order, once, and none that were not sent;
-- what an end knows of its peer it learned from packets that passed the links between them;
-- a cut or lossy link makes no error by itself: only a reset or a timeout does.
+- only sent bytes are received, once and in order;
+- an endpoint learns about its peer only from packets that crossed the links;
+- a cut or lossy link causes an error only through a reset or a timeout.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ if TYPE_CHECKING:
     from ssgovern.sim.world.machine import Listener, Machine
     from ssgovern.sim.world.world import World
 
-# Linux's figures.
+# Linux's defaults.
 RETRANSMIT_SECONDS: Final = 0.2
 RETRANSMIT_SECONDS_MAX: Final = 120.0
 USER_TIMEOUT_SECONDS: Final = 924.0
@@ -39,7 +38,7 @@ _SPACING_SECONDS: Final = 1e-7
 
 
 class Endpoint:
-    """One end. `Network.connect` makes the client's, the arrival of its SYN the server's."""
+    """One end of a connection, created by `Network.connect` (client) or by a SYN (server)."""
 
     def __init__(
         self,
@@ -62,7 +61,7 @@ class Endpoint:
         self.link = network.link(machine.name, remote_machine.name)
         self.return_link = network.link(remote_machine.name, machine.name)
         self.number = network.next_endpoint()
-        # Of a server's end: where it goes when the handshake is over.
+        # Server side only: the listener that queues this endpoint after the handshake.
         self._listener = listener
         is_client = listener is None
         self._send = SendStream(0 if is_client else 1)
@@ -72,8 +71,8 @@ class Endpoint:
         self._closed = False
         self._gone = False
         self._error: OSError | None = None
-        # Sending: when to act without an acknowledgement, when the timer fires next (it looks
-        # then whether it is due), and since when nothing was acknowledged.
+        # Sending: the retransmission deadline, the next timer event (which rechecks the deadline),
+        # and the time of the last acknowledged progress.
         self._due = 0.0
         self._timer_at = math.inf
         self._backoff = 0
@@ -84,14 +83,14 @@ class Endpoint:
         self._ack_on_wire = False
         self._limit_told = 0
         self.is_damaging = False
-        """Turns a bit of what is received next, which no checksum of TCP noticed."""
+        """If set, the next read has one flipped bit, as if the TCP checksum had missed it."""
         machine.endpoints[self] = None
 
     def __repr__(self) -> str:
         state = "gone" if self._gone else "closed" if self._closed else "open"
         return f"<Endpoint {self.number} {self.local} -> {self.remote} {state}>"
 
-    # For the process that holds it
+    # Socket operations
 
     def is_established(self) -> bool:
         return self._established and not self._gone
@@ -104,7 +103,7 @@ class Endpoint:
         return self._gone or self._send.room > 0
 
     def send(self, payload: Bytes) -> int:
-        """Take as many bytes as fit the buffer, at least one, or raise as `socket.send` does."""
+        """Buffer as many bytes as fit and return the count, or raise like `socket.send`."""
         self._raise_error()
         if self._gone or self._closed or self._send.is_finishing:
             raise os_error(errno.EPIPE)
@@ -118,7 +117,7 @@ class Endpoint:
         return taken
 
     def receive(self, count: int) -> bytes:
-        """Return up to `count` bytes, sometimes fewer than there are; empty at the end."""
+        """Return up to `count` bytes, sometimes fewer than are available; empty at EOF."""
         unread = len(self._receive.received)
         if unread:
             rng, network = self._world.net_rng, self._network
@@ -141,7 +140,7 @@ class Endpoint:
         return bytes(changed)
 
     def finish(self) -> None:
-        """Tell the peer that nothing more will be sent; it may go on sending."""
+        """Half-close: send a FIN but keep receiving."""
         if self._gone:
             raise os_error(errno.ENOTCONN)
         self._start_clock()
@@ -149,11 +148,11 @@ class Endpoint:
         self._flush()
 
     def set_user_timeout(self, seconds: float) -> None:
-        """Give up after so long without an acknowledgement; 0 is the system's default."""
+        """Set how long data may stay unacknowledged; 0 selects the system default."""
         self._user_timeout = seconds or USER_TIMEOUT_SECONDS
 
     def close(self) -> None:
-        """Close as `socket.close` does: what was sent still goes out, unread bytes mean a reset."""
+        """Close like `socket.close`: flush buffered data, or reset if there are unread bytes."""
         self.owner = None
         if self._gone or self._closed:
             return
@@ -171,13 +170,13 @@ class Endpoint:
         self.vanish()
 
     def vanish(self) -> None:
-        """Forget the connection without a word, as a power cut does."""
+        """Drop the connection without notifying the peer, as a power cut does."""
         self._gone = True
         self._send.discard()
         self.machine.endpoints.pop(self, None)
 
     def reset_by_network(self) -> None:
-        """Something between the machines sends a reset to both ends."""
+        """Reset both ends, as a middlebox would."""
         for end in (self, self._peer):
             if end is not None:
                 self._world.after(0.0, end._on_reset)
@@ -208,11 +207,11 @@ class Endpoint:
         return self._gone
 
     def meet(self, peer: Endpoint) -> None:
-        """From now on, packets of this end arrive at `peer`."""
+        """Set the endpoint that receives this one's packets."""
         self._peer = peer
 
     def on_established(self) -> None:
-        """The client knows that the server's kernel has accepted."""
+        """Complete the handshake on the client side, after the SYN-ACK."""
         self._established = True
         if self.owner is not None:
             self.owner.on_connected(None)
@@ -230,12 +229,12 @@ class Endpoint:
     # Sending
 
     def _start_clock(self) -> None:
-        """Count the user timeout from now, unless the peer already owes an acknowledgement."""
+        """Restart the user timeout, unless data is already outstanding."""
         if not self._send.is_outstanding:
             self._progress_at = self._world.now
 
     def _flush(self) -> None:
-        """Send what may be sent, and see to the timer."""
+        """Send all segments that fit the window, and arm the timer."""
         if not self._established:
             return
         send = self._send
@@ -245,7 +244,7 @@ class Endpoint:
             self._arm()
 
     def _transmit(self, segment: Segment) -> bool:
-        """Put a segment on the link; False if the link is cut, so that trying more is idle."""
+        """Send a segment; return False if the link is cut and sending more is pointless."""
         world = self._world
         arrival = self._network.transit_or_lose(self.link, len(segment.payload))
         if arrival is not None:
@@ -255,13 +254,14 @@ class Endpoint:
         return not self.link.cut
 
     def hold_back(self, delay_s: float) -> None:
-        """Have all that is sent from now on arrive so much later, in its order."""
+        """Hold back new segments for `delay_s`, preserving their order."""
         self._last_arrival = max(self._last_arrival, self._world.now) + delay_s
 
     def _answer_due(self) -> float:
-        """When to act without an answer to all that was sent.
+        """Return the retransmission deadline for the data sent so far.
 
-        A kernel has measured when that would be here, and then has patience.
+        That is the expected arrival of the acknowledgement, which a real kernel estimates from the
+        round-trip time, plus the backed-off timeout.
         """
         back = self.return_link
         expected = max(self._world.now, self._last_arrival, back.free_at)
@@ -275,7 +275,7 @@ class Endpoint:
             self._world.at(when, self._on_timer, when)
 
     def _on_timer(self, when: float) -> None:
-        """Retransmit with more patience, ask for a window, or give up."""
+        """Retransmit with back-off, probe the window, or time out."""
         if when != self._timer_at:
             return
         self._timer_at = math.inf
@@ -323,11 +323,11 @@ class Endpoint:
     def _send_reset(self) -> None:
         arrival = self._network.transit_or_lose(self.link)
         if arrival is not None:
-            # Not before what was sent before it.
+            # The reset must not overtake earlier segments.
             self._last_arrival = max(arrival, self._last_arrival + _SPACING_SECONDS)
             self._world.at(self._last_arrival, self._on_reset_at_remote)
 
-    # Packets of this end, arriving at the other
+    # Delivery of this endpoint's packets to the peer
 
     def _at_remote(self) -> Endpoint | None:
         """Return the peer, if a packet that arrives now reaches it."""
@@ -366,7 +366,7 @@ class Endpoint:
             self._send_reset()
             return
         if self._closed and segment.payload and segment.end > receive.next:
-            # Nobody will read it: say so, or the sender would go on for ever.
+            # Data for a closed socket: reset, or the peer would keep sending.
             self.abort()
             return
         moved = receive.accept(segment)

@@ -1,10 +1,10 @@
-"""The trace of a simulated world: a digest of all that happened, and the story on request.
+"""The trace of a simulation: a digest of all events and, optionally, the events themselves.
 
-Two runs took the same course if and only if their digests are equal; that is how we know that a
-seed reproduces a failure. The trace records, it decides nothing and is never read by the world.
+Two runs are identical if and only if their digests are equal, which proves that a seed reproduces a
+failure. The simulation never reads the trace.
 
-Invariant: what is recorded is made of virtual time and numbers given out in order, never of
-addresses, hashes or names that a run of another interpreter would not repeat.
+Invariant: entries contain virtual times and sequence numbers, never memory addresses, hashes or
+names that differ between interpreter runs.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import Final
 
 
 class TraceKind(enum.IntEnum):
-    """What happened. The numbers enter digests, which live no longer than a comparison."""
+    """The type of an event. Digests are never stored, so the numbers may change."""
 
     BATCH = 0
     START = 1

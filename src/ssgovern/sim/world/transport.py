@@ -1,9 +1,8 @@
 """The transport of a simulated connection: asyncio's own, over a simulated socket.
 
-Closing, flow control, half close and error reports are not a copy that could differ from the
-original. Where asyncio and uvloop disagree, the less forgiving of the two is simulated: once
-`connection_lost` was called, uvloop refuses to write, and asyncio fails in `abort` if the close
-before it had to flush.
+Closing, flow control, half close and error reporting are therefore the real code. Where asyncio and
+uvloop differ, the stricter one is simulated: after `connection_lost`, uvloop rejects writes, and
+asyncio fails in `abort` if the preceding close had to flush.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ if TYPE_CHECKING:
     from ssgovern.sim.world.sockets import StreamSocket
 
     class _SelectorSocketTransport(asyncio.Transport):
-        """What is used of it: its name is private, its signature has not changed in years."""
+        """Type stub for the private asyncio class, whose signature has been stable for years."""
 
         _sock: StreamSocket | None
         _closing: bool
@@ -64,7 +63,7 @@ class SimTransport(_SelectorSocketTransport):
         super().abort()
 
     def bury(self) -> None:
-        """Let it and its stream be dropped: open, they would warn that they were not closed."""
+        """Mark the transport closed, so that dropping it emits no ResourceWarning."""
         self._sock = None
         self._closing = True
 

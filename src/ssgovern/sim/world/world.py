@@ -1,14 +1,9 @@
-"""A simulated world: virtual time, the queue of what happens next, and seeded chance.
-
-All that happens is an event `(when, sequence, function, arguments)` on one heap, run by one
-thread. The world knows machines, processes and the network by name only; what they do is theirs.
+"""A simulated world: machines, processes and a network, driven by one `Scheduler`.
 
 Invariants:
-- the seed decides everything: the same seed and the same calls give the same `digest()` in any
-  interpreter, whatever its hash seed and addresses;
-- virtual time never falls, and events of one instant run in the order in which they were added;
-- each stream of chance is drawn from for one purpose, so a draw in one never shifts another;
-- nothing of a finished world runs again: `close()` buries what dead processes left behind.
+- the same seed and the same calls give the same `digest()` in any interpreter, regardless of hash
+  seed and memory addresses;
+- no code of a closed world runs again: `close()` finalizes all remaining coroutines.
 """
 
 from __future__ import annotations
@@ -66,8 +61,8 @@ class ProcessExit:
 class World:
     """One deterministic world. Use as a context manager, or call `close()`.
 
-    `callback_cost` is the virtual time one callback takes, `wake_jitter` the most by which a
-    process that has work is late in being scheduled.
+    `callback_cost` is the virtual duration of one callback. `wake_jitter` is the maximum scheduling
+    delay of a runnable process.
     """
 
     def __init__(
@@ -93,7 +88,7 @@ class World:
         self.errors: list[ProcessError] = []
         self.exits: list[ProcessExit] = []
         self.failpoints: dict[str, Callable[[Process, str], None]] = {}
-        # Called after every event. They may look at anything; what they change is part of the run.
+        # Called after every event. They may read any state; any change they make affects the run.
         self.observers: list[Callable[[], None]] = []
         self.machines: dict[str, Machine] = {}
         self.processes: dict[str, Process] = {}
@@ -120,7 +115,7 @@ class World:
     def __repr__(self) -> str:
         return f"<World seed={self.seed!r} now={self.now:.6f} events={self.events}>"
 
-    # What there is
+    # Machines and processes
 
     def machine(self, name: str) -> Machine:
         """Return the machine of that name, adding it (powered on, empty disks) if it is new."""
@@ -139,7 +134,7 @@ class World:
     ) -> Process:
         """Add a process that will run `main`; `start()` starts it. Its machine defaults to `name`.
 
-        `clock_rate` is by how much its monotonic clock runs fast (1.02) or slow (0.98).
+        `clock_rate` is the speed of its monotonic clock: 1.02 is fast, 0.98 slow.
         """
         if name in self.processes:
             raise ValueError(f"there is a process {name!r} already")
@@ -166,7 +161,7 @@ class World:
         self.at(self.now + delay, function, *args)
 
     def run(self, until: float) -> None:
-        """Let everything happen up to the virtual time `until`, or to a call of `stop()`."""
+        """Run events up to the virtual time `until`, or until `stop()` is called."""
         self._stopping = False
         with self._exclusive():
             self._advance(until)
@@ -174,7 +169,7 @@ class World:
             self.now = max(self.now, until)
 
     def run_until(self, condition: Callable[[], bool], deadline: float) -> bool:
-        """Run until `condition()` holds, looked at after every event; False if it never did."""
+        """Run until `condition()` holds, checking after every event; False if it never did."""
         if condition():
             return True
         holds = False
@@ -210,9 +205,9 @@ class World:
                 break
 
     def go_on(self, when: float) -> bool:
-        """Turn time to `when` if nothing else happens before; else whoever asks has to queue.
+        """Advance to `when` if no other event is due first; on False, the caller must use `at`.
 
-        What follows is an event like any other, which never had to wait on the heap.
+        A fast path: the caller runs its next event inline instead of through the heap.
         """
         heap = self._heap
         if heap and heap[0][0] <= when:
@@ -225,7 +220,7 @@ class World:
 
     @contextmanager
     def _exclusive(self) -> Iterator[None]:
-        """No other loop, no second run inside, and no garbage collector: its timing is not ours."""
+        """Reject nested runs and loops, and disable the nondeterministic garbage collector."""
         if self._running or events._get_running_loop() is not None:
             raise RuntimeError("a world is run from outside of any event loop")
         self._running = True
@@ -264,7 +259,7 @@ class World:
     # For the loops
 
     def next_identity(self) -> int:
-        """Return a number never given before: what tasks and futures hash by."""
+        """Return a new sequence number, used as the hash of a task or future."""
         self._identities = identity = self._identities + 1
         return identity
 
@@ -279,10 +274,10 @@ class World:
             heapq.heapify(heap)
             self._timers_cancelled = 0
 
-    # The end
+    # Shutdown
 
     def close(self) -> None:
-        """End the world: report what was never reported, then bury every loop.
+        """Report unretrieved task exceptions, then finalize every loop.
 
         Coroutines of dead processes are closed here, so their `finally` blocks run now, after
         all observation, against loops, sockets and disks that no longer do anything.
@@ -302,7 +297,7 @@ def _is_cancelled_timer(args: tuple[object, ...]) -> bool:
 
 
 def _finalize_async_generator(generator: AsyncGenerator[object, object]) -> None:
-    """What asyncio does for a generator that was dropped half-way: finish it in a task."""
+    """Close an abandoned async generator in a task, as asyncio does."""
     loop = events._get_running_loop()
     if isinstance(loop, SimLoop) and not loop.is_closed():
         loop.create_task(generator.aclose())
