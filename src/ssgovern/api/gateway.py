@@ -10,7 +10,6 @@ them, one that fails included.
 from __future__ import annotations
 
 import asyncio
-import copy
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
@@ -21,9 +20,10 @@ from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.client.connecting.session import ClientSession
 from ssgovern.client.following.view import PositionView
 from ssgovern.client.following.watch import Target
+from ssgovern.client.operating import all_nodes
 from ssgovern.client.operating.audit import AuditPage, audit_page
 from ssgovern.client.registry import Registry
-from ssgovern.errors import ShuttingDownError, SsGovernError, UnavailableError
+from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport.shares import Shares
@@ -66,11 +66,7 @@ class Gateway:
         registry = self._registry or await self._open()
         if reach is None and namespace in ("", registry.namespace):
             return registry
-        # Another view of the same client: its session, lists and connections are shared.
-        view = copy.copy(registry)
-        view.namespace = namespace or registry.namespace
-        view._reach = reach
-        return view
+        return registry._scoped(namespace or registry.namespace, reach)
 
     async def session(self) -> ClientSession:
         """Return the client's session, for requests worded by the caller."""
@@ -142,9 +138,7 @@ class Gateway:
         session = await self.session()
         deadline = _deadline(timeout_ms)
         await session.connected(deadline)
-        if session.map.is_single:
-            return await session.call(type_, request, answer, deadline, repeatable=True)
-        return await session.ask(node, type_, request, answer, deadline)
+        return await all_nodes.ask_node(session, node, type_, request, answer, deadline)
 
     async def ask_all(
         self,
@@ -155,19 +149,10 @@ class Gateway:
         timeout_ms: int = limits.HTTP_FORWARD_MS,
     ) -> dict[NodeId, M | SsGovernError]:
         """Ask every live node; return what each said, or why it did not, by its id in order."""
-        nodes = await self.live_nodes()
-        found: dict[NodeId, M | SsGovernError] = dict.fromkeys(nodes, _NOT_ASKED)
-
-        async def ask_one(node: NodeId) -> None:
-            try:
-                found[node] = await self.ask(node, type_, request, answer, timeout_ms=timeout_ms)
-            except SsGovernError as error:
-                found[node] = error
-
-        async with TaskGroup() as tasks:
-            for node in nodes:
-                tasks.create_task(ask_one(node))
-        return found
+        return await all_nodes.ask_nodes(
+            await self.live_nodes(),
+            lambda node: self.ask(node, type_, request, answer, timeout_ms=timeout_ms),
+        )
 
     async def audit(self, who: str, after: str, limit: int) -> AuditPage:
         """Return a page of what all nodes wrote down, or of what somebody did."""
@@ -178,22 +163,12 @@ class Gateway:
     async def primaries_of(self, shards: Iterable[ShardId]) -> dict[NodeId, list[ShardId]]:
         """Return which node is primary of which of these shards; 0: nobody at present."""
         session = await self.session()
-        await session.connected(_deadline(limits.HTTP_FORWARD_MS))
-        found: dict[NodeId, list[ShardId]] = {}
-        for shard in shards:
-            found.setdefault(session.primary_of_shard(shard), []).append(shard)
-        return found
+        return await all_nodes.primaries_of(session, shards, _deadline(limits.HTTP_FORWARD_MS))
 
     async def live_nodes(self) -> list[NodeId]:
         """Return the ids of the nodes that the shard map calls live, ascending."""
         session = await self.session()
-        await session.connected(_deadline(limits.HTTP_FORWARD_MS))
-        known = session.map.nodes
-        alone = session.map.is_single
-        return sorted(node_id for node_id, node in known.items() if node.live or alone)
-
-
-_NOT_ASKED = UnavailableError("this node was not asked")
+        return await all_nodes.live_nodes(session, _deadline(limits.HTTP_FORWARD_MS))
 
 
 def _deadline(timeout_ms: int) -> float:

@@ -7,18 +7,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import Protocol, TypeVar, cast
+from typing import TypeVar, cast
 
 from google.protobuf.message import Message
 
 from ssgovern.client import arguments
+from ssgovern.client.base import RegistryBase
 from ssgovern.client.connecting.retries import Tries
-from ssgovern.client.connecting.session import ClientSession
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.watches import Watches
+from ssgovern.client.operating.delivery import OnDelivery, subscribers_of, wait_for_delivery
 from ssgovern.client.operating.listing import Listed, list_all
 from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
-from ssgovern.client.registering.draining import OnDelivery
 from ssgovern.client.values import Change
 from ssgovern.errors import UnavailableError
 from ssgovern.model import DEFAULT_GROUP, LogPosition, ServiceKey, check_name
@@ -30,34 +30,10 @@ M = TypeVar("M", bound=Message)
 L = TypeVar("L")
 
 
-class Client(Protocol):
-    """What a `Registry` does for capabilities."""
-
-    namespace: str
-    _client_name: str
-    _zone: str
-    _session: ClientSession
-    _watches: Watches
-
-    def _seconds(self, timeout: float | None) -> float: ...
-
-    def _deadline(self, timeout: float | None) -> float: ...
-
-    async def _subscribers_of(self, key: ServiceKey, deadline: float) -> ServiceSubscribers: ...
-
-    async def _await_applied(
-        self,
-        key: ServiceKey,
-        position: LogPosition,
-        deadline: float,
-        on_progress: OnDelivery | None,
-    ) -> Delivery: ...
-
-
 class CapabilityClient:
     """A client of one capability, in the namespace of its registry."""
 
-    def __init__(self, name: str, client: Client) -> None:
+    def __init__(self, name: str, client: RegistryBase) -> None:
         self.name = name
         self._client = client
 
@@ -186,7 +162,9 @@ class CapabilityClient:
         self, key: ServiceKey, *, timeout: float | None = None
     ) -> ServiceSubscribers:
         """Ask all nodes who follows something, and what each has applied."""
-        return await self._client._subscribers_of(self.topic(key), self._client._deadline(timeout))
+        return await subscribers_of(
+            self._client._session, self.topic(key), self._client._deadline(timeout)
+        )
 
     async def wait_applied(
         self,
@@ -198,7 +176,9 @@ class CapabilityClient:
     ) -> Delivery:
         """Wait until every live follower has applied a position, or the time is up."""
         deadline = self._client._deadline(timeout)
-        return await self._client._await_applied(self.topic(key), position, deadline, on_progress)
+        return await wait_for_delivery(
+            self._client._session, self.topic(key), position, deadline, on_progress
+        )
 
 
 class _Reader:

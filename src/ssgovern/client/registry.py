@@ -13,7 +13,7 @@ import logging
 import os
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import fields, replace
+from dataclasses import replace
 from types import TracebackType
 from typing import Self
 
@@ -29,28 +29,30 @@ from ssgovern.client.following.cache import Cache
 from ssgovern.client.following.discovering import Discovering
 from ssgovern.client.following.watches import Watches
 from ssgovern.client.operating.administration import Administration
+from ssgovern.client.operating.delivery import OnDelivery, subscribers_of, wait_for_delivery
 from ssgovern.client.operating.observing import Observing
-from ssgovern.client.registering.background import Pending
+from ssgovern.client.operating.subscribers import Delivery, Release, ServiceSubscribers
 from ssgovern.client.registering.batches import Registering
-from ssgovern.client.registering.draining import Releasing
+from ssgovern.client.registering.draining import DrainSteps, drain_instance
 from ssgovern.client.registering.holdings import Holdings
 from ssgovern.client.registering.own_host import OwnHost, why_unreachable
 from ssgovern.client.registering.registration import (
+    Pending,
     Registration,
     check_pairs,
     checked,
     checked_revision,
 )
-from ssgovern.client.values import ConnectionState, NodeStatus
+from ssgovern.client.values import ConnectionState
 from ssgovern.errors import ClosedError, NotFoundError, SsGovernError
 from ssgovern.model import (
     DEFAULT_GROUP,
     DEFAULT_NAMESPACE,
     Instance,
+    LogPosition,
     ServiceKey,
     Status,
     check_instance_id,
-    check_key,
     check_name,
     check_text,
     check_weight,
@@ -73,7 +75,7 @@ CACHE_CLOSE_TIMEOUT_S = 5.0
 OnConnection = Callable[[ConnectionState], None]
 
 
-class Registry(Administration, Configuring, Discovering, Observing, Releasing):
+class Registry(Administration, Configuring, Discovering, Observing):
     """A client of the registry. Made by `connect`, used with `async with`.
 
     Entering it does not wait for a node: the first request does, up to its deadline.
@@ -99,29 +101,33 @@ class Registry(Administration, Configuring, Discovering, Observing, Releasing):
         if arguments.text("zone", zone):
             check_text("zone", zone, limits.ZONE_BYTES_MAX)
         arguments.function("on_connection", on_connection)
-        self.namespace = namespace
         self._addresses = parse_addresses(addresses)
-        self._client_name = client_name
         # Empty, as a variable that is not set: none.
         self._cache_dir = arguments.path("cache_dir", cache_dir) if cache_dir else None
-        self._zone = zone
-        self._timeout_s = arguments.seconds("timeout", timeout)
+        timeout_s = arguments.seconds("timeout", timeout)
         self._on_connection = on_connection
-        self._runtime = runtime
         self._holdings = Holdings()
         self._own_host = OwnHost(self._holdings, runtime, self._register_at, self._deregister_at)
         self._warned_of_loopback = False
-        self._watches = Watches(runtime)
-        self._session = ClientSession(
+        watches = Watches(runtime)
+        session = ClientSession(
             self._addresses,
             runtime=runtime,
             client_name=client_name,
             holdings=self._holdings,
-            watches=self._watches,
+            watches=watches,
             on_state=self._on_state,
             on_moved=self._own_host.on_moved,
             tls=dialler_of(tls),
             token=token,
+        )
+        super().__init__(
+            session,
+            watches,
+            namespace=namespace,
+            client_name=client_name,
+            zone=zone,
+            timeout_s=timeout_s,
         )
         self._pending: dict[Pending, None] = {}
         self._upkeep: asyncio.Task[None] | None = None
@@ -494,10 +500,7 @@ class Registry(Administration, Configuring, Discovering, Observing, Releasing):
         )
         deadline = self._deadline(timeout)
         response = await self._call_update(request, key, deadline)
-        instance = instance_from_wire(response.instance)
-        if self._holdings.held(key, instance_id) is not None:
-            self._holdings.hold(key, own_from_wire(response.instance))
-        return instance
+        return instance_from_wire(response.instance)
 
     async def _call_update(
         self, request: native_pb2.UpdateRequest, key: ServiceKey, deadline: float
@@ -527,35 +530,161 @@ class Registry(Administration, Configuring, Discovering, Observing, Releasing):
             key=key,
         )
         self._session.on_acknowledged(key, response.epoch, response.revision)
+        if self._holdings.held(key, request.instance_id) is not None:
+            self._holdings.hold(key, own_from_wire(response.instance))
         return response
 
-    async def status(self, *, timeout: float | None = None) -> NodeStatus:
-        """Ask the node about itself."""
-        response = await self._session.call(
-            MessageType.STATUS,
-            native_pb2.StatusRequest(),
-            native_pb2.StatusResponse,
-            self._deadline(timeout),
-            repeatable=True,
+    # --- draining --------------------------------------------------------------------------
+
+    async def subscribers(
+        self, service: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
+    ) -> ServiceSubscribers:
+        """Ask all nodes who follows a service and what each has applied.
+
+        What subscribers say comes with their heartbeats, so it may be a second old.
+        """
+        return await subscribers_of(
+            self._session, self._key(service, group), self._deadline(timeout)
         )
-        return NodeStatus(
-            **{field.name: getattr(response, field.name) for field in fields(NodeStatus)}
+
+    async def await_applied(
+        self,
+        service: str,
+        position: LogPosition,
+        *,
+        group: str = DEFAULT_GROUP,
+        timeout: float | None = None,
+        on_progress: OnDelivery | None = None,
+    ) -> Delivery:
+        """Wait until every live subscriber of a service has applied a position.
+
+        Returns when they have, or when the time is up, with those who have not: look at
+        `complete`. `on_progress` hears about once a second how far it is.
+        """
+        key = self._key(service, group)
+        return await wait_for_delivery(
+            self._session, key, position, self._deadline(timeout), on_progress
         )
+
+    async def release(
+        self,
+        service: str,
+        instance_id: str,
+        *,
+        group: str = DEFAULT_GROUP,
+        any_owner: bool = False,
+        timeout: float | None = None,
+        on_progress: OnDelivery | None = None,
+    ) -> Release:
+        """Remove an instance and wait until every live subscriber knows that it is gone.
+
+        Raises what `deregister` raises; that some do not know in time is no error.
+        """
+        key = self._key(service, group)
+        check_instance_id(arguments.text("instance_id", instance_id))
+        deadline = self._deadline(timeout)
+        response = await self._deregister(key, instance_id, deadline, any_owner=any_owner)
+        return await self._released(key, instance_id, None, response, deadline, on_progress)
+
+    async def drain(
+        self,
+        service: str,
+        instance_id: str,
+        *,
+        group: str = DEFAULT_GROUP,
+        any_owner: bool = False,
+        deregister: bool = False,
+        grace: float = 0.0,
+        timeout: float | None = None,
+        on_progress: OnDelivery | None = None,
+    ) -> Release:
+        """Take an instance out of traffic and wait until every live subscriber knows.
+
+        With `deregister` it is then given `grace` seconds to finish what it is at, removed, and
+        that is waited for, too; if some do not know in time, it is not removed, nor is who
+        registered under its id meanwhile.
+
+        Its owner says by this that it is stopping, which ends when it registers again. With
+        `any_owner` it is put out of service by an operator's switch, which stays until it is
+        put back with `update(enabled=True)`, or removed with `any_owner`.
+        """
+        key = self._key(service, group)
+        check_instance_id(arguments.text("instance_id", instance_id))
+        grace = arguments.seconds("grace", grace)
+        deadline = self._deadline(timeout)
+        steps = self._drain_steps(key, instance_id, any_owner, deadline, grace, on_progress)
+        drained, removal = await drain_instance(
+            steps, as_owner=not any_owner, deregister=deregister, grace_s=grace
+        )
+        if removal is None:
+            return Release(key, instance_id, drained, removed=False, gone=None)
+        return await self._released(
+            key, instance_id, drained, removal, deadline + grace, on_progress
+        )
+
+    def _drain_steps(
+        self,
+        key: ServiceKey,
+        instance_id: str,
+        any_owner: bool,
+        deadline: float,
+        grace_s: float,
+        on_progress: OnDelivery | None,
+    ) -> DrainSteps:
+        # The grace period does not count against the timeout.
+        after_grace = deadline + grace_s
+
+        async def update(change: native_pb2.InstanceChange) -> native_pb2.UpdateResponse:
+            request = native_pb2.UpdateRequest(
+                service=key_to_wire(key),
+                instance_id=instance_id,
+                any_owner=any_owner,
+                change=change,
+            )
+            return await self._call_update(request, key, deadline)
+
+        async def wait(position: LogPosition) -> Delivery:
+            return await wait_for_delivery(self._session, key, position, deadline, on_progress)
+
+        async def remove(revision: int) -> native_pb2.DeregisterResponse | None:
+            if any_owner:
+                # Safe to retry: no other instance will ever have this revision.
+                return await self._deregister(
+                    key, instance_id, after_grace, any_owner=True, if_revision=revision
+                )
+            # An owner needs no revision: it knows whether it has registered the id again.
+            held = self._holdings.held(key, instance_id)
+            if held is not None and held.status in (Status.UP, Status.STARTING):
+                return None
+            return await self._deregister(key, instance_id, after_grace)
+
+        async def read() -> Instance | None:
+            left_s = max(0.0, after_grace - asyncio.get_running_loop().time())
+            instances = await self.get(key.service, group=key.group, timeout=left_s)
+            return next((each for each in instances if each.id == instance_id), None)
+
+        return DrainSteps(update, wait, remove, read)
+
+    async def _released(
+        self,
+        key: ServiceKey,
+        instance_id: str,
+        drained: Delivery | None,
+        response: native_pb2.DeregisterResponse,
+        deadline: float,
+        on_progress: OnDelivery | None,
+    ) -> Release:
+        position = LogPosition(response.epoch, response.revision)
+        # Also if there was none to remove: a first attempt may have done it, whose answer was
+        # lost.
+        gone = await wait_for_delivery(self._session, key, position, deadline, on_progress)
+        return Release(key, instance_id, drained, response.removed, gone)
 
     # --- capabilities ----------------------------------------------------------------------
 
     def capability(self, name: str) -> CapabilityClient:
         """Return what the SDK's part of a capability asks by, one of an installed package say."""
         return CapabilityClient(name, self)
-
-    # --- wording ---------------------------------------------------------------------------
-
-    def _key(self, service: str, group: str) -> ServiceKey:
-        if type(service) is not str or type(group) is not str:
-            service, group = arguments.text("service", service), arguments.text("group", group)
-        key = ServiceKey(self.namespace, group, service)
-        check_key(key)
-        return key
 
 
 def connect(

@@ -7,8 +7,8 @@ from typing import Any, cast
 
 from google.protobuf.message import Message
 
-from ssgovern.client.following.feeds import Feed, Feeder
-from ssgovern.client.following.watch import Watch
+from ssgovern.client.following.feeds import Feeder
+from ssgovern.client.following.watch import Feed, Watch
 from ssgovern.model import SHARDS, LogPosition, NodeId, Pattern, ServiceKey, ShardId
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.wire.codec import encode

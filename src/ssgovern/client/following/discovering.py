@@ -5,40 +5,26 @@ Knows names and how questions are worded; lists and their sources are `Watches`'
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from ssgovern.client import arguments
-from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.base import RegistryBase
 from ssgovern.client.following.balancer import Strategy
 from ssgovern.client.following.subscription import PrefixSubscription, Subscription
-from ssgovern.client.following.watches import Watches
 from ssgovern.client.operating.listing import list_services
 from ssgovern.client.values import ServiceSummary
 from ssgovern.model import (
     DEFAULT_GROUP,
     Instance,
     Pattern,
-    ServiceKey,
     check_name,
     check_prefix,
 )
-from ssgovern.runtime import Runtime
 from ssgovern.wire.codec import instance_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 
-class Discovering:
+class Discovering(RegistryBase):
     """The part of `Registry` that finds services."""
-
-    namespace: str
-    _session: ClientSession
-    _watches: Watches
-    _runtime: Runtime
-    _zone: str
-    _key: Callable[[str, str], ServiceKey]
-    _deadline: Callable[[float | None], float]
-    _seconds: Callable[[float | None], float]
 
     async def get(
         self,

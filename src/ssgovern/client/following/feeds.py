@@ -11,21 +11,19 @@ with pauses.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from ssgovern.client.connecting.backoff import Backoff
 from ssgovern.client.connecting.shard_map import mask_of
 from ssgovern.client.following.applied import Applied
+from ssgovern.client.following.watch import Feed
 from ssgovern.errors import ErrorCode, Retry, SsGovernError
-from ssgovern.model import ORIGIN, LogPosition, NodeId, Pattern, ServiceKey, ShardId, shard_of
+from ssgovern.model import NodeId, Pattern, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
 from ssgovern.transport.channel import Channel
 from ssgovern.wire.codec import decode, encode, key_from_wire, key_to_wire, pattern_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2, raw_pb2
-
-if TYPE_CHECKING:
-    from ssgovern.client.following.watch import Watch
 
 ANSWER_TIMEOUT_S = 10.0
 PIPELINED_MAX = 64
@@ -34,122 +32,6 @@ PROBE_FIRST_S = 0.1
 PROBE_MOST_S = 2.0
 """Pauses between questions to a node that lags."""
 MOVED = (ErrorCode.SHARD_MOVED, ErrorCode.SHARD_UNAVAILABLE)
-
-
-class Feed:
-    """Some shards of a watch, subscribed to at one node."""
-
-    __slots__ = (
-        "awaited",
-        "behind",
-        "feeder",
-        "is_current",
-        "outdated",
-        "shards",
-        "subscription_id",
-        "told",
-        "wanted",
-        "watch",
-    )
-
-    def __init__(self, watch: Watch, feeder: Feeder, shards: list[ShardId]) -> None:
-        self.watch = watch
-        self.feeder = feeder
-        self.shards = dict.fromkeys(shards)
-        """Those for which the watch relies on this feed, or is about to."""
-        self.subscription_id: int | None = None
-        self.awaited: dict[ServiceKey, None] | None = None
-        """Services the node has yet to tell; None: it is not known which."""
-        self.told: dict[ServiceKey, None] | None = None
-        """Of a pattern, while it is not known what to wait for: what was told so far."""
-        self.behind: dict[ShardId, tuple[LogPosition, ServiceKey]] = {}
-        """Shards told from before what was known: how far the node has to come, and a service
-        to ask for."""
-        self.outdated: dict[ServiceKey, None] = {}
-        """Services told from before a change that this client was acknowledged."""
-        self.is_current = False
-        self.wanted = True
-
-    def __repr__(self) -> str:
-        state = "current" if self.is_current else f"awaited={self.awaited} behind={self.behind}"
-        state += f" outdated={list(self.outdated)}" if self.outdated else ""
-        return f"<Feed {self.watch.target} node={self.feeder.node_id} {state}>"
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether the node has told all that it owes."""
-        return self.awaited is not None and not (self.awaited or self.behind or self.outdated)
-
-    def restart(self) -> None:
-        """Wait for everything again."""
-        self.is_current = False
-        self.behind.clear()
-        self.outdated.clear()
-        if isinstance(self.watch.target, Pattern):
-            self.awaited, self.told = None, {}
-        else:
-            self.awaited = {self.watch.target: None}
-
-    def stop(self) -> None:
-        """Wait for nothing: nothing is asked for. What other feeds of the node bring does not
-        make this one current."""
-        self.is_current = False
-        self.awaited = self.told = None
-
-    def narrow(self) -> bool:
-        """Wait no more for shards that are relied on elsewhere by now; return whether the node
-        has told all that is left."""
-        if self.is_current or not (self.awaited or self.behind or self.outdated):
-            return False
-        shards = self.shards
-        self.outdated = {key: None for key in self.outdated if shard_of(*key) in shards}
-        self.behind = {shard: at for shard, at in self.behind.items() if shard in shards}
-        if self.awaited:
-            self.awaited = {key: None for key in self.awaited if shard_of(*key) in shards}
-        return self.is_settled
-
-    def on_told(
-        self,
-        key: ServiceKey,
-        shard: ShardId,
-        at: LogPosition,
-        known: LogPosition,
-        acknowledged: LogPosition = ORIGIN,
-    ) -> None:
-        """Note that the node sent a service as of `at`, when `known` was known already and this
-        client's own last change was committed at `acknowledged`."""
-        if at < acknowledged:
-            self.expect(key)
-        else:
-            self.outdated.pop(key, None)
-        if self.told is not None:
-            self.told[key] = None
-        if self.awaited is not None:
-            self.awaited.pop(key, None)
-        target = self.behind.get(shard)
-        if at < known and (target is None or target[0] < known):
-            self.behind[shard] = known, key
-            self.feeder.lags(self)
-        elif self.is_overtaken(shard, at):
-            # Any list of the shard may have been told what is lost: all are asked for anew.
-            self.feeder.ask(self)
-        elif target is not None and at >= target[0]:
-            # The revision is the shard's: any service tells how far the node has come.
-            del self.behind[shard]
-
-    def expect(self, key: ServiceKey) -> None:
-        """Be not current before the node has told a change that this client made."""
-        self.is_current = False
-        self.outdated[key] = None
-        self.feeder.lags(self)
-
-    def is_overtaken(self, shard: ShardId, at: LogPosition) -> bool:
-        """Whether the node, which was behind what was known, now tells of a newer epoch.
-
-        Its log may never have had what was known, and its changes would not take that back.
-        """
-        target = self.behind.get(shard)
-        return target is not None and at.epoch > target[0].epoch
 
 
 class FeedOwner(Protocol):

@@ -22,9 +22,9 @@ from ssgovern.client.connecting.spread import Spread
 from ssgovern.client.following.acknowledged import Acknowledged
 from ssgovern.client.following.cache import Cache, CachedList
 from ssgovern.client.following.documents import ReceivedDocument, read_documents
-from ssgovern.client.following.feeds import Feed, Feeder
+from ssgovern.client.following.feeds import Feeder
 from ssgovern.client.following.view import GAP, Gap, ServiceView
-from ssgovern.client.following.watch import Reader, Target, Watch
+from ssgovern.client.following.watch import Feed, Reader, Target, Watch
 from ssgovern.client.values import Change, ConnectionState
 from ssgovern.errors import ClosedError, ErrorCode, SsGovernError
 from ssgovern.model import (

@@ -8,14 +8,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from ssgovern.client.base import RegistryBase
 from ssgovern.client.operating.all_nodes import ask_all
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import access_pb2, native_pb2
-
-if TYPE_CHECKING:
-    from ssgovern.client.registry import Registry
 
 _TIMEOUT_S = 15.0
 
@@ -59,7 +57,7 @@ class AccessAdministration:
     """Access control, as a client that is open sees it. Every method may raise
     UnauthenticatedError and PermissionDeniedError."""
 
-    def __init__(self, registry: Registry) -> None:
+    def __init__(self, registry: RegistryBase) -> None:
         self._session = registry._session
 
     async def show(self) -> native_pb2.AccessResponse:

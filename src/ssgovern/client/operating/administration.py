@@ -7,12 +7,12 @@ is not repeated after a lost answer.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
+from dataclasses import fields
 
 from ssgovern.client import arguments
-from ssgovern.client.connecting.session import ClientSession
-from ssgovern.client.values import ClusterNode, ClusterStatus, ShardPiece, ShardRow
+from ssgovern.client.base import RegistryBase
+from ssgovern.client.values import ClusterNode, ClusterStatus, NodeStatus, ShardPiece, ShardRow
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import LogPosition, ShardId
 from ssgovern.wire.frames import MessageType
@@ -23,11 +23,21 @@ COMMAND_TIMEOUT_S = 15.0
 _SETTINGS = frozenset(native_pb2.ChangeSettings.DESCRIPTOR.fields_by_name)
 
 
-class Administration:
+class Administration(RegistryBase):
     """The part of `Registry` that is about the cluster itself."""
 
-    _session: ClientSession
-    _timeout_s: float
+    async def status(self, *, timeout: float | None = None) -> NodeStatus:
+        """Ask the node about itself."""
+        response = await self._session.call(
+            MessageType.STATUS,
+            native_pb2.StatusRequest(),
+            native_pb2.StatusResponse,
+            self._deadline(timeout),
+            repeatable=True,
+        )
+        return NodeStatus(
+            **{field.name: getattr(response, field.name) for field in fields(NodeStatus)}
+        )
 
     async def cluster_status(
         self, shards: bool = False, *, timeout: float | None = None
@@ -149,13 +159,6 @@ class Administration:
             repeatable=repeatable,
         )
         return answer.sentence
-
-    def _deadline(self, timeout: float | None) -> float:
-        self._session.check_started()
-        return asyncio.get_running_loop().time() + self._seconds(timeout)
-
-    def _seconds(self, timeout: float | None) -> float:
-        return self._timeout_s if timeout is None else arguments.seconds("timeout", timeout)
 
 
 def _status(answer: native_pb2.ClusterStatusResponse) -> ClusterStatus:

@@ -1,27 +1,58 @@
-"""Questions that every node answers for itself, asked of all of them at once.
+"""Sends a request to several nodes concurrently: to all live nodes, or to all primaries.
 
-Knows which nodes are live, and nothing of what is asked.
+The SDK and the HTTP API both fan out through `ask_nodes`. Independent of the request type.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
 
 from google.protobuf.message import Message
 
 from ssgovern.client.connecting.session import ClientSession
-from ssgovern.errors import SsGovernError, UnavailableError
-from ssgovern.model import NodeId
+from ssgovern.errors import DeadlineExceededError, Retry, SsGovernError, UnavailableError
+from ssgovern.model import NodeId, ShardId
 from ssgovern.runtime.tasks import TaskGroup
 
 M = TypeVar("M", bound=Message)
 T = TypeVar("T")
 
 
+async def ask_nodes(
+    nodes: Iterable[NodeId], ask: Callable[[NodeId], Awaitable[T]]
+) -> dict[NodeId, T | SsGovernError]:
+    """Call `ask` for all nodes concurrently; return each response or error, in the given order."""
+
+    async def ask_one(node: NodeId) -> T | SsGovernError:
+        try:
+            return await ask(node)
+        except SsGovernError as error:
+            return error
+
+    async with TaskGroup() as group:
+        tasks = {node: group.create_task(ask_one(node)) for node in nodes}
+    return {node: task.result() for node, task in tasks.items()}
+
+
+def split_errors(
+    outcomes: dict[NodeId, T | SsGovernError],
+) -> tuple[dict[NodeId, T], dict[NodeId, SsGovernError]]:
+    """Split the result of `ask_nodes` into responses and errors."""
+    return (
+        {node: each for node, each in outcomes.items() if not isinstance(each, SsGovernError)},
+        {node: each for node, each in outcomes.items() if isinstance(each, SsGovernError)},
+    )
+
+
 async def live_nodes(session: ClientSession, deadline: float) -> list[NodeId]:
     """Return the nodes that the shard map calls live; of one that stands alone, that one."""
     await session.connected(deadline)
+    return known_live_nodes(session)
+
+
+def known_live_nodes(session: ClientSession) -> list[NodeId]:
+    """Return the live nodes of the current shard map in id order, without waiting for a map."""
     alone = session.map.is_single
     return sorted(node.id for node in session.map.nodes.values() if node.live or alone)
 
@@ -48,22 +79,10 @@ async def ask_each(
     Raises the error of the last if all failed.
     """
     nodes = await live_nodes(session, deadline)
-    said: dict[NodeId, T] = {}
-    errors: dict[NodeId, SsGovernError] = {}
-
-    async def ask_one(node: NodeId) -> None:
-        try:
-            said[node] = await ask(node)
-        except SsGovernError as error:
-            errors[node] = error
-
-    async with TaskGroup() as tasks:
-        for node in nodes:
-            tasks.create_task(ask_one(node))
-    if not said:
+    answers, errors = split_errors(await ask_nodes(nodes, ask))
+    if not answers:
         raise errors[nodes[-1]] if nodes else UnavailableError("no node is known to be live")
-    answers = {node: said[node] for node in nodes if node in said}
-    return answers, tuple((node, errors[node].message) for node in nodes if node in errors)
+    return answers, tuple((node, error.message) for node, error in errors.items())
 
 
 async def ask_all(
@@ -74,3 +93,47 @@ async def ask_all(
         session, lambda node: ask_node(session, node, type_, request, answer, deadline), deadline
     )
     return list(answers.values()), failed
+
+
+async def primaries_of(
+    session: ClientSession, shards: Iterable[ShardId], deadline: float
+) -> dict[NodeId, list[ShardId]]:
+    """Group shards by primary. Shards without a primary are listed under node 0."""
+    await session.connected(deadline)
+    groups: dict[NodeId, list[ShardId]] = {}
+    for shard in shards:
+        groups.setdefault(session.primary_of_shard(shard), []).append(shard)
+    return groups
+
+
+async def ask_primaries(
+    shards: list[ShardId],
+    route: Callable[[list[ShardId]], Awaitable[dict[NodeId, list[ShardId]]]],
+    ask: Callable[[NodeId, list[ShardId]], Awaitable[T]],
+    pause: Callable[[SsGovernError], Awaitable[bool]],
+) -> list[T]:
+    """Query each primary for its shards; return responses that cover every shard exactly once.
+
+    `route` groups shards by their current primary. The shards of a failed node are routed again
+    after `pause`, which returns False when no time is left; the last error is then raised.
+    """
+    responses: list[T] = []
+    groups = await route(shards)
+    while True:
+        answers, errors = await _ask_groups(groups, ask)
+        responses += answers.values()
+        if not errors:
+            return responses
+        for error in errors.values():
+            if error.retry is Retry.NEVER or isinstance(error, DeadlineExceededError):
+                raise error
+        *_, last = errors.values()
+        if not await pause(last):
+            raise last
+        groups = await route([shard for node in errors for shard in groups[node]])
+
+
+async def _ask_groups(
+    groups: dict[NodeId, list[ShardId]], ask: Callable[[NodeId, list[ShardId]], Awaitable[T]]
+) -> tuple[dict[NodeId, T], dict[NodeId, SsGovernError]]:
+    return split_errors(await ask_nodes(groups, lambda node: ask(node, groups[node])))

@@ -15,15 +15,19 @@ from dataclasses import dataclass
 
 from ssgovern import limits
 from ssgovern.client.connecting.session import ClientSession
-from ssgovern.client.operating.all_nodes import ask_each, ask_node, live_nodes
+from ssgovern.client.operating.all_nodes import (
+    ask_each,
+    ask_node,
+    ask_nodes,
+    live_nodes,
+    split_errors,
+)
 from ssgovern.errors import (
     DeadlineExceededError,
     InvalidArgumentError,
     Retry,
-    SsGovernError,
 )
 from ssgovern.model import NodeId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
@@ -114,27 +118,18 @@ class AuditNews:
         is_first = not self._told
         if not self._began_ms:
             self._began_ms = self._session.runtime.wall_ms()
-        found: list[native_pb2.AuditEntry] = []
-        errors: list[SsGovernError] = []
 
-        async def ask(node: NodeId) -> None:
-            is_known = node in self._told
-            try:
-                fresh = await self._behind(node, deadline)
-            except SsGovernError as error:
-                errors.append(error)
-                return
-            # Of a node that came later, what it wrote down before that is no news.
-            since_ms = 0 if is_first or is_known else self._began_ms
-            found.extend(entry for entry in fresh if entry.time_ms >= since_ms)
+        async def ask(node: NodeId) -> list[native_pb2.AuditEntry]:
+            # For a node seen for the first time, skip entries from before following began.
+            since_ms = 0 if is_first or node in self._told else self._began_ms
+            return [each for each in await self._behind(node, deadline) if each.time_ms >= since_ms]
 
         nodes = await live_nodes(self._session, deadline)
-        async with TaskGroup() as tasks:
-            for node in nodes:
-                tasks.create_task(ask(node))
-        for error in errors:
+        answers, errors = split_errors(await ask_nodes(nodes, ask))
+        for error in errors.values():
             if error.retry is Retry.NEVER and not isinstance(error, DeadlineExceededError):
                 raise error
+        found = [entry for entries in answers.values() for entry in entries]
         found.sort(key=lambda each: (each.time_ms, each.node_id, each.number))
         return found[max(0, len(found) - newest) :] if is_first else found
 

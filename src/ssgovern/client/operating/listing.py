@@ -15,10 +15,10 @@ from google.protobuf.message import Message
 
 from ssgovern.client.connecting.session import ClientSession
 from ssgovern.client.connecting.shard_map import mask_of
+from ssgovern.client.operating.all_nodes import ask_primaries, primaries_of
 from ssgovern.client.values import ServiceSummary
-from ssgovern.errors import DeadlineExceededError, Retry, ShardMovedError, SsGovernError
+from ssgovern.errors import ShardMovedError
 from ssgovern.model import NodeId, ServiceKey, ShardId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -71,77 +71,41 @@ async def list_services(
 
 
 async def list_all(session: ClientSession, listed: Listed[P, L], timeout_s: float) -> list[L]:
-    """Return all there is, in the order of its keys."""
-    listing = _Listing(session, listed, timeout_s)
-    loop = asyncio.get_running_loop()
-    # The map is there as soon as there is a connection, and not before.
-    await session.connected(loop.time() + timeout_s)
-    deadline = loop.time() + timeout_s
-    if session.map.is_single:
-        try:
-            await listing.read(None, [])
-        except ShardMovedError:
-            # Others joined it, and it has not all shards any more.
-            if session.map.is_single:
-                raise
-        else:
-            return listing.found
-    tries = session.tries(deadline)
-    left = list(session.map.rows)
-    while left:
-        listing.failed = []
-        groups: dict[NodeId, list[ShardId]] = {}
-        for shard in left:
-            groups.setdefault(session.map.primary_of(shard), []).append(shard)
-        async with TaskGroup() as tasks:
-            for node, shards in groups.items():
-                tasks.create_task(listing.read(node, shards))
-        if listing.refusal is not None:
-            raise listing.refusal
-        left = listing.failed
-        if left:
-            assert listing.error is not None, "something failed"
-            if not await tries.pause(listing.error):
-                raise listing.error
-    return sorted(listing.found, key=listed.key)
+    """Return all rows in key order. `timeout_s` applies to each page."""
 
+    def deadline() -> float:
+        return asyncio.get_running_loop().time() + timeout_s
 
-class _Listing(Generic[P, L]):
-    """What was found, and what is to be asked again."""
-
-    def __init__(self, session: ClientSession, listed: Listed[P, L], timeout_s: float) -> None:
-        self._session = session
-        self._listed: Listed[P, L] = listed
-        self._timeout_s = timeout_s
-        self.found: list[L] = []
-        self.failed: list[ShardId] = []
-        self.error: SsGovernError | None = None
-        """Why the last of these failed."""
-        self.refusal: SsGovernError | None = None
-        """What no other node would say differently."""
-
-    async def read(self, node: NodeId | None, shards: list[ShardId]) -> None:
-        """Read all pages of some shards from their primary; None: all there is, from any node."""
+    async def read(node: NodeId | None, shards: list[ShardId]) -> list[L]:
+        """Read all pages of some shards from their primary; None: all shards, from any node."""
+        kind, answer = listed.kind, listed.answer
         lines: list[L] = []
         token = ""
-        loop = asyncio.get_running_loop()
         while True:
-            kind, answer = self._listed.kind, self._listed.answer
-            request = self._listed.request(token, mask_of(shards) if shards else b"")
-            deadline = loop.time() + self._timeout_s
+            request = listed.request(token, mask_of(shards) if shards else b"")
             if node is None:
-                page = await self._session.call(kind, request, answer, deadline, repeatable=True)
+                page = await session.call(kind, request, answer, deadline(), repeatable=True)
             else:
-                try:
-                    page = await self._session.ask(node, kind, request, answer, deadline)
-                except SsGovernError as error:
-                    if error.retry is Retry.NEVER or isinstance(error, DeadlineExceededError):
-                        self.refusal = error
-                    self.failed += shards
-                    self.error = error
-                    return
-            lines += self._listed.lines(page)
+                page = await session.ask(node, kind, request, answer, deadline())
+            lines += listed.lines(page)
             token = cast("_Page", page).next_page_token
             if not token:
-                self.found += lines
-                return
+                return lines
+
+    # The shard map arrives with the first connection.
+    await session.connected(deadline())
+    retry_until = deadline()
+    if session.map.is_single:
+        try:
+            return await read(None, [])
+        except ShardMovedError:
+            # If other nodes have joined and taken over shards, query the primaries instead.
+            if session.map.is_single:
+                raise
+    parts = await ask_primaries(
+        list(session.map.rows),
+        lambda shards: primaries_of(session, shards, retry_until),
+        read,
+        session.tries(retry_until).pause,
+    )
+    return sorted((line for part in parts for line in part), key=listed.key)

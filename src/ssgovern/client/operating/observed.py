@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 from operator import attrgetter
 
+from ssgovern.client.operating.pages import merge_pages
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ServiceKey
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import native_pb2
@@ -306,12 +307,9 @@ def merged_sessions(answers: Sequence[native_pb2.SessionsResponse], limit: int) 
     It ends where the first of them that goes on ends: behind it something may be missing.
     """
     ends = [answer.next_after for answer in answers if answer.next_after]
-    end = min(ends, default=b"")
     found: dict[bytes, SessionStatus] = {}
     for answer in answers:
         for each in answer.sessions:
-            if end and each.session_id > end:
-                continue
             at_node = _session_at(NodeId(answer.node_id), each)
             known = found.get(each.session_id)
             if known is None:
@@ -320,13 +318,10 @@ def merged_sessions(answers: Sequence[native_pb2.SessionsResponse], limit: int) 
                 )
             else:
                 found[each.session_id] = replace(known, nodes=(*known.nodes, at_node))
-    ids = sorted(found)
-    if len(ids) > limit:
-        ids = ids[:limit]
-        end = ids[-1]
+    ids, end = merge_pages(found, ends, lambda session_id: session_id, limit)
     return SessionPage(
         tuple(found[session_id] for session_id in ids),
-        end.hex(),
+        "" if end is None else end.hex(),
         sum(answer.total for answer in answers),
     )
 

@@ -7,11 +7,12 @@ is it an error.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import copy
+from typing import Self
 
 from ssgovern import limits
 from ssgovern.client import arguments
-from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.base import RegistryBase
 from ssgovern.client.operating.all_nodes import ask_all
 from ssgovern.client.operating.event_feed import EventFeed
 from ssgovern.client.operating.observed import (
@@ -29,16 +30,25 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 
-class Observing:
+class Observing(RegistryBase):
     """The part of `Registry` that is for looking on."""
 
-    namespace: str
     _reach: Reach | None = None
     """Of a node that asks for somebody who may not read everything."""
     _only: EventFilter | None = None
     """Of a node that asks for a page of its console."""
-    _session: ClientSession
-    _deadline: Callable[[float | None], float]
+
+    def _scoped(self, namespace: str, reach: Reach | None) -> Self:
+        """Return a view for another namespace and reach that shares this client's session."""
+        view = copy.copy(self)
+        view.namespace, view._reach = namespace, reach
+        return view
+
+    def _filtered(self, only: EventFilter | None) -> Self:
+        """Return a view whose `events` applies a filter."""
+        view = copy.copy(self)
+        view._only = only
+        return view
 
     async def sessions(
         self,

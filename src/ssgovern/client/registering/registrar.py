@@ -1,40 +1,62 @@
-"""Instances kept by leases, for who registers on behalf of others; not public.
+"""Registers instances and keeps them alive on behalf of clients that have no session. Not public.
 
-A lease is a time-bound claim whose owner has no connection of its own: it has a secret, and
-shows it with every request. What is registered here is not this client's: it is not registered
-again when a session is lost, and does not go when the client is closed.
+The HTTP API and the simulator's lease client both use it; it knows nothing of HTTP. An owner proves
+itself with the secret of a lease. The instances do not belong to the session that carries the
+requests: they are neither registered again when it is lost nor removed when it closes.
 
-Every request goes to the primary of the shard and is repeated until its deadline, as doing it
-twice is doing it once; but not after a lost answer if it depends on a revision.
+Every request goes to the shard's primary, which validates it. A conditional request is not retried
+after a lost response: its condition would be checked against the result of the first attempt.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, Protocol, TypeVar
+
+from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.client.connecting.session import ClientSession
-from ssgovern.client.registering.holdings import registration
-from ssgovern.client.registering.registration import checked
-from ssgovern.client.registry import Registry
-from ssgovern.errors import InvalidArgumentError, RemoteProtocolError, Retry, SsGovernError
+from ssgovern.client.operating.subscribers import Delivery
+from ssgovern.client.registering.draining import DrainSteps, drain_instance
+from ssgovern.errors import InvalidArgumentError, RemoteProtocolError, SsGovernError
 from ssgovern.model import (
     Instance,
     LogPosition,
-    NodeId,
     ServiceKey,
     SessionId,
-    check_instance_id,
-    check_key,
+    ShardId,
     session_id_of,
+    shard_of,
 )
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.codec import error_from_message, instance_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import native_pb2
+from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
+
+M = TypeVar("M", bound=Message)
+
+OnChanged = Callable[[model_pb2.Instance, model_pb2.Instance | None], None]
+"""Receives an instance before and after an update; after a removal, the second is None."""
+RenewLocally = Callable[[ServiceKey, native_pb2.RenewRequest], native_pb2.RenewResponse | None]
+"""Renews leases in this process if it is the primary of the key's shard; otherwise returns None."""
+
+
+class PrimaryCaller(Protocol):
+    """Sends requests to shard primaries; implemented by `api.gateway.Gateway`."""
+
+    async def call(
+        self,
+        type_: int,
+        request: Message,
+        answer: type[M],
+        *,
+        repeatable: bool,
+        key: ServiceKey,
+        timeout_ms: int,
+    ) -> M:
+        """Return the response of the primary of the key's shard, following failovers."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,222 +85,230 @@ class Lease:
         return native_pb2.Lease(session_id=self.id, session_secret=self.secret, ttl_ms=self.ttl_ms)
 
 
-class Kept(NamedTuple):
-    """A registration that was acknowledged."""
+class InstanceRef(NamedTuple):
+    """An instance to change, with the owner and the condition of the request."""
 
-    instance_id: str
-    position: LogPosition
-
-
-class Deregistered(NamedTuple):
-    """Whether there was something to remove, and the position since which it is not there."""
-
-    removed: bool
-    position: LogPosition
-
-
-class Updated(NamedTuple):
-    """An instance as it is now, and the position since which it is."""
-
-    instance: Instance
-    position: LogPosition
+    key: ServiceKey
+    id: str
+    lease: Lease | None = None
+    """The owner's lease; None: an operator makes the request."""
+    revision: int = 0
+    """The revision that the instance must have; 0: any."""
+    must_exist: bool = False
+    """The caller treats a missing instance as a failed condition, so the request is not retried."""
 
 
 class Registrar:
-    """What leases are used for, over the connections of a client."""
+    """Writes instances for lease owners and operators. Stateless; `timeout_ms` is per request."""
 
-    def __init__(self, registry: Registry) -> None:
-        self._registry = registry
+    def __init__(
+        self,
+        primaries: PrimaryCaller,
+        *,
+        timeout_ms: int = limits.HTTP_FORWARD_MS,
+        on_changed: OnChanged | None = None,
+        renew_locally: RenewLocally | None = None,
+    ) -> None:
+        self._primaries = primaries
+        self._timeout_ms = timeout_ms
+        self._on_changed = on_changed
+        self._renew_locally = renew_locally
 
     def __repr__(self) -> str:
-        return f"<Leasing over {self._registry!r}>"
-
-    @property
-    def _session(self) -> ClientSession:
-        return self._registry._session
+        return f"<Registrar over {self._primaries!r}>"
 
     async def register(
-        self, key: ServiceKey, instance: Instance, lease: Lease | None, deadline: float
-    ) -> Kept:
-        """Register an instance for a lease; an instance with the same id is replaced.
+        self,
+        key: ServiceKey,
+        instance: model_pb2.Instance,
+        lease: Lease | None,
+        condition: native_pb2.Condition | None = None,
+    ) -> native_pb2.RegisterResult:
+        """Register an instance, replacing one with the same id; the result has that as `before`.
 
-        Lease None: kept by nobody, for an instance that is not ephemeral. `deadline` is time of
-        the loop. An empty id is filled in.
+        Only a persistent instance may have no lease. Raises RevisionConflictError if the condition
+        does not hold.
         """
-        check_key(key)
-        instance = checked(instance)
         request = native_pb2.RegisterRequest(
-            registrations=[registration(key, instance)],
-            lease=native_pb2.Lease() if lease is None else lease.to_wire(),
+            lease=native_pb2.Lease() if lease is None else lease.to_wire(), tell_before=True
         )
-        tries = self._session.tries(deadline)
-        while True:
-            response = await self._session.call(
-                MessageType.REGISTER,
-                request,
-                native_pb2.RegisterResponse,
-                deadline,
-                repeatable=True,
-                key=key,
-            )
-            if len(response.results) != 1:
-                raise RemoteProtocolError(
-                    f"one registration was answered by {len(response.results)} results"
-                )
-            [result] = response.results
-            if not result.HasField("error"):
-                return Kept(result.instance_id, LogPosition(result.epoch, result.revision))
-            error = error_from_message(result.error)
-            if error.retry is Retry.NEVER:
-                raise error
-            self._session.refresh_after(self._session.primary_of(key), [error])
-            if not await tries.pause(error):
-                raise error
+        request.registrations.add(service=key_to_wire(key), instance=instance, condition=condition)
+        response = await self._call(
+            key,
+            MessageType.REGISTER,
+            request,
+            native_pb2.RegisterResponse,
+            repeatable=condition is None,
+        )
+        _check_count(len(response.results), 1)
+        [result] = response.results
+        if result.HasField("error"):
+            raise error_from_message(result.error)
+        return result
 
-    async def renew(self, key: ServiceKey, lease: Lease, deadline: float) -> int:
-        """Give a lease a full time to live again and return it, in milliseconds.
+    async def renew(self, key: ServiceKey, lease: Lease) -> int:
+        """Restart a lease's time to live and return it, in milliseconds.
 
-        0: there is no such lease in the service's shard any more, or nothing is left of what it
-        kept; register again.
+        0: the lease has expired or has no instances left; the owner must register again.
         """
-        [outcome] = await self.renew_all([(key, lease)], deadline)
+        [outcome] = await self.renew_all([(key, lease)])
         if isinstance(outcome, SsGovernError):
             raise outcome
         return outcome
 
     async def renew_all(
-        self, leases: Sequence[tuple[ServiceKey, Lease]], deadline: float
+        self, leases: Sequence[tuple[ServiceKey, Lease]]
     ) -> list[int | SsGovernError]:
-        """Renew many leases in few requests; return of each what `renew` would, or raise.
-
-        Those that may yet be renewed are tried until the deadline.
-        """
-        for key, _ in leases:
-            check_key(key)
+        """Renew leases, batched by shard; return for each the result of `renew`, or its error."""
         outcomes: list[int | SsGovernError] = [0] * len(leases)
-        left = list(range(len(leases)))
-        session = self._session
-        tries = session.tries(deadline)
-        while left:
-            if not session.is_connected:
-                # Before there is a connection there is no map to go by.
-                await session.connected(deadline)
-            by_node: dict[NodeId, list[int]] = {}
-            for index in left:
-                by_node.setdefault(session.primary_of(leases[index][0]), []).append(index)
-            async with TaskGroup() as tasks:
-                for node, indices in by_node.items():
-                    for start in range(0, len(indices), limits.RENEWALS_MAX):
-                        part = indices[start : start + limits.RENEWALS_MAX]
-                        tasks.create_task(self._renew_at(node, leases, part, outcomes, deadline))
-            left = [index for index in left if _may_be_repeated(outcomes[index])]
-            if not left:
-                break
-            last = outcomes[left[0]]
-            assert isinstance(last, SsGovernError), "only those are left"
-            if not await tries.pause(last):
-                break
+
+        def record(batch: _Renewals, response: native_pb2.RenewResponse) -> None:
+            _check_count(len(response.results), len(batch.indices))
+            for index, result in zip(batch.indices, response.results, strict=True):
+                if result.HasField("error"):
+                    outcomes[index] = error_from_message(result.error)
+                elif result.known:
+                    outcomes[index] = result.ttl_ms
+
+        async def send(batch: _Renewals) -> None:
+            kind, answer = MessageType.RENEW, native_pb2.RenewResponse
+            try:
+                record(batch, await self._call(batch.key, kind, batch.request, answer))
+            except SsGovernError as error:
+                for index in batch.indices:
+                    outcomes[index] = error
+
+        remote: list[_Renewals] = []
+        # Outside the task group, which would wrap a local error in an exception group.
+        for batch in _batched(leases):
+            local = self._renew_locally(batch.key, batch.request) if self._renew_locally else None
+            if local is None:
+                remote.append(batch)
+            else:
+                record(batch, local)
+        async with TaskGroup() as tasks:
+            for batch in remote:
+                tasks.create_task(send(batch))
         return outcomes
 
-    async def _renew_at(
-        self,
-        node: NodeId,
-        leases: Sequence[tuple[ServiceKey, Lease]],
-        indices: Sequence[int],
-        outcomes: list[int | SsGovernError],
-        deadline: float,
-    ) -> None:
-        request = native_pb2.RenewRequest(
-            renewals=[
-                native_pb2.Renewal(
-                    service=key_to_wire(key), session_id=lease.id, session_secret=lease.secret
-                )
-                for key, lease in (leases[index] for index in indices)
-            ]
-        )
-        kind, answer = MessageType.RENEW, native_pb2.RenewResponse
-        results: list[int | SsGovernError]
-        try:
-            response = await self._session.ask(node, kind, request, answer, deadline)
-        except SsGovernError as error:
-            results = [error] * len(indices)
-        else:
-            results = [
-                error_from_message(result.error)
-                if result.HasField("error")
-                else result.ttl_ms * result.known
-                for result in response.results
-            ]
-            if len(results) != len(indices):
-                results = [
-                    RemoteProtocolError(
-                        f"{len(indices)} renewals were answered by {len(results)} results"
-                    )
-                ] * len(indices)
-            self._session.refresh_after(node, results)
-        for index, result in zip(indices, results, strict=True):
-            outcomes[index] = result
-
-    async def deregister(
-        self,
-        key: ServiceKey,
-        instance_id: str,
-        lease: Lease | None,
-        deadline: float,
-        *,
-        if_revision: int = 0,
-    ) -> Deregistered:
-        """Remove an instance, as the lease's owner; lease None: whoever's it is."""
-        check_key(key)
-        check_instance_id(instance_id)
-        response = await self._session.call(
-            MessageType.DEREGISTER,
-            native_pb2.DeregisterRequest(
-                service=key_to_wire(key),
-                instance_id=instance_id,
-                any_owner=lease is None,
-                if_revision=if_revision,
-                lease=None if lease is None else lease.to_wire(),
-            ),
-            native_pb2.DeregisterResponse,
-            deadline,
-            repeatable=not if_revision,
-            key=key,
-        )
-        return Deregistered(response.removed, LogPosition(response.epoch, response.revision))
-
     async def update(
+        self, target: InstanceRef, change: native_pb2.InstanceChange
+    ) -> native_pb2.UpdateResponse:
+        """Change an instance. Raises NotFoundError, NotOwnerError or RevisionConflictError."""
+        request = native_pb2.UpdateRequest(
+            service=key_to_wire(target.key),
+            instance_id=target.id,
+            any_owner=target.lease is None,
+            if_revision=target.revision,
+            change=change,
+            lease=None if target.lease is None else target.lease.to_wire(),
+            tell_before=True,
+        )
+        response = await self._call(
+            target.key,
+            MessageType.UPDATE,
+            request,
+            native_pb2.UpdateResponse,
+            repeatable=not (target.must_exist or target.revision),
+        )
+        if self._on_changed is not None:
+            self._on_changed(response.before, response.instance)
+        return response
+
+    async def deregister(self, target: InstanceRef) -> native_pb2.DeregisterResponse:
+        """Remove an instance, if it exists. Raises NotOwnerError or RevisionConflictError."""
+        request = native_pb2.DeregisterRequest(
+            service=key_to_wire(target.key),
+            instance_id=target.id,
+            any_owner=target.lease is None,
+            if_revision=target.revision,
+            lease=None if target.lease is None else target.lease.to_wire(),
+            tell_before=True,
+        )
+        # A revision alone is safe to retry: no other instance will ever have it.
+        response = await self._call(
+            target.key,
+            MessageType.DEREGISTER,
+            request,
+            native_pb2.DeregisterResponse,
+            repeatable=not target.must_exist,
+        )
+        if response.removed and self._on_changed is not None:
+            self._on_changed(response.before, None)
+        return response
+
+    async def drain(
+        self,
+        target: InstanceRef,
+        wait: Callable[[LogPosition], Awaitable[Delivery]],
+        *,
+        deregister: bool,
+    ) -> tuple[Delivery, bool]:
+        """Drain an instance; return the result of `wait` and whether the instance was removed.
+
+        `wait` waits for subscribers to apply a position, as `Registry.await_applied` does.
+        """
+
+        async def remove(revision: int) -> native_pb2.DeregisterResponse:
+            return await self.deregister(target._replace(revision=revision, must_exist=False))
+
+        async def read() -> Instance | None:
+            found = await self.find(target.key, target.id)
+            return None if found is None else instance_from_wire(found)
+
+        steps = DrainSteps(lambda change: self.update(target, change), wait, remove, read)
+        delivery, removal = await drain_instance(
+            steps, as_owner=target.lease is not None, deregister=deregister
+        )
+        return delivery, removal is not None and removal.removed
+
+    async def find(self, key: ServiceKey, instance_id: str) -> model_pb2.Instance | None:
+        """Read an instance from its primary; None: it does not exist."""
+        request = native_pb2.GetRequest(service=key_to_wire(key))
+        found = await self._call(key, MessageType.GET, request, raw_pb2.RawGetResponse)
+        # Decoding every instance of a large service would stall the event loop.
+        name = instance_id.encode()
+        likely = (model_pb2.Instance.FromString(each) for each in found.instances if name in each)
+        return next((each for each in likely if each.id == instance_id), None)
+
+    def _call(
         self,
         key: ServiceKey,
-        instance_id: str,
-        change: native_pb2.InstanceChange,
-        lease: Lease | None,
-        deadline: float,
+        type_: int,
+        request: Message,
+        answer: type[M],
         *,
-        if_revision: int = 0,
-    ) -> Updated:
-        """Change fields of an instance, as the lease's owner; lease None: whoever's it is."""
-        check_key(key)
-        check_instance_id(instance_id)
-        response = await self._session.call(
-            MessageType.UPDATE,
-            native_pb2.UpdateRequest(
-                service=key_to_wire(key),
-                instance_id=instance_id,
-                any_owner=lease is None,
-                if_revision=if_revision,
-                change=change,
-                lease=None if lease is None else lease.to_wire(),
-            ),
-            native_pb2.UpdateResponse,
-            deadline,
-            repeatable=not if_revision,
-            key=key,
-        )
-        return Updated(
-            instance_from_wire(response.instance), LogPosition(response.epoch, response.revision)
+        repeatable: bool = True,
+    ) -> Awaitable[M]:
+        return self._primaries.call(
+            type_, request, answer, repeatable=repeatable, key=key, timeout_ms=self._timeout_ms
         )
 
 
-def _may_be_repeated(outcome: int | SsGovernError) -> bool:
-    return isinstance(outcome, SsGovernError) and outcome.retry is not Retry.NEVER
+class _Renewals(NamedTuple):
+    """One request for leases of one shard, with their indices in the caller's list."""
+
+    key: ServiceKey
+    request: native_pb2.RenewRequest
+    indices: list[int]
+
+
+def _batched(leases: Sequence[tuple[ServiceKey, Lease]]) -> list[_Renewals]:
+    batches: list[_Renewals] = []
+    filling: dict[ShardId, _Renewals] = {}
+    for index, (key, lease) in enumerate(leases):
+        shard = shard_of(*key)
+        batch = filling.get(shard)
+        if batch is None or len(batch.indices) == limits.RENEWALS_MAX:
+            batch = filling[shard] = _Renewals(key, native_pb2.RenewRequest(), [])
+            batches.append(batch)
+        batch.indices.append(index)
+        batch.request.renewals.add(
+            service=key_to_wire(key), session_id=lease.id, session_secret=lease.secret
+        )
+    return batches
+
+
+def _check_count(results: int, expected: int) -> None:
+    if results != expected:
+        raise RemoteProtocolError(f"the node returned {results} results, expected {expected}")

@@ -1,18 +1,23 @@
-"""The caller's handle on an instance that this client registered, and the checks of its values.
+"""The caller's handle on a registered instance, background registration, and value checks.
 
-`Registry` sends the requests.
+A background registration lets a program start before the registry: a task retries until a node
+accepts it or rejects it permanently. Invariants: an instance has its final id before a request is
+sent; a registration for which no request was sent is cancelled without contacting a node.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from types import TracebackType
-from typing import TYPE_CHECKING, Literal, Self, overload
+from typing import Literal, Protocol, Self, overload
 
 from ssgovern import limits
 from ssgovern.client import arguments
+from ssgovern.client.connecting.backoff import Backoff
+from ssgovern.client.connecting.session import ClientSession
 from ssgovern.client.operating.subscribers import Release
 from ssgovern.client.registering.holdings import registration
 from ssgovern.errors import (
@@ -20,7 +25,9 @@ from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
     NotOwnerError,
+    Retry,
     SsGovernError,
+    UnavailableError,
 )
 from ssgovern.model import (
     Instance,
@@ -31,11 +38,53 @@ from ssgovern.model import (
     instance_id,
 )
 
-if TYPE_CHECKING:
-    from ssgovern.client.registering.background import Pending
-    from ssgovern.client.registry import Registry
-
 _logger = logging.getLogger("ssgovern.client")
+
+
+CONNECT_S = 86_400.0
+"""The wait for a first node has no limit of its own: a day stands for one."""
+RETRY_FIRST_S = 0.1
+RETRY_MOST_S = 3.0
+
+
+class _Owner(Protocol):
+    """The calls of `Registry` that a registration delegates to."""
+
+    def _seconds(self, timeout: float | None) -> float: ...
+
+    async def deregister(
+        self, service: str, instance_id: str, *, group: str, timeout: float | None
+    ) -> bool: ...
+
+    async def release(
+        self, service: str, instance_id: str, *, group: str, timeout: float | None
+    ) -> Release: ...
+
+    async def drain(
+        self,
+        service: str,
+        instance_id: str,
+        *,
+        group: str,
+        deregister: bool,
+        grace: float,
+        timeout: float | None,
+    ) -> Release: ...
+
+    async def update(
+        self,
+        service: str,
+        instance_id: str,
+        *,
+        group: str,
+        weight: float | None,
+        status: Status | None,
+        enabled: bool | None,
+        metadata: Mapping[str, str] | None,
+        metadata_set: Mapping[str, str] | None,
+        metadata_remove: Iterable[str],
+        timeout: float | None,
+    ) -> Instance: ...
 
 
 class Registration:
@@ -50,7 +99,7 @@ class Registration:
     __slots__ = ("_pending", "_registry", "instance", "key", "revision")
 
     def __init__(
-        self, registry: Registry, key: ServiceKey, instance: Instance, revision: int
+        self, registry: _Owner, key: ServiceKey, instance: Instance, revision: int
     ) -> None:
         self._registry = registry
         self.key = key
@@ -187,6 +236,99 @@ class Registration:
             if error is None:
                 raise
             _logger.warning("%r was not deregistered: %s", self, failure)
+
+
+Register = Callable[[ServiceKey, Instance, float], Awaitable[Registration]]
+"""Registers an instance until a deadline. Raises SsGovernError."""
+
+
+class Pending:
+    """One registration that a node has yet to accept. Its task ends when one has, or refused it."""
+
+    def __init__(
+        self, session: ClientSession, register: Register, registration: Registration
+    ) -> None:
+        self._session = session
+        self._register = register
+        self._registration = registration
+        self.error: SsGovernError | None = None
+        """Why it will not be registered."""
+        self.may_be_there = False
+        """A request was sent and not refused: the instance may be registered."""
+        self._ended = asyncio.Event()
+        self._task: asyncio.Task[None] | None = None
+
+    def __repr__(self) -> str:
+        return f"<Pending {self._registration.key} {'ended' if self.has_ended else 'waits'}>"
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it was registered, refused or given up."""
+        return self._ended.is_set()
+
+    def start(self, timeout_s: float, on_ended: Callable[[], object]) -> None:
+        """Begin; each request to a node gets `timeout_s`."""
+        name = f"ssgovern registering {self._registration.key.service}"
+        self._task = asyncio.get_running_loop().create_task(self._run(timeout_s), name=name)
+        self._task.add_done_callback(self._on_ended)
+        self._task.add_done_callback(lambda _: on_ended())
+
+    async def wait(self, timeout_s: float) -> None:
+        """Wait until it is registered. Raises why it is not."""
+        try:
+            async with asyncio.timeout(timeout_s):
+                await self._ended.wait()
+        except TimeoutError:
+            why = self._session.state.reason
+            raise UnavailableError(
+                f"{self._registration.key} is not registered yet{why and f': {why}'}; it will be "
+                "as soon as a node takes it"
+            ) from None
+        if self.error is not None:
+            raise self.error
+
+    async def cancel(self) -> None:
+        """Send no more requests; an earlier one may have registered the instance."""
+        if self._task is not None and not self.has_ended:
+            self._task.cancel()
+            await self._ended.wait()
+
+    async def _run(self, timeout_s: float) -> None:
+        session, registration = self._session, self._registration
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(session.runtime.rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
+        while True:
+            was_there = self.may_be_there
+            try:
+                channel = await session.connected(loop.time() + CONNECT_S)
+                instance = registration.instance
+                if not instance.host:
+                    instance = replace(instance, host=channel.local_host)
+                registration.instance = checked(instance)
+                self.may_be_there = True
+                made = await self._register(
+                    registration.key, registration.instance, loop.time() + timeout_s
+                )
+                registration.instance, registration.revision = made.instance, made.revision
+                return
+            except SsGovernError as error:
+                if error.retry is Retry.NEVER:
+                    self.error = error
+                    self.may_be_there = was_there
+                    _logger.error("%s is not registered: %s", registration.key, error)
+                    return
+                _logger.info("%s is not registered yet: %s", registration.key, error)
+            await asyncio.sleep(backoff.next_pause_s())
+
+    def _on_ended(self, task: asyncio.Task[None]) -> None:
+        key = self._registration.key
+        if task.cancelled():
+            self.error = ClosedError(f"{key}: given up before it was registered")
+        elif (failure := task.exception()) is not None:
+            # A fault of our own. Whoever waits must not wait for ever.
+            _logger.critical("%s is not registered", key, exc_info=failure)
+            self.error = ClosedError(f"{key} is not registered: {failure!r}")
+        self._ended.set()
 
 
 def check_pairs(metadata: Mapping[str, str]) -> None:

@@ -9,20 +9,22 @@ shard's primary; one that nobody renews does, soon after.
 from __future__ import annotations
 
 import asyncio
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 
 from ssgovern import limits
-from ssgovern.client.registering.registrar import Lease, Registrar
+from ssgovern.api.gateway import Gateway
+from ssgovern.client.registering.registrar import InstanceRef, Lease, Registrar
 from ssgovern.client.registry import connect
 from ssgovern.errors import ErrorCode, SsGovernError
-from ssgovern.model import Instance, ServiceKey
+from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import EXCUSES, Stage, key_of
 from ssgovern.sim.judges.claims import Claims
 from ssgovern.sim.single.scenario import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.wire.pb import native_pb2
+from ssgovern.wire.pb import model_pb2, native_pb2
 
 _TTLS_MS = (limits.LEASE_TTL_MS_MIN, 4_000, 8_000, 12_000)
 _HELD_MAX = 4
@@ -50,21 +52,20 @@ class LeaseKeeper(RawClient):
         self.promises = stage.checker.promises
         self.held: dict[bytes, Held] = {}
         self._number = 0
-        self._registry = connect(
-            stage.addresses, client_name=plan.name, timeout=2.0, runtime=runtime
+        self._gateway = Gateway(
+            lambda: connect(stage.addresses, client_name=plan.name, runtime=runtime)
         )
-        self._leasing = Registrar(self._registry)
+        self._registrar = Registrar(self._gateway, timeout_ms=2_000)
+        self._renewer = Registrar(self._gateway, timeout_ms=1_000)
 
     async def run(self) -> None:
-        async with self._registry, TaskGroup() as tasks:
+        async with AsyncExitStack() as cleanup, TaskGroup() as tasks:
+            cleanup.push_async_callback(self._gateway.close)
             tasks.create_task(self._renew_for_ever())
             while True:
                 await asyncio.sleep(self.rng.expovariate(1.0 / self.plan.pace_s))
                 if self.stage.is_writing:
                     await self._do_something()
-
-    def _deadline(self, seconds: float = 2.0) -> float:
-        return asyncio.get_running_loop().time() + seconds
 
     async def _do_something(self) -> None:
         draw = self.rng.random()
@@ -86,16 +87,16 @@ class LeaseKeeper(RawClient):
         lease = Lease(self.runtime.random_bytes(16), rng.choice(_TTLS_MS))
         checker.may_register(key, name, lease.id)
         floor, sent = checker.floor(key), checker.world.now
-        instance = Instance(id=name, host=self.plan.name, port=80)
+        instance = model_pb2.Instance(id=name, host=self.plan.name, port=80, weight=100.0)
         self.promises.asked(lease)
         try:
-            kept = await self._leasing.register(key, instance, lease, self._deadline())
+            result = await self._registrar.register(key, instance, lease)
         except SsGovernError as error:
             self._excuse(error)
             return
         finally:
             self.promises.asked(lease)
-        checker.is_committed(key, name, kept.position.revision, floor, "registered")
+        checker.is_committed(key, name, result.revision, floor, "registered")
         self.promises.promised(lease, sent)
         renewed_s = asyncio.get_running_loop().time()
         self.held[lease.id] = Held(lease, key, name, rng.uniform(0.3, 0.7), renewed_s)
@@ -105,7 +106,7 @@ class LeaseKeeper(RawClient):
         self.promises.taken_back(held.lease)
         floor = self.checker.floor(held.key)
         try:
-            await self._leasing.deregister(held.key, held.name, held.lease, self._deadline())
+            await self._registrar.deregister(InstanceRef(held.key, held.name, held.lease))
         except SsGovernError as error:
             self._excuse(error, held)
         else:
@@ -115,7 +116,7 @@ class LeaseKeeper(RawClient):
         held = self.held[lease_id]
         change = native_pb2.InstanceChange(weight=float(self.rng.randrange(100)))
         try:
-            await self._leasing.update(held.key, held.name, change, held.lease, self._deadline())
+            await self._registrar.update(InstanceRef(held.key, held.name, held.lease), change)
         except SsGovernError as error:
             self._excuse(error, held)
 
@@ -137,13 +138,7 @@ class LeaseKeeper(RawClient):
         sent_s = asyncio.get_running_loop().time()
         for held in due:
             self.promises.asked(held.lease)
-        try:
-            outcomes = await self._leasing.renew_all(
-                [(held.key, held.lease) for held in due], self._deadline(1.0)
-            )
-        except SsGovernError as error:
-            self._excuse(error)
-            return
+        outcomes = await self._renewer.renew_all([(held.key, held.lease) for held in due])
         for held, outcome in zip(due, outcomes, strict=True):
             self.promises.asked(held.lease)
             if held.lease.id not in self.held:

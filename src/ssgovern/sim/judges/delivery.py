@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Protocol
 
 from ssgovern.client.following.subscription import PrefixSubscription, Subscription
+from ssgovern.client.operating.delivery import queried_nodes
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.client.registry import Registry
 from ssgovern.node.node import Node
@@ -39,7 +40,7 @@ def check_delivered(
     """P1: after a complete delivery, every live subscriber has all changes up to its position."""
     if not delivery.complete or checker.ledger.losses:
         return
-    queried = registry._live_nodes()
+    queried = queried_nodes(registry._session)
     by_session = {client.session_id: client for client in clients.values()}
     for node in nodes:
         if not node.listening or node._identity.node_id not in queried:

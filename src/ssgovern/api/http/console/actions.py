@@ -15,9 +15,10 @@ from ssgovern import limits
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.http.console.words import Language, say
 from ssgovern.api.http.endpoints.draining import take_out
-from ssgovern.api.http.endpoints.writes import Target, change
+from ssgovern.api.http.endpoints.writes import change
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import CHANGED, WANTED, noted
+from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
@@ -26,7 +27,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 async def on_instance(
-    gateway: Gateway, scope: Scope, language: Language, target: Target, action: str, value: str
+    gateway: Gateway, scope: Scope, language: Language, target: InstanceRef, action: str, value: str
 ) -> str:
     """Act on an instance and return what was done; note in the scope what that changed."""
     id_ = target.id
@@ -78,7 +79,7 @@ async def on_instances(
         own = {name: value for name, value in scope.items() if name not in (WANTED, CHANGED)}
         error: SsGovernError | None = None
         try:
-            await on_instance(gateway, own, "en", Target(key, id_), action, "")
+            await on_instance(gateway, own, "en", InstanceRef(key, id_), action, "")
         except RefusedError as refused:
             error = refused.error
         except SsGovernError as failed:

@@ -41,10 +41,10 @@ from ssgovern.api.http.console.picture import Picture
 from ssgovern.api.http.console.recalled import Recalled
 from ssgovern.api.http.console.site import Page, Site, html, told
 from ssgovern.api.http.console.words import LANGUAGES
-from ssgovern.api.http.endpoints.writes import Target
 from ssgovern.api.http.port.proxies import Outside
 from ssgovern.api.http.problems import RefusedError, refusal
 from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.controller.access import ACTIONS, BUILT_IN, NOBODY_YET, AccessState
 from ssgovern.errors import (
     NotFoundError,
@@ -406,7 +406,7 @@ class Console:
             self._backend.gateway,
             call.scope,
             call.look.language,
-            Target(key_of(call), names["instance"]),
+            InstanceRef(key_of(call), names["instance"]),
             names["action"],
             weight,
         )

@@ -15,21 +15,16 @@ from ssgovern.api.gateway import Gateway
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.endpoints import reads, writes
+from ssgovern.api.http.endpoints import writes
 from ssgovern.api.http.endpoints.reads import key_of
 from ssgovern.api.http.endpoints.watching import position_in
-from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import ApiRequest, asker_of
 from ssgovern.client.operating.subscribers import Delivery, Subscriber
-from ssgovern.errors import NotOwnerError, RevisionConflictError
+from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.registry.entries import is_available
-from ssgovern.wire.pb import model_pb2, native_pb2
 
 _ANSWER_S = 1.0
 """Nodes get this much time to answer, in addition to the time for subscribers."""
-_REMOVALS_MAX = 3
-"""An instance that keeps changing is left registered after this many tries to remove it."""
 
 
 async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
@@ -98,59 +93,26 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def take_out(
-    gateway: Gateway, scope: Scope, target: writes.Target, timeout_ms: int, *, deregister: bool
+    gateway: Gateway, scope: Scope, target: InstanceRef, timeout_ms: int, *, deregister: bool
 ) -> tuple[Delivery, bool]:
     """Take an instance out of service and wait until its subscribers know.
 
     Return how many know, and whether the instance was then removed: only if all of them do.
     Raises OverloadedError, before anything is changed, if too many requests wait already.
     """
+    key = target.key
+
+    async def wait(position: LogPosition) -> Delivery:
+        registry = await gateway.registry(key.namespace)
+        return await registry.await_applied(
+            key.service, position, group=key.group, timeout=timeout_ms / 1000.0 + _ANSWER_S
+        )
+
     asker = asker_of(scope)
     gateway.drains.check(asker, "requests to drain an instance wait at this node")
     gateway.drains.take(asker)
     try:
-        return await _take_out(gateway, scope, target, timeout_ms, deregister=deregister)
+        with writes.changing(gateway, scope, target) as registrar:
+            return await registrar.drain(target, wait, deregister=deregister)
     finally:
         gateway.drains.give_back(asker)
-
-
-async def _take_out(
-    gateway: Gateway, scope: Scope, target: writes.Target, timeout_ms: int, *, deregister: bool
-) -> tuple[Delivery, bool]:
-    if target.secret is None:
-        out = native_pb2.InstanceChange(out_of_service=True)
-    else:
-        # An owner sets the status: the operator's switch would also hold for the next process.
-        out = native_pb2.InstanceChange(status=model_pb2.STATUS_STOPPING)
-    changed = await writes.change(gateway, scope, target, out)
-    registry = await gateway.registry(target.key.namespace)
-    delivery = await registry.await_applied(
-        target.key.service,
-        LogPosition(changed.epoch, changed.revision),
-        group=target.key.group,
-        timeout=timeout_ms / 1000.0 + _ANSWER_S,
-    )
-    if not (deregister and delivery.complete):
-        return delivery, False
-    return delivery, await _remove(gateway, scope, target, changed.instance)
-
-
-async def _remove(
-    gateway: Gateway, scope: Scope, target: writes.Target, out: model_pb2.Instance
-) -> bool:
-    """Remove the instance that was taken out, unless another one registered under its id since."""
-    revision = out.revision
-    for _ in range(_REMOVALS_MAX):
-        wanted = target._replace(revision=revision, must_be=False)
-        try:
-            return (await writes.remove(gateway, scope, wanted)).removed
-        except NotOwnerError:
-            return False
-        except RefusedError as refused:
-            if not isinstance(refused.error, RevisionConflictError):
-                raise
-        there = await reads.find_there(gateway, target.key, target.id)
-        if there is None or there.registered_at_ms != out.registered_at_ms or is_available(there):
-            return False
-        revision = there.revision
-    return False

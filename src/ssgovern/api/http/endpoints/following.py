@@ -34,6 +34,7 @@ from ssgovern.api.http.endpoints.watching import (
 from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.api.http.sse import event_bytes, failure
 from ssgovern.api.remote_changes import RemoteChanges
+from ssgovern.client.operating.all_nodes import ask_nodes
 from ssgovern.errors import Retry, ShardUnavailableError, ShuttingDownError, SsGovernError
 from ssgovern.model import (
     LogPosition,
@@ -48,7 +49,6 @@ from ssgovern.model import (
 )
 from ssgovern.model.topics import topic_of
 from ssgovern.registry.subscriptions import within
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.changes import Changes, ServiceChange, read_changes
 from ssgovern.service.placement import ALL_SHARDS
 from ssgovern.wire.codec import key_from_wire, pattern_to_wire, reach_to_wire
@@ -183,18 +183,14 @@ class _Primaries:
         failed: SsGovernError | None = None
         by_node = await self._gateway.primaries_of(self._unread)
         # Nodes that did not answer the last time come last, so that others need not wait.
-        left = sorted(
-            by_node.items(), key=lambda each: not self._failing.keys().isdisjoint(each[1])
-        )
+        left = sorted(by_node, key=lambda node: not self._failing.keys().isdisjoint(by_node[node]))
         while left and _size_of(found) < limits.CHANGES_INSTANCES_MAX:
             some, left = left[:_NODES_AT_ONCE], left[_NODES_AT_ONCE:]
-            async with TaskGroup() as tasks:
-                asked = [
-                    tasks.create_task(self._ask(node, {shard: known[shard] for shard in shards}))
-                    for node, shards in some
-                ]
-            for (_, shards), task in zip(some, asked, strict=True):
-                answer = task.result()
+            outcomes = await ask_nodes(
+                some, lambda node: self._ask(node, {shard: known[shard] for shard in by_node[node]})
+            )
+            for node, answer in outcomes.items():
+                shards = by_node[node]
                 if not isinstance(answer, SsGovernError):
                     _add(found, answer)
                     self._failing = {each: None for each in self._failing if each not in shards}
@@ -205,10 +201,10 @@ class _Primaries:
                     self._failing.update(dict.fromkeys(shards))
         return failed
 
-    async def _ask(self, node: NodeId, known: Known) -> raw_pb2.RawChangesResponse | SsGovernError:
+    async def _ask(self, node: NodeId, known: Known) -> raw_pb2.RawChangesResponse:
         """Return what a node says, or why it says nothing."""
         if not node:
-            return ShardUnavailableError(f"nobody serves shard {next(iter(known))} at present")
+            raise ShardUnavailableError(f"nobody serves shard {next(iter(known))} at present")
         request = native_pb2.ChangesRequest(
             pattern=pattern_to_wire(self._pattern),
             known=[
@@ -217,16 +213,13 @@ class _Primaries:
             ],
             reach=reach_to_wire(self._reach),
         )
-        try:
-            return await self._gateway.ask(
-                node,
-                MessageType.CHANGES,
-                request,
-                raw_pb2.RawChangesResponse,
-                timeout_ms=limits.HTTP_CHANGES_ASK_MS,
-            )
-        except SsGovernError as error:
-            return error
+        return await self._gateway.ask(
+            node,
+            MessageType.CHANGES,
+            request,
+            raw_pb2.RawChangesResponse,
+            timeout_ms=limits.HTTP_CHANGES_ASK_MS,
+        )
 
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:

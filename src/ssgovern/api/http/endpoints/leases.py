@@ -11,24 +11,21 @@ import asyncio
 import binascii
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
-from ssgovern.api.http.endpoints.reads import find_there, is_here, key_of
+from ssgovern.api.http.endpoints.reads import is_here, key_of
 from ssgovern.api.http.problems import problem_of
 from ssgovern.api.http.request import ApiRequest
+from ssgovern.client.registering.registrar import Lease, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     SessionUnknownError,
     SsGovernError,
-    error_from_wire,
 )
-from ssgovern.model import ServiceKey, session_id_of, shard_of, valid_key
-from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.wire.codec import key_to_wire
-from ssgovern.wire.frames import MessageType
+from ssgovern.model import ServiceKey, valid_key
 from ssgovern.wire.pb import native_pb2
 
 HEADER = "lease"
@@ -63,11 +60,6 @@ def shown(headers: Mapping[str, str]) -> bytes | None:
     return None if token is None else secret_of(token)
 
 
-def lease_of(secret: bytes, ttl_ms: int = 0) -> native_pb2.Lease:
-    """Return a lease as requests to nodes carry it."""
-    return native_pb2.Lease(session_id=session_id_of(secret), session_secret=secret, ttl_ms=ttl_ms)
-
-
 def lease_body(context: ApiContext, secret: bytes, ttl_ms: int) -> bodies.Lease:
     """Return a lease as its owner gets it."""
     return bodies.Lease(
@@ -88,22 +80,18 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
     secret = shown(request.headers)
     if secret is None:
         raise InvalidArgumentError("the header Lease names the lease to renew", field=HEADER)
-    [outcome] = await _renew_all(context, [(key, secret)])
-    if isinstance(outcome, SessionUnknownError):
-        raise await _why_unknown(context, key, request.path["id"], outcome)
-    if isinstance(outcome, SsGovernError):
-        raise outcome
-    return Answer(bodies.Renewed(ttl_ms=outcome, expires_at_ms=_expires_at_ms(context, outcome)))
+    ttl_ms = await _registrar(context).renew(key, Lease(secret))
+    if not ttl_ms:
+        raise await _why_unknown(context, key, request.path["id"])
+    return Answer(bodies.Renewed(ttl_ms=ttl_ms, expires_at_ms=_expires_at_ms(context, ttl_ms)))
 
 
-async def _why_unknown(
-    context: ApiContext, key: ServiceKey, instance_id: str, unknown: SessionUnknownError
-) -> SsGovernError:
+async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -> SsGovernError:
     """Return why a lease is gone. If another owner has the instance, this one must not take it
     back, but has to register again if both serve the same address."""
-    there = await find_there(context.backend.gateway, key, instance_id)
+    there = await Registrar(context.backend.gateway).find(key, instance_id)
     if there is None or there.unhealthy:
-        return unknown
+        return _unknown()
     return SessionUnknownError(
         f"{instance_id} has another owner, at {there.host}:{there.port}: register again if you "
         "serve that address, too; if not, it replaced you",
@@ -119,11 +107,11 @@ async def renew_many(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.RenewalsAsk), "the operation says what is asked"
     wanted = [
-        (valid_key(each.namespace, each.group, each.service), secret_of(each.lease))
+        (valid_key(each.namespace, each.group, each.service), Lease(secret_of(each.lease)))
         for each in body.leases
     ]
-    outcomes = await _renew_all(context, wanted)
-    return Answer(bodies.Renewals(results=[_result(outcome) for outcome in outcomes]))
+    outcomes = await _registrar(context).renew_all(wanted)
+    return Answer(bodies.Renewals(results=[_result(outcome or _unknown()) for outcome in outcomes]))
 
 
 def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
@@ -132,80 +120,18 @@ def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
     return bodies.RenewalResult(renewed=True, ttl_ms=outcome, problem=None)
 
 
-async def _renew_all(
-    context: ApiContext, wanted: Sequence[tuple[ServiceKey, bytes]]
-) -> list[int | SsGovernError]:
-    """Renew leases at their shards; return each one's time to live, or its error."""
-    by_shard: dict[int, list[int]] = {}
-    for number, (key, _) in enumerate(wanted):
-        by_shard.setdefault(shard_of(*key), []).append(number)
-    outcomes: list[int | SsGovernError] = [_unknown() for _ in wanted]
-    elsewhere: list[tuple[list[tuple[ServiceKey, bytes]], list[int]]] = []
-    # Outside the task group, which would wrap an error of this node in an exception group.
-    for numbers in by_shard.values():
-        part = [wanted[number] for number in numbers]
-        if is_here(context, part[0][0], fresh=True):
-            _fill(outcomes, numbers, _renew_here(context, part))
-        else:
-            elsewhere.append((part, numbers))
-    async with TaskGroup() as tasks:
-        for part, numbers in elsewhere:
-            tasks.create_task(_renew_there(context, part, outcomes, numbers))
-    return outcomes
+def _registrar(context: ApiContext) -> Registrar:
+    """Return a registrar that renews without a round trip where this node is the primary."""
 
+    def renew_locally(
+        key: ServiceKey, request: native_pb2.RenewRequest
+    ) -> native_pb2.RenewResponse | None:
+        if not is_here(context, key, fresh=True):
+            return None
+        now_ms = asyncio.get_running_loop().time() * 1000.0
+        return context.backend.registry.leases.renew(request, now_ms)
 
-def _renew_here(
-    context: ApiContext, part: Sequence[tuple[ServiceKey, bytes]]
-) -> native_pb2.RenewResponse:
-    now_ms = asyncio.get_running_loop().time() * 1000.0
-    return context.backend.registry.leases.renew(_request(part), now_ms)
-
-
-async def _renew_there(
-    context: ApiContext,
-    part: Sequence[tuple[ServiceKey, bytes]],
-    outcomes: list[int | SsGovernError],
-    numbers: Sequence[int],
-) -> None:
-    try:
-        response = await context.backend.gateway.call(
-            MessageType.RENEW,
-            _request(part),
-            native_pb2.RenewResponse,
-            repeatable=True,
-            key=part[0][0],
-        )
-    except SsGovernError as error:
-        for number in numbers:
-            outcomes[number] = error
-    else:
-        _fill(outcomes, numbers, response)
-
-
-def _request(part: Sequence[tuple[ServiceKey, bytes]]) -> native_pb2.RenewRequest:
-    return native_pb2.RenewRequest(
-        renewals=[
-            native_pb2.Renewal(
-                service=key_to_wire(key),
-                session_id=session_id_of(secret),
-                session_secret=secret,
-            )
-            for key, secret in part
-        ]
-    )
-
-
-def _fill(
-    outcomes: list[int | SsGovernError],
-    numbers: Sequence[int],
-    response: native_pb2.RenewResponse,
-) -> None:
-    for number, result in zip(numbers, response.results, strict=True):
-        if result.HasField("error"):
-            error = result.error
-            outcomes[number] = error_from_wire(error.code, error.retry, error.message, error.fields)
-        elif result.known:
-            outcomes[number] = result.ttl_ms
+    return Registrar(context.backend.gateway, renew_locally=renew_locally)
 
 
 def _unknown() -> SsGovernError:

@@ -21,15 +21,14 @@ from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import ApiRequest
 from ssgovern.api.native.namespaces import page_of_namespaces
+from ssgovern.client.operating.all_nodes import ask_primaries, split_errors
+from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import (
-    DeadlineExceededError,
     InvalidArgumentError,
-    Retry,
     ShardUnavailableError,
     SsGovernError,
 )
 from ssgovern.model import SHARDS, NodeId, ShardId, check_prefix
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.placement import ALL_SHARDS, Placement, mask_of, mask_to_wire
 from ssgovern.wire.codec import reach_to_wire
 from ssgovern.wire.frames import MessageType
@@ -203,68 +202,39 @@ class Primaries(Generic[P]):
 
         `of_shards` words the request for a mask of shards.
         """
-        left = [ShardId(shard) for shard in range(SHARDS)]
-        pages: list[P] = []
-        while left:
-            by_node = await self._gateway.primaries_of(left)
-            outcomes = await self._ask(by_node, of_shards)
-            left = []
-            last: SsGovernError | None = None
-            for node, outcome in outcomes.items():
-                if not isinstance(outcome, SsGovernError):
-                    pages.append(outcome)
-                elif outcome.retry is Retry.NEVER or isinstance(outcome, DeadlineExceededError):
-                    raise outcome
-                else:
-                    last = outcome
-                    left += by_node[node]
-            if last is not None:
-                if asyncio.get_running_loop().time() + _PAUSE_S >= self._deadline_s:
-                    raise last
-                await asyncio.sleep(_PAUSE_S)
-        return pages
+        loop = asyncio.get_running_loop()
 
-    async def _ask(
-        self, by_node: dict[NodeId, list[ShardId]], of_shards: Callable[[bytes], Message]
-    ) -> dict[NodeId, P | SsGovernError]:
-        async def ask_one(node: NodeId, shards: list[ShardId]) -> P | SsGovernError:
+        async def ask(node: NodeId, shards: list[ShardId]) -> P:
             if not node:
-                return ShardUnavailableError(f"nobody serves shard {shards[0]} at present")
-            wanted = of_shards(mask_to_wire(mask_of(shards)))
-            left_ms = (self._deadline_s - asyncio.get_running_loop().time()) * 1000.0
-            try:
-                return await self._gateway.ask(
-                    node, self._type, wanted, self._answer, timeout_ms=max(1, int(left_ms))
-                )
-            except SsGovernError as error:
-                return error
+                raise ShardUnavailableError(f"nobody serves shard {shards[0]} at present")
+            request = of_shards(mask_to_wire(mask_of(shards)))
+            left_ms = max(1, int((self._deadline_s - loop.time()) * 1000.0))
+            return await self._gateway.ask(
+                node, self._type, request, self._answer, timeout_ms=left_ms
+            )
 
-        async with TaskGroup() as tasks:
-            asked = {
-                node: tasks.create_task(ask_one(node, shards)) for node, shards in by_node.items()
-            }
-        return {node: task.result() for node, task in asked.items()}
+        async def pause(_error: SsGovernError) -> bool:
+            if loop.time() + _PAUSE_S >= self._deadline_s:
+                return False
+            await asyncio.sleep(_PAUSE_S)
+            return True
+
+        shards = [ShardId(shard) for shard in range(SHARDS)]
+        return await ask_primaries(shards, self._gateway.primaries_of, ask, pause)
 
 
 def _merged(
     pages: list[native_pb2.ListServicesResponse], size: int
 ) -> native_pb2.ListServicesResponse:
     """Return the first so many of all pages, no further than the shortest of them was looked."""
-    ends = [_place_of(page.next_page_token) for page in pages if page.next_page_token]
-    end = min(ends) if ends else None
-    found = [
-        each
-        for page in pages
-        for each in page.services
-        if end is None or (each.service.group, each.service.service) <= end
-    ]
-    found.sort(key=lambda each: (each.service.group, each.service.service))
-    merged = native_pb2.ListServicesResponse(services=found[:size])
-    if len(found) > size:
-        merged.next_page_token = _token_after(found[size - 1])
-    elif end is not None:
-        merged.next_page_token = _ALL_JOINT.join(end)
-    return merged
+    found, end = merge_pages(
+        (each for page in pages for each in page.services),
+        (_place_of(page.next_page_token) for page in pages if page.next_page_token),
+        lambda each: (each.service.group, each.service.service),
+        size,
+    )
+    token = "" if end is None else _ALL_JOINT.join(end)
+    return native_pb2.ListServicesResponse(services=found, next_page_token=token)
 
 
 # --- patterns -----------------------------------------------------------------------------
@@ -343,22 +313,18 @@ async def _of_all_nodes(
     outcomes = await context.backend.gateway.ask_all(
         MessageType.NAMESPACES, request, native_pb2.NamespacesResponse
     )
-    names: dict[str, None] = {}
-    more = False
-    failed: dict[int, SsGovernError] = {}
-    for node, outcome in outcomes.items():
-        if isinstance(outcome, SsGovernError):
-            failed[node] = outcome
-        else:
-            more = more or outcome.more
-            names.update(dict.fromkeys(outcome.namespaces))
-    if len(failed) == len(outcomes):
+    pages, failed = split_errors(outcomes)
+    if not pages:
         raise next(iter(failed.values()), ShardUnavailableError("no node is known to live"))
     if failed:
         for row in context.backend.cluster_status(shards=True).shards:
-            asked = [node for node in row.in_sync if node in outcomes]
+            asked = [NodeId(node) for node in row.in_sync if node in outcomes]
             if asked and all(node in failed for node in asked):
                 raise failed[asked[0]]
-    found = sorted(names)
-    size = request.page_size
-    return found[:size], more or len(found) > size
+    names, end = merge_pages(
+        dict.fromkeys(name for page in pages.values() for name in page.namespaces),
+        (page.namespaces[-1] for page in pages.values() if page.more),
+        lambda name: name,
+        request.page_size,
+    )
+    return names, end is not None

@@ -17,6 +17,7 @@ from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import ApiRequest
+from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -271,17 +272,7 @@ async def find_instance(
         service = context.backend.registry.state_of(key).services.get(key)
         entry = None if service is None else service.instances.get(instance_id)
         return None if entry is None else model_pb2.Instance.FromString(entry.encoded)
-    return await find_there(context.backend.gateway, key, instance_id)
-
-
-async def find_there(
-    gateway: Gateway, key: ServiceKey, instance_id: str
-) -> model_pb2.Instance | None:
-    """Return an instance of a service as its primary has it; None: there is none."""
-    found = await _asked_of_primary(gateway, key)
-    name = instance_id.encode()
-    likely = (model_pb2.Instance.FromString(each) for each in found.instances if name in each)
-    return next((each for each in likely if each.id == instance_id), None)
+    return await Registrar(context.backend.gateway).find(key, instance_id)
 
 
 def no_such_instance(key: ServiceKey, instance_id: str) -> NotFoundError:

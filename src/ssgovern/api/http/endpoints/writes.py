@@ -7,7 +7,8 @@ nobody else; repeating a request that was answered changes nothing more.
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from starlette.types import Scope
 
@@ -24,17 +25,15 @@ from ssgovern.api.http.endpoints.reads import (
 )
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import ApiRequest, note_changed, wanted_revision, wants_absent
+from ssgovern.client.registering.registrar import InstanceRef, Lease, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     RevisionConflictError,
-    error_from_wire,
 )
-from ssgovern.model import ServiceKey, check_instance_id, instance_id
+from ssgovern.model import check_instance_id, instance_id
 from ssgovern.registry.entries import undecided
 from ssgovern.service.events import changes_between
-from ssgovern.wire.codec import key_to_wire
-from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 # --- registering --------------------------------------------------------------------------
@@ -55,49 +54,32 @@ async def register_new(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def _register(
-    context: ApiContext, asked: ApiRequest, body: parameters.InstanceAsk, name: str
+    context: ApiContext, request: ApiRequest, body: parameters.InstanceAsk, name: str
 ) -> Answer:
-    key = key_of(asked)
+    key = key_of(request)
     check_instance_id(name)
-    condition = _condition(asked)
-    secret = leases.shown(asked.headers) or leases.new_secret(context)
-    if not body.ephemeral and leases.HEADER in asked.headers:
+    condition = _condition(request)
+    secret = leases.shown(request.headers) or leases.new_secret(context)
+    if not body.ephemeral and leases.HEADER in request.headers:
         raise InvalidArgumentError(
             "an instance that is not ephemeral has no lease", field=leases.HEADER
         )
-    request = native_pb2.RegisterRequest(tell_before=True)
-    request.lease.CopyFrom(
-        leases.lease_of(secret, body.ttl_ms) if body.ephemeral else native_pb2.Lease()
+    instance = model_pb2.Instance(
+        id=name,
+        host=body.host,
+        port=body.port,
+        weight=body.weight,
+        status=model_pb2.Status.Name(STATUS_NAMES.index(body.status)),
+        zone=body.zone,
+        version=body.version,
+        metadata=body.metadata,
+        persistent=not body.ephemeral,
     )
-    request.registrations.add(
-        service=key_to_wire(key),
-        instance=model_pb2.Instance(
-            id=name,
-            host=body.host,
-            port=body.port,
-            weight=body.weight,
-            status=model_pb2.Status.Name(STATUS_NAMES.index(body.status)),
-            zone=body.zone,
-            version=body.version,
-            metadata=body.metadata,
-            persistent=not body.ephemeral,
-        ),
-        condition=condition,
-    )
-    response = await context.backend.gateway.call(
-        MessageType.REGISTER,
-        request,
-        native_pb2.RegisterResponse,
-        # Sent twice, a condition would be checked against the result of the first attempt.
-        repeatable=condition is None,
-        key=key,
-    )
-    [result] = response.results
-    if result.HasField("error"):
-        refusal = error_from_wire(
-            result.error.code, result.error.retry, result.error.message, result.error.fields
-        )
-        raise RefusedError(refusal, 412) if isinstance(refusal, RevisionConflictError) else refusal
+    lease = Lease(secret, body.ttl_ms) if body.ephemeral else None
+    try:
+        result = await Registrar(context.backend.gateway).register(key, instance, lease, condition)
+    except RevisionConflictError as error:
+        raise RefusedError(error, 412) from None
     revision = result.instance_revision or result.revision
     registered = bodies.Registered(
         id=name,
@@ -107,12 +89,11 @@ async def _register(
     )
     if not result.HasField("before"):
         return Answer(registered, str(revision), status=201)
-    [registration] = request.registrations
-    registration.instance.lease_ms = body.ttl_ms if body.ephemeral else 0
+    instance.lease_ms = body.ttl_ms if body.ephemeral else 0
     if not result.instance_revision:
         # A registration does not change what operators decided, so that is no part of the changes.
         before = undecided(result.before)
-        note_changed(asked.scope, changes_between(before, registration.instance))
+        note_changed(request.scope, changes_between(before, instance))
     return Answer(registered, str(revision))
 
 
@@ -177,62 +158,42 @@ def _change_of(body: parameters.PatchAsk) -> native_pb2.InstanceChange:
     return wanted
 
 
-class Target(NamedTuple):
-    """An instance to change, with the owner and the condition of the request."""
-
-    key: ServiceKey
-    id: str
-    secret: bytes | None = None
-    """The secret of its lease, if its owner sends the request; None: an operator does."""
-    revision: int = 0
-    """The revision that it has to have; 0: any."""
-    must_be: bool = False
-    """If there is no such instance, that is an error."""
-
-
-def target_of(request: ApiRequest) -> Target:
+def target_of(request: ApiRequest) -> InstanceRef:
     """Return the instance that a request names."""
     name = request.path["id"]
     check_instance_id(name)
-    return Target(
-        key_of(request),
+    key, secret = key_of(request), leases.shown(request.headers)
+    return InstanceRef(
+        key,
         name,
-        leases.shown(request.headers),
+        None if secret is None else Lease(secret),
         wanted_revision(request.headers),
         "if-match" in request.headers,
     )
 
 
-async def change(
-    gateway: Gateway, scope: Scope, target: Target, wanted: native_pb2.InstanceChange
-) -> native_pb2.UpdateResponse:
-    """Change an instance, and note the changed fields for the audit."""
-    request = native_pb2.UpdateRequest(
-        service=key_to_wire(target.key),
-        instance_id=target.id,
-        any_owner=target.secret is None,
-        if_revision=target.revision,
-        change=wanted,
-        lease=None if target.secret is None else leases.lease_of(target.secret),
-        tell_before=True,
-    )
+@contextmanager
+def changing(gateway: Gateway, scope: Scope, target: InstanceRef) -> Iterator[Registrar]:
+    """Yield a registrar that records changes for the audit; map failed conditions to 412."""
     try:
-        answer = await gateway.call(
-            MessageType.UPDATE,
-            request,
-            native_pb2.UpdateResponse,
-            # Sent twice, a condition would be checked against the result of the first attempt.
-            repeatable=not target.must_be,
-            key=target.key,
+        yield Registrar(
+            gateway,
+            on_changed=lambda before, after: note_changed(scope, changes_between(before, after)),
         )
     except RevisionConflictError as error:
         raise RefusedError(error, 412) from None
     except NotFoundError as error:
-        if target.must_be:
+        if target.must_exist:
             raise RefusedError(error, 412) from None
         raise
-    note_changed(scope, changes_between(answer.before, answer.instance))
-    return answer
+
+
+async def change(
+    gateway: Gateway, scope: Scope, target: InstanceRef, wanted: native_pb2.InstanceChange
+) -> native_pb2.UpdateResponse:
+    """Change an instance, and note the changed fields for the audit."""
+    with changing(gateway, scope, target) as registrar:
+        return await registrar.update(target, wanted)
 
 
 # --- deregistering ------------------------------------------------------------------------
@@ -240,34 +201,11 @@ async def change(
 
 async def deregister(context: ApiContext, request: ApiRequest) -> Answer:
     """Remove an instance. If there is none, that is an error only with If-Match."""
-    answer = await remove(context.backend.gateway, request.scope, target_of(request))
+    target = target_of(request)
+    with changing(context.backend.gateway, request.scope, target) as registrar:
+        answer = await registrar.deregister(target)
+        if target.must_exist and not answer.removed:
+            raise no_such_instance(target.key, target.id)
     return Answer(
         bodies.Deregistered(removed=answer.removed, epoch=answer.epoch, revision=answer.revision)
     )
-
-
-async def remove(gateway: Gateway, scope: Scope, target: Target) -> native_pb2.DeregisterResponse:
-    """Remove an instance, and note it for the audit."""
-    request = native_pb2.DeregisterRequest(
-        service=key_to_wire(target.key),
-        instance_id=target.id,
-        any_owner=target.secret is None,
-        if_revision=target.revision,
-        lease=None if target.secret is None else leases.lease_of(target.secret),
-        tell_before=True,
-    )
-    try:
-        answer = await gateway.call(
-            MessageType.DEREGISTER,
-            request,
-            native_pb2.DeregisterResponse,
-            repeatable=not target.must_be,
-            key=target.key,
-        )
-    except RevisionConflictError as error:
-        raise RefusedError(error, 412) from None
-    if answer.removed:
-        note_changed(scope, changes_between(answer.before, None))
-    elif target.must_be:
-        raise RefusedError(no_such_instance(target.key, target.id), 412)
-    return answer

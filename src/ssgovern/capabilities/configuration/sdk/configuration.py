@@ -28,9 +28,10 @@ from ssgovern.capabilities.configuration.sdk.values import (
     ConfigVersion,
 )
 from ssgovern.client import arguments
-from ssgovern.client.capability import CapabilityClient, Client
+from ssgovern.client.base import RegistryBase
+from ssgovern.client.capability import CapabilityClient
+from ssgovern.client.operating.delivery import OnDelivery
 from ssgovern.client.operating.subscribers import Delivery, ServiceSubscribers
-from ssgovern.client.registering.draining import OnDelivery
 from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDeniedError
 from ssgovern.model import DEFAULT_GROUP, LogPosition, Pattern, ServiceKey, check_name, check_prefix
 from ssgovern.wire.codec import key_from_wire, key_to_wire
@@ -408,13 +409,13 @@ class Configuration(Approving, ReleaseCalls):
         return version_from_wire(response.version)
 
 
-class Configuring:
+class Configuring(RegistryBase):
     """The part of `Registry` that knows the configuration."""
 
     @property
     def configuration(self) -> Configuration:
         """Publishes, reads and lists items of the configuration."""
-        return Configuration(CapabilityClient(_CAPABILITY, cast("Client", self)))
+        return Configuration(CapabilityClient(_CAPABILITY, self))
 
     @overload
     async def config(
@@ -462,7 +463,7 @@ class Configuring:
         `labels` and `key` are matched against the audience of a trial. `key` identifies the program
         across restarts and defaults to the host name.
         """
-        client = CapabilityClient(_CAPABILITY, cast("Client", self))
+        client = CapabilityClient(_CAPABILITY, self)
         source = self._source(client, group, labels, key, timeout)
         topic = client.topic(client.key(name, group))
         config = Config(source, topic, model, cast("Any", default))
@@ -486,7 +487,7 @@ class Configuring:
         """
         if isinstance(names, str):
             raise InvalidArgumentError("names: a list of items is needed", field="names")
-        client = CapabilityClient(_CAPABILITY, cast("Client", self))
+        client = CapabilityClient(_CAPABILITY, self)
         source = self._source(client, group, labels, key, timeout)
         topics = [client.topic(client.key(name, group)) for name in names]
         layers = ConfigLayers(source, topics, model)
@@ -533,7 +534,7 @@ class Configuring:
         """
         check_prefix("prefix", arguments.text("prefix", prefix))
         check_name("group", arguments.text("group", group))
-        client = CapabilityClient(_CAPABILITY, cast("Client", self))
+        client = CapabilityClient(_CAPABILITY, self)
         source = self._source(client, group, labels, key, timeout)
         pattern = Pattern(*client.topic(ServiceKey(client.namespace, group, prefix)))
         found = ConfigPrefix(source, pattern, model)

@@ -1,0 +1,193 @@
+"""Lists the subscribers of a topic, and waits until all of them have applied a change.
+
+Each node reports only on its own subscribers, so all live nodes are queried. Invariants: no call
+outlives its deadline; a delivery is complete only if every live node confirmed it within
+`CONFIRM_S`, so that no subscriber can have moved between two nodes unnoticed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from ssgovern import limits
+from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.operating.all_nodes import ask_nodes, known_live_nodes, split_errors
+from ssgovern.client.operating.subscribers import (
+    Delivery,
+    ServiceSubscribers,
+    Subscriber,
+    merged,
+    subscriber_from_wire,
+)
+from ssgovern.errors import (
+    DeadlineExceededError,
+    ErrorCode,
+    Retry,
+    SsGovernError,
+    UnavailableError,
+)
+from ssgovern.model import (
+    ORIGIN,
+    LogPosition,
+    NodeId,
+    ServiceKey,
+    ShardId,
+)
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import applied_pb2
+
+OnDelivery = Callable[[Delivery], None]
+
+CONFIRM_S = 1.0
+"""All nodes have to say yes within so long. No longer than a node remembers who left it, which
+is the grace of closed connections."""
+ROUND_S = 0.8
+"""How long nodes are let wait before they say how far it is."""
+ANSWER_S = 2.0
+"""Beyond that a node is given so long to answer."""
+MARGIN_S = 0.3
+"""Nodes are asked to answer so long before the caller's time is up."""
+PAUSE_S = 0.1
+
+
+def queried_nodes(session: ClientSession) -> list[NodeId]:
+    """Return the nodes whose subscribers count: all live ones, or the only one."""
+    if session.map.is_single:
+        return [session.primary_of_shard(ShardId(0))]
+    return known_live_nodes(session)
+
+
+async def subscribers_of(
+    session: ClientSession, key: ServiceKey, deadline: float
+) -> ServiceSubscribers:
+    """Return the subscribers of a topic on all nodes. Raises if no node responds."""
+    rows: list[Subscriber] = []
+    latest = [ORIGIN]
+
+    async def read_pages(node: NodeId) -> None:
+        request = applied_pb2.SubscribersRequest(service=key_to_wire(key))
+        while True:
+            until = min(deadline, asyncio.get_running_loop().time() + ANSWER_S)
+            page = await session.ask(
+                node, MessageType.SUBSCRIBERS, request, applied_pb2.SubscribersResponse, until
+            )
+            rows.extend(subscriber_from_wire(row, node) for row in page.subscribers)
+            latest.append(LogPosition(page.epoch, page.revision))
+            if not page.next_after:
+                return
+            request.after = page.next_after
+
+    await session.connected(deadline)
+    answered, failed = split_errors(await ask_nodes(queried_nodes(session), read_pages))
+    for error in failed.values():
+        _raise_if_refused(error)
+    if not answered:
+        raise next(iter(failed.values()), UnavailableError("no node is known to be live"))
+    position = max(latest)
+    return ServiceSubscribers(
+        key, None if position == ORIGIN else position, merged(rows), tuple(sorted(failed))
+    )
+
+
+@dataclass(slots=True)
+class _Answers:
+    """What all nodes said."""
+
+    said: dict[NodeId, applied_pb2.AwaitAppliedResponse] = field(default_factory=dict)
+    failed: dict[NodeId, SsGovernError] = field(default_factory=dict)
+
+
+async def wait_for_delivery(
+    session: ClientSession,
+    key: ServiceKey,
+    position: LogPosition,
+    deadline: float,
+    on_progress: OnDelivery | None,
+) -> Delivery:
+    """Wait until every live subscriber has applied a position, or until the deadline."""
+    loop = asyncio.get_running_loop()
+    while True:
+        began_s = loop.time()
+        wait_s = min(ROUND_S, deadline - began_s - MARGIN_S)
+        try:
+            answers, nodes = await _poll(session, key, position, max(0.0, wait_s), deadline)
+        except SsGovernError as error:
+            # What was to be waited for is done; that nobody can be asked is no failure of it.
+            _raise_if_refused(error)
+            answers, nodes = _Answers(), []
+        ended_s = loop.time()
+        delivery = _delivery(key, position, answers, nodes != queried_nodes(session))
+        if delivery.complete and ended_s - began_s <= CONFIRM_S:
+            return delivery
+        if on_progress is not None:
+            on_progress(delivery)
+        older = answers.failed and all(map(_is_older, answers.failed.values()))
+        only_older = older and all(each.applied for each in answers.said.values())
+        if only_older or ended_s + PAUSE_S + MARGIN_S >= deadline:
+            return delivery
+        if answers.failed or not answers.said:
+            await asyncio.sleep(PAUSE_S)
+
+
+async def _poll(
+    session: ClientSession, key: ServiceKey, position: LogPosition, wait_s: float, deadline: float
+) -> tuple[_Answers, list[NodeId]]:
+    """Run one round; return the responses and the nodes that were queried."""
+    request = applied_pb2.AwaitAppliedRequest(
+        service=key_to_wire(key),
+        epoch=position.epoch,
+        revision=position.revision,
+        timeout_ms=min(int(wait_s * 1000.0), limits.AWAIT_APPLIED_MS_MAX),
+    )
+    until = min(deadline, asyncio.get_running_loop().time() + wait_s + ANSWER_S)
+    await session.connected(deadline)
+    nodes = queried_nodes(session)
+    kind, answer = MessageType.AWAIT_APPLIED, applied_pb2.AwaitAppliedResponse
+    outcomes = await ask_nodes(nodes, lambda node: session.ask(node, kind, request, answer, until))
+    responses, failed = split_errors(outcomes)
+    for error in failed.values():
+        _raise_if_refused(error)
+    return _Answers(responses, failed), nodes
+
+
+def _delivery(
+    key: ServiceKey, position: LogPosition, answers: _Answers, nodes_changed: bool
+) -> Delivery:
+    said = answers.said
+    lacking = [subscriber_from_wire(row, node) for node in said for row in said[node].lacking]
+    silent = [subscriber_from_wire(row, node) for node in said for row in said[node].silent]
+    named = {each.session_id for each in lacking}
+    return Delivery(
+        key,
+        position,
+        complete=bool(said)
+        and not (answers.failed or nodes_changed)
+        and all(each.applied for each in said.values()),
+        subscribers=sum(each.subscribers_total for each in said.values()),
+        lacking=merged(lacking),
+        # One that is on two nodes is counted once, as far as it is named.
+        lacking_total=sum(each.lacking_total for each in said.values())
+        - (len(lacking) - len(named)),
+        silent=merged(silent),
+        silent_total=sum(each.silent_total for each in said.values()),
+        unanswered=tuple(
+            sorted({*answers.failed, *(node for node in said if said[node].node_lacks)})
+        ),
+    )
+
+
+def _is_older(error: SsGovernError) -> bool:
+    return error.code is ErrorCode.UNSUPPORTED_TYPE
+
+
+def _raise_if_refused(error: SsGovernError) -> None:
+    """Raise what is the same at every node, and at any time."""
+    if (
+        error.retry is Retry.NEVER
+        and not _is_older(error)
+        and not isinstance(error, DeadlineExceededError)
+    ):
+        raise error

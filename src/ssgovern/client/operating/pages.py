@@ -1,0 +1,25 @@
+"""Merges the pages that several nodes return for one listing request. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TypeVar
+
+T = TypeVar("T")
+K = TypeVar("K", str, bytes, tuple[str, str])
+
+
+def merge_pages(
+    rows: Iterable[T], ends: Iterable[K], key: Callable[[T], K], size: int
+) -> tuple[list[T], K | None]:
+    """Return up to `size` rows in key order, and the key to resume after; None: the last page.
+
+    `rows` come from pages that start at the same key. `ends` holds the last key scanned by each
+    node that has more. The merged page stops at the lowest of them, because that node's later
+    rows are still missing.
+    """
+    end = min(ends, default=None)
+    page = sorted((row for row in rows if end is None or key(row) <= end), key=key)
+    if len(page) > size:
+        return page[:size], key(page[size - 1])
+    return page, end
