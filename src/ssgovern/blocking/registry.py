@@ -12,11 +12,10 @@ from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
 from typing import Self
 
-from ssgovern.blocking.observing import EventFeed
 from ssgovern.blocking.registration import Registration
-from ssgovern.blocking.subscription import PrefixSubscription, Subscription
+from ssgovern.blocking.subscription import EventFeed, PrefixSubscription, Subscription
 from ssgovern.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
-from ssgovern.blocking.waiting import makes, waits, waits_for
+from ssgovern.blocking.wrappers import makes, waits, waits_for
 from ssgovern.capabilities.configuration.sdk.blocking import Configuring
 from ssgovern.client import registry as client
 from ssgovern.client.connecting.tls import TlsOption

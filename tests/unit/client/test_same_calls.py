@@ -9,7 +9,7 @@ import pytest
 
 import ssgovern
 import ssgovern.blocking
-from ssgovern.blocking.observing import EventFeed
+from ssgovern.blocking.subscription import EventFeed
 from ssgovern.capabilities.configuration.sdk.blocking import (
     Config,
     ConfigLayers,

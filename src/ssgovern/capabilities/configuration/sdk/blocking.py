@@ -2,61 +2,36 @@
 
 from __future__ import annotations
 
-import contextlib
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, TypeVar, overload
 
-from ssgovern.blocking.subscription import within
 from ssgovern.blocking.thread import LoopThread
-from ssgovern.blocking.waiting import waits
+from ssgovern.blocking.wrappers import Attribute, Wrapper, closes, reads, runs, waits
 from ssgovern.capabilities.configuration.sdk.config import Config as AsyncConfig
 from ssgovern.capabilities.configuration.sdk.config import OnChange
 from ssgovern.capabilities.configuration.sdk.configuration import (
     Configuration as AsyncConfiguration,
 )
 from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers as AsyncConfigLayers
-from ssgovern.capabilities.configuration.sdk.layers import Origin
 from ssgovern.capabilities.configuration.sdk.prefix import ConfigChange
 from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix as AsyncConfigPrefix
 from ssgovern.capabilities.configuration.sdk.values import (
     ConfigVersion,
 )
 from ssgovern.client import registry as client
-from ssgovern.errors import ClosedError
 from ssgovern.model import DEFAULT_GROUP
 
 T = TypeVar("T")
 
 
-class Config(Generic[T]):
+class Config(Wrapper[AsyncConfig[T]]):
     """See `ssgovern.Config`."""
 
-    def __init__(self, thread: LoopThread, inner: AsyncConfig[T]) -> None:
-        self._thread = thread
-        self._inner = inner
-
-    def __repr__(self) -> str:
-        return repr(self._inner)
-
-    @property
-    def name(self) -> str:
-        """Name of the item."""
-        return self._inner.name
-
-    @property
-    def fault(self) -> str:
-        """Why the newest version is not used; empty: it is."""
-        return self._inner.fault
-
-    @property
-    def value(self) -> T:
-        """What the item says, as one object that does not change: another takes its place."""
-        return self._inner.value
-
-    @property
-    def version(self) -> ConfigVersion | None:
-        """The version that `value` is of; None: it is the default."""
-        return self._inner.version
+    name: Attribute[str] = reads(AsyncConfig, "name")
+    fault: Attribute[str] = reads(AsyncConfig, "fault")
+    value: Attribute[T] = reads(AsyncConfig, "value")
+    version: Attribute[ConfigVersion | None] = reads(AsyncConfig, "version")
 
     def on_change(self, listener: OnChange[T]) -> None:
         """Call a function with the old and the new value, in the client's thread."""
@@ -64,37 +39,17 @@ class Config(Generic[T]):
 
     def changed(self, timeout: float | None = None) -> T:
         """Wait for the next new value, and return it. Raises TimeoutError."""
-        return self._thread.call(within(timeout, self._inner.changed))
+        return self._wait(self._inner.changed, timeout)
 
-    def close(self) -> None:
-        """Follow the item no more. The last value stays."""
-        with contextlib.suppress(ClosedError):
-            self._thread.look(self._inner.close)
+    close = closes(runs(AsyncConfig[Any].close))
 
 
-class ConfigLayers(Generic[T]):
+class ConfigLayers(Wrapper[AsyncConfigLayers[T]]):
     """See `ssgovern.ConfigLayers`."""
 
-    def __init__(self, thread: LoopThread, inner: AsyncConfigLayers[T]) -> None:
-        self._thread = thread
-        self._inner = inner
-
-    def __repr__(self) -> str:
-        return repr(self._inner)
-
-    @property
-    def fault(self) -> str:
-        """Why the newest versions are not used; empty: they are."""
-        return self._inner.fault
-
-    @property
-    def value(self) -> T:
-        """What the items say together, as one object that does not change."""
-        return self._inner.value
-
-    def explain(self, path: str) -> Origin:
-        """Return which item a value comes from, `pool.size` for example. Raises NotFoundError."""
-        return self._thread.look(lambda: self._inner.explain(path))
+    fault: Attribute[str] = reads(AsyncConfigLayers, "fault")
+    value: Attribute[T] = reads(AsyncConfigLayers, "value")
+    explain = runs(AsyncConfigLayers[Any].explain)
 
     def on_change(self, listener: OnChange[T]) -> None:
         """Call a function with the old and the new value, in the client's thread."""
@@ -102,72 +57,33 @@ class ConfigLayers(Generic[T]):
 
     def changed(self, timeout: float | None = None) -> T:
         """Wait for the next new value, and return it. Raises TimeoutError."""
-        return self._thread.call(within(timeout, self._inner.changed))
+        return self._wait(self._inner.changed, timeout)
 
-    def close(self) -> None:
-        """Follow the items no more. The last value stays."""
-        with contextlib.suppress(ClosedError):
-            self._thread.look(self._inner.close)
+    close = closes(runs(AsyncConfigLayers[Any].close))
 
 
-class ConfigPrefix(Generic[T]):
+class ConfigPrefix(Wrapper[AsyncConfigPrefix[T]]):
     """See `ssgovern.ConfigPrefix`."""
 
-    def __init__(self, thread: LoopThread, inner: AsyncConfigPrefix[T]) -> None:
-        self._thread = thread
-        self._inner = inner
-
-    def __repr__(self) -> str:
-        return repr(self._inner)
-
-    @property
-    def prefix(self) -> str:
-        """With what the names of the items start."""
-        return self._inner.prefix
-
-    @property
-    def values(self) -> Mapping[str, T]:
-        """What the items say, in the order of their names."""
-        return self._inner.values
-
-    @property
-    def versions(self) -> Mapping[str, ConfigVersion]:
-        """The versions that `values` are of."""
-        return self._inner.versions
-
-    @property
-    def faults(self) -> Mapping[str, str]:
-        """Why the newest versions of some items are not used."""
-        return self._inner.faults
-
-    @property
-    def fault(self) -> str:
-        """Why the newest versions cannot be had; empty: they can."""
-        return self._inner.fault
+    prefix: Attribute[str] = reads(AsyncConfigPrefix, "prefix")
+    values: Attribute[Mapping[str, T]] = reads(AsyncConfigPrefix, "values")
+    versions: Attribute[Mapping[str, ConfigVersion]] = reads(AsyncConfigPrefix, "versions")
+    faults: Attribute[Mapping[str, str]] = reads(AsyncConfigPrefix, "faults")
+    fault: Attribute[str] = reads(AsyncConfigPrefix, "fault")
 
     def on_change(self, listener: Callable[[ConfigChange[T]], object]) -> None:
-        """Call a function with what was added, changed and removed, in the client's thread."""
+        """Call a function with the added, changed and removed items, in the client's thread."""
         self._thread.look(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> Mapping[str, T]:
         """Wait for the next new values, and return all. Raises TimeoutError."""
-        return self._thread.call(within(timeout, self._inner.changed))
+        return self._wait(self._inner.changed, timeout)
 
-    def close(self) -> None:
-        """Follow the items no more. The last values stay."""
-        with contextlib.suppress(ClosedError):
-            self._thread.look(self._inner.close)
+    close = closes(runs(AsyncConfigPrefix[Any].close))
 
 
-class Configuration:
+class Configuration(Wrapper[AsyncConfiguration]):
     """See `ssgovern.Configuration`."""
-
-    def __init__(self, thread: LoopThread, inner: client.Registry) -> None:
-        self._thread = thread
-        self._inner = inner.configuration
-
-    def _opened(self) -> tuple[LoopThread, AsyncConfiguration]:
-        return self._thread, self._inner
 
     publish = waits(AsyncConfiguration.publish)
     check = waits(AsyncConfiguration.check)
@@ -192,15 +108,18 @@ class Configuration:
     wait_applied = waits(AsyncConfiguration.wait_applied)
 
 
-class Configuring:
-    """The part of the blocking `Registry` that knows the configuration."""
+class Configuring(ABC):
+    """The configuration calls of the blocking `Registry`."""
 
-    _opened: Callable[[], tuple[LoopThread, client.Registry]]
+    @abstractmethod
+    def _opened(self) -> tuple[LoopThread, client.Registry]:
+        """Return the client's thread and the asynchronous client. Raises ClosedError."""
 
     @property
     def configuration(self) -> Configuration:
         """Publishes, reads and lists items of the configuration."""
-        return Configuration(*self._opened())
+        thread, inner = self._opened()
+        return Configuration(thread, inner.configuration)
 
     @overload
     def config(
@@ -239,7 +158,7 @@ class Configuring:
         key: str = "",
         timeout: float | None = None,
     ) -> Config[Any]:
-        """Return the value of an item, which follows what is published from now on."""
+        """Return the value of an item, kept up to date as new versions are published."""
         thread, inner = self._opened()
         config: AsyncConfig[Any] = thread.call(
             inner.config(
@@ -258,7 +177,7 @@ class Configuring:
         key: str = "",
         timeout: float | None = None,
     ) -> ConfigLayers[T]:
-        """Return several items as one value: later ones over earlier ones."""
+        """Return several items merged into one value; later items override earlier ones."""
         thread, inner = self._opened()
         layers = inner.config_layers(
             names, model, group=group, labels=labels, key=key, timeout=timeout
