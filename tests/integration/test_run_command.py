@@ -206,7 +206,7 @@ def test_a_program_ends_while_the_registry_is_away(tmp_path: Path) -> None:
     wait_until(lambda: "takes calls" in run.said(), run.said)
     node.kill()
     assert run.ended(signal.SIGTERM) == 128 + signal.SIGTERM
-    assert "the registry is away" in run.said()
+    assert "the registry is unreachable" in run.said()
 
 
 def test_a_program_is_stopped_as_usual_when_nobody_reads_the_log(node: NodeProcess) -> None:

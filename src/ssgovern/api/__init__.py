@@ -1,1 +1,1 @@
-"""How the outside speaks to a node."""
+"""A node's external interfaces: the native protocol and HTTP."""

@@ -1,10 +1,8 @@
-"""The way from a node to its whole cluster: a client of the registry inside the node.
+"""An SDK client inside a node, through which the node reaches its whole cluster.
 
-It talks to this node's own native port and, as every client, to the others where the shard map
-says so: it follows failovers and repeats what may be repeated, within each request's time.
-Knows no HTTP and no document. Invariants: it is opened by the first who needs it and not
-before; everything it does has a deadline; what several nodes are asked is answered for each of
-them, one that fails included.
+It connects to the node's own native port and then follows the shard map like any client, with
+failover and safe retries. Independent of HTTP. Invariants: it opens on first use; every request has
+a deadline; a request to several nodes returns a response or an error for each.
 """
 
 from __future__ import annotations
@@ -34,19 +32,18 @@ M = TypeVar("M", bound=Message)
 class Gateway:
     """A node's client of its own cluster. Used from the node's loop only.
 
-    `connect` makes the client, which is not opened yet; it raises UnavailableError as long as
-    the node cannot be reached, because it does not listen yet.
+    `connect` creates the unopened client. It raises UnavailableError until the node listens.
     """
 
     def __init__(self, connect: Callable[[], Registry]) -> None:
         self._connect = connect
         self._registry: Registry | None = None
         self._listener: Registry | None = None
-        """A second client, for who wants to hear of changes: it keeps no lists."""
+        """A second client for change notifications, which keeps positions but no lists."""
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
-        """Who has it wait for subscribers: at the nodes all of them are one client."""
+        """Drains in progress per caller. Limited here, because nodes see only this one client."""
 
     def __repr__(self) -> str:
         return f"<Gateway {self._registry!r}>"
@@ -54,12 +51,12 @@ class Gateway:
     # --- the client ------------------------------------------------------------------------
 
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> Registry:
-        """Return the client, of a namespace if one is named. Neither opened nor closed by callers.
+        """Return the client, optionally for another namespace. Do not open or close it.
 
-        With a reach it is told of no events of other services.
+        `reach` limits the events that it returns to those services.
 
-        Raises UnavailableError before the node listens, ShuttingDownError after it stopped,
-        InvalidArgumentError for what is no namespace.
+        Raises UnavailableError before the node listens, ShuttingDownError after it stopped, and
+        InvalidArgumentError for an invalid namespace.
         """
         if namespace:
             check_name("namespace", namespace)
@@ -69,12 +66,12 @@ class Gateway:
         return registry._scoped(namespace or registry.namespace, reach)
 
     async def session(self) -> ClientSession:
-        """Return the client's session, for requests worded by the caller."""
-        # The command line and this are parts of the same program: no public face for it.
+        """Return the client's session, for sending raw requests."""
+        # The session is internal to the package and has no public accessor.
         return (await self.registry())._session
 
     async def news(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
-        """Follow where something changes: a service, or those of a pattern. As `registry`."""
+        """Subscribe to change notifications for a service or pattern. Raises like `registry`."""
         async with self._opening:
             self._check_open()
             if self._listener is None:
@@ -117,7 +114,7 @@ class Gateway:
         key: ServiceKey | None = None,
         timeout_ms: int = limits.HTTP_FORWARD_MS,
     ) -> M:
-        """Ask the primary of a service's shard, or without one any node.
+        """Send a request to the primary of the key's shard, or to any node if there is no key.
 
         Raises the node's error, UnavailableError or DeadlineExceededError.
         """
@@ -134,7 +131,7 @@ class Gateway:
         *,
         timeout_ms: int = limits.HTTP_FORWARD_MS,
     ) -> M:
-        """Ask one node, once. Raises its error, or UnavailableError."""
+        """Send a request to one node. Raises its error, or UnavailableError."""
         session = await self.session()
         deadline = _deadline(timeout_ms)
         await session.connected(deadline)
@@ -148,25 +145,25 @@ class Gateway:
         *,
         timeout_ms: int = limits.HTTP_FORWARD_MS,
     ) -> dict[NodeId, M | SsGovernError]:
-        """Ask every live node; return what each said, or why it did not, by its id in order."""
+        """Send a request to every live node; return each response or error, by node id."""
         return await all_nodes.ask_nodes(
             await self.live_nodes(),
             lambda node: self.ask(node, type_, request, answer, timeout_ms=timeout_ms),
         )
 
     async def audit(self, who: str, after: str, limit: int) -> AuditPage:
-        """Return a page of what all nodes wrote down, or of what somebody did."""
+        """Return a page of the audit entries of all nodes, optionally of one principal only."""
         session = await self.session()
         deadline = _deadline(limits.HTTP_FORWARD_MS)
         return await audit_page(session, who=who, after=after, limit=limit, deadline=deadline)
 
     async def primaries_of(self, shards: Iterable[ShardId]) -> dict[NodeId, list[ShardId]]:
-        """Return which node is primary of which of these shards; 0: nobody at present."""
+        """Group shards by primary. Shards without a primary are listed under node 0."""
         session = await self.session()
         return await all_nodes.primaries_of(session, shards, _deadline(limits.HTTP_FORWARD_MS))
 
     async def live_nodes(self) -> list[NodeId]:
-        """Return the ids of the nodes that the shard map calls live, ascending."""
+        """Return the ids of the live nodes in the shard map, ascending."""
         session = await self.session()
         return await all_nodes.live_nodes(session, _deadline(limits.HTTP_FORWARD_MS))
 

@@ -1,9 +1,8 @@
-"""What is new in services that other nodes hold: of which shards, and not what.
+"""Reports which shards on other nodes have changed, without the changes themselves.
 
-Hears it from a client of the node that keeps positions and no lists
-(`client.following.view.PositionView`):
-whoever follows all of a large group takes no more memory than its names. Knows no requests.
-Invariant: what changed since `take` was asked last is in the next answer, however late that is.
+The node's client tracks only positions (`client.following.view.PositionView`), so following a large
+group costs memory only for its names. Invariant: `take` returns every shard that changed since the
+previous call, however long ago that was.
 """
 
 from __future__ import annotations
@@ -19,17 +18,17 @@ from ssgovern.model import Reach, ShardId, shard_of
 
 
 class Source(Protocol):
-    """Who tells changes: in practice `client.following.watches.Watches`."""
+    """A source of watches; implemented by `client.following.watches.Watches`."""
 
     def open(self, target: Target, reader: Reader) -> Watch:
-        """Return the watch of a target, with one more reader."""
+        """Add a reader to the watch of a target, and return the watch."""
 
     def release(self, watch: Watch, reader: Reader) -> None:
-        """Take a reader away."""
+        """Remove a reader."""
 
 
 class RemoteChanges:
-    """One who follows a service, or a pattern within a reach. `close` it."""
+    """Change notifications for a service, or for a pattern within a reach. Must be closed."""
 
     def __init__(self, source: Source, target: Target, reach: Reach | None = None) -> None:
         self._source = source
@@ -40,32 +39,32 @@ class RemoteChanges:
 
     @property
     def is_current(self) -> bool:
-        """Whether nodes tell of all shards at present."""
+        """Whether every shard currently has an up-to-date feed."""
         return self._watch.is_current
 
     @property
     def has_any(self) -> bool:
-        """Whether there is something to take, or will never be."""
+        """Whether `take` would return a shard or raise."""
         return bool(self._shards) or self._watch.error is not None
 
     def on_change(self, change: Change) -> None:
-        """Take note of where something changed."""
+        """Record the shard of a change."""
         if self._reach is None or self._reach.matches(change.key):
             self._shards[shard_of(*change.key)] = None
             self._wakeup.set()
 
     def on_ended(self) -> None:
-        """Hear that there will be no more."""
+        """Wake the waiter, because the watch has ended."""
         self._wakeup.set()
 
     async def woken(self, seconds: float) -> None:
-        """Wait until there is something to take, for a time at most."""
+        """Wait for a change notification, at most `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self._wakeup.wait()
 
     def take(self) -> dict[ShardId, None]:
-        """Return the shards in which something changed. Raises why no more is told."""
+        """Return and clear the changed shards. Raises if the watch has ended."""
         error = self._watch.error
         if isinstance(error, ClosedError):
             raise ShuttingDownError("this node is stopping: ask another")
@@ -76,5 +75,5 @@ class RemoteChanges:
         return found
 
     def close(self) -> None:
-        """Follow no longer."""
+        """Unsubscribe."""
         self._source.release(self._watch, self)

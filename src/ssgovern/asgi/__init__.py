@@ -1,4 +1,4 @@
-"""Programs that speak ASGI, registered while their server takes calls.
+"""Keeps an ASGI application registered while its server accepts requests.
 
 app = ssgovern.asgi.govern(app, service="payments", port=8000)
 """

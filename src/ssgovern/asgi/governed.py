@@ -1,9 +1,9 @@
-"""Wraps an ASGI application: it is registered from when its server listens until that has to stop.
+"""Wraps an ASGI application: registers it once its server listens, and drains it on shutdown.
 
-By the protocol `lifespan` a server says that it starts and that it has stopped; `listening` and
-`stopping` find out the rest. Calls pass through unchanged. Invariants: nothing uses the network or
-handles a signal before the server has started the application in its own process; if the registry
-is away, neither the start nor the end is delayed.
+The `lifespan` protocol reports only startup and completed shutdown; `listening` and `stopping`
+detect the steps between. Requests pass through unchanged. Invariants: no network or signal handling
+starts before the server has started the application in its worker process; a registry outage does
+not block startup or shutdown.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _logger = logging.getLogger("ssgovern.asgi")
 _LOOK_S = 0.02
 _LOOK_LATER_S = 0.5
 _PATIENCE_S = 10.0
-"""A server that does not listen at the port after this time never will."""
+"""Warn if the server is still not listening on the port after this long."""
 
 
 class Connecting(TypedDict, total=False):
@@ -65,17 +65,17 @@ def govern(
 ) -> Governed:
     """Return the application, registered as an instance of `service` while its server takes calls.
 
-    For uvicorn, hypercorn and gunicorn, with any number of workers. `port` is where callers
-    connect; `listen` is the port or the Unix socket's path at which the server itself listens, if
-    that is another, behind a proxy or in a container. When the server is asked to stop, it goes
-    on until every subscriber knows, `drain_timeout` seconds at most, and `grace` seconds more for
-    calls that are on their way; asked again, it stops at once. All else is as in `ssgovern.connect`
-    and `Registry.register`.
+    Works with uvicorn, hypercorn and gunicorn, with any number of workers. `port` is where callers
+    connect. `listen` is the server's own port or Unix socket path, if that differs, as behind a
+    proxy or in a container. After a stop signal, the server keeps serving until every subscriber
+    knows (at most `drain_timeout` seconds), plus `grace` seconds for requests in flight. A second
+    signal stops it immediately. Other arguments are as in `ssgovern.connect` and
+    `Registry.register`.
 
-    A server that is told not to speak `lifespan` does not start it: nothing is registered then.
+    If `lifespan` is disabled in the server, nothing is registered.
     """
     if unknown := sorted(set(options) - Options.__optional_keys__):
-        # Raised here, because later it would be a line in the log of a server that runs.
+        # Fail now: later this would only be a log line of a running server.
         raise TypeError(f"govern() got an unexpected keyword argument {unknown[0]!r}")
     return Governed(app, service, port, listen, drain_timeout, grace, options)
 
@@ -111,7 +111,7 @@ class Governed:
         return getattr(self._app, name)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Serve a call, or the application's life."""
+        """Handle a request, or the lifespan protocol."""
         if scope["type"] == "lifespan":
             await self._live(scope, receive, send)
         else:
@@ -150,8 +150,8 @@ class Governed:
             except Exception as error:
                 if answered:
                     raise
-                # By the specification it does not speak lifespan, which is no failure.
-                _logger.info("the application does not speak lifespan: %r", error)
+                # Per the ASGI specification, this only means that lifespan is unsupported.
+                _logger.info("the application does not support lifespan: %r", error)
             if not answered:
                 if not heard:
                     await hear()
@@ -176,7 +176,7 @@ class Governed:
 
 
 class _Stay:
-    """One life of the application under a server."""
+    """One run of the application, from startup to shutdown."""
 
     def __init__(
         self, presence: Presence, listen: int | str | None, drain_s: float, grace_s: float
@@ -185,7 +185,7 @@ class _Stay:
         if listen is None:
             self._listen: int | str = presence.port
         else:
-            # From the environment a port is text.
+            # A port from the environment is a string.
             self._listen = int(listen) if str(listen).isdecimal() else listen
         self._drain_s = drain_s
         self._grace_s = grace_s
@@ -196,12 +196,12 @@ class _Stay:
         self._task: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
-        """Begin: the server is about to listen."""
+        """Start the registration task; the server is about to listen."""
         self._stopping.hold()
         self._task = asyncio.create_task(self._run(), name="ssgovern asgi")
 
     async def end(self) -> None:
-        """End: the server does not listen any more. May be called again."""
+        """Stop the registration task after the server has stopped listening. Idempotent."""
         task, self._task = self._task, None
         if task is not None:
             await cancelled(task)
@@ -218,19 +218,20 @@ class _Stay:
                 await self._asked_to_stop.wait()
                 await presence.drain(timeout=self._drain_s, grace=self._grace_s)
                 if presence.registration is None:
-                    # Another worker behind the port may be registered: its callers come here, too.
+                    # Another worker on this port may be registered, and its callers reach this
+                    # worker too.
                     await asyncio.sleep(self._grace_s)
                 self._stopping.let_go()
                 # It is out of traffic, and stays registered until the server has finished.
                 await asyncio.get_running_loop().create_future()
         except Exception:
-            # A fault of our own must not take the application with it.
-            _logger.exception("%r is not looked after any more", self._presence)
+            # A bug in the SDK must not crash the application.
+            _logger.exception("the registration task of %r failed", self._presence)
         finally:
             self._stopping.let_go()
 
     async def _listening(self) -> str:
-        """Return the address at which the server listens; empty: it has to stop before it does."""
+        """Wait until the server listens and return its address; empty if it is stopped first."""
         loop = asyncio.get_running_loop()
         speak_s = loop.time() + _PATIENCE_S
         pause_s = _LOOK_S
@@ -239,8 +240,8 @@ class _Stay:
                 return address
             if pause_s == _LOOK_S and loop.time() >= speak_s:
                 _logger.warning(
-                    "%r is not registered: process %d does not listen at %s. Give `govern` the"
-                    " server's port; if callers use another one, the server's as `listen`",
+                    "%r is not registered: process %d does not listen at %s. Pass the server's "
+                    "port to `govern` as `port`, or as `listen` if callers use a different one",
                     self._presence,
                     os.getpid(),
                     self._listen,

@@ -1,10 +1,10 @@
 """Delays the signal that stops a server until the program has been drained.
 
-uvicorn, hypercorn and gunicorn's workers close their sockets before they tell the program that they
-stop. They stop because of a signal, or, hypercorn's workers, because of an event: both are held
-here. Each server handles its signals as usual, because its handlers are back before it gets one.
+uvicorn, hypercorn and gunicorn's workers close their sockets before they notify the application.
+They stop on a signal (hypercorn's workers on an event), so both are intercepted here. The server's
+handlers are restored before the signal is raised again.
 
-Invariants: nothing is held after `let_go`; signals that do not end a server are not touched.
+Invariants: nothing is intercepted after `let_go`; other signals are never affected.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ again: signals within this time count as one."""
 
 
 class Stopping:
-    """Holds the first signal to stop and calls `on_wish`. A second one, unless it is an echo of the
-    first, ends that: the server gets the signal at once.
+    """Intercepts the first stop signal and calls `on_wish`.
+
+    A second signal, more than `echo_s` later, is passed to the server immediately.
     """
 
     def __init__(self, on_wish: Callable[[], None], echo_s: float = ECHO_S) -> None:
@@ -46,7 +47,7 @@ class Stopping:
         return f"<Stopping holds {held}>"
 
     def hold(self) -> None:
-        """Begin. The server has installed its own handlers by now."""
+        """Start intercepting. The server must have installed its handlers already."""
         if self._event is not None:
             # The worker's loop calls it ten times a second.
             self._event.is_set = self._is_event_due
@@ -82,7 +83,7 @@ class Stopping:
         self._ours = None
         present_fd = signal.set_wakeup_fd(self._loops_fd, warn_on_full_buffer=False)
         if present_fd != writer.fileno():
-            # The loop has made itself another since.
+            # The loop has installed a new wakeup descriptor in the meantime.
             signal.set_wakeup_fd(present_fd, warn_on_full_buffer=False)
         self._loop.remove_reader(reader)
         reader.close()
@@ -92,7 +93,7 @@ class Stopping:
 
     def _on_bytes(self) -> None:
         """Pass on to the loop the numbers of signals that are not held."""
-        assert self._ours is not None, "the reader is removed with it"
+        assert self._ours is not None, "the reader is removed when the sockets close"
         numbers = self._ours[0].recv(4096)
         others = bytes(number for number in numbers if number not in self._handlers)
         if others and self._loops_fd != -1:
@@ -111,7 +112,7 @@ class Stopping:
             self.let_go()
 
     def _is_event_due(self) -> bool:
-        assert self._event is not None, "it is looked at only while it is held"
+        assert self._event is not None, "called only while the event is intercepted"
         if type(self._event).is_set(self._event) and self._wished_s is None:
             self._on_wished(None)
         return False
@@ -119,7 +120,7 @@ class Stopping:
 
 def _hypercorn_event() -> Any:
     """Return the event by which hypercorn's parent process stops this worker, if it has one."""
-    # A process that others started has this module; for all others it would be a slow import.
+    # A multiprocessing worker has already imported this module; avoid the slow import elsewhere.
     processes = sys.modules.get("multiprocessing.process")
     arguments = getattr(processes and processes.current_process(), "_kwargs", {})
     return arguments.get("shutdown_event")

@@ -46,6 +46,6 @@ class Registration(Wrapper[AsyncRegistration]):
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        # In a process forked from its own there is nothing to end.
+        # A forked child must not deregister its parent's instance.
         with contextlib.suppress(ClosedError):
             self._thread.call(self._inner.__aexit__(kind, error, traceback))

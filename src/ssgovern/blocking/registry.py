@@ -1,6 +1,6 @@
 """The client for callers without an event loop: `ssgovern.Registry`, waiting for each result.
 
-Leaving the program closes what is still open, so that ephemeral instances go at once.
+Open clients are closed at exit, so that their ephemeral instances are removed immediately.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ class Registry(Configuring):
     def __repr__(self) -> str:
         return f"<blocking {self._inner!r}>" if self._inner else "<blocking Registry not open>"
 
-    # --- its life --------------------------------------------------------------------------
+    # --- lifecycle -------------------------------------------------------------------------
 
     def open(self) -> None:
         """Start to connect; `with` calls it."""
         if self._thread is not None:
-            raise ClosedError("a client is opened once; connect again")
-        # Known before it opens: callbacks may come, and may call, while it does.
+            raise ClosedError("a client can be opened only once; connect again")
+        # Set before opening, because callbacks may use the client during `open`.
         self._thread = thread = LoopThread()
         try:
             self._inner = thread.look(self._make)
@@ -54,7 +54,7 @@ class Registry(Configuring):
         atexit.register(self.close)
 
     def close(self) -> None:
-        """End the session and the thread. In a process forked from its own: nothing."""
+        """End the session and the thread. Does nothing in a forked child."""
         thread, inner = self._thread, self._inner
         if thread is None or inner is None or not thread.is_alive:
             atexit.unregister(self.close)
@@ -62,7 +62,7 @@ class Registry(Configuring):
         thread.check_caller()
         atexit.unregister(self.close)
         try:
-            # Another thread may be doing the same, and be through with it first.
+            # Another thread may be closing too, and finish first.
             with contextlib.suppress(ClosedError):
                 thread.call(inner.close(), CLOSE_TIMEOUT_S)
         finally:
@@ -87,7 +87,7 @@ class Registry(Configuring):
 
     @property
     def connection(self) -> ConnectionState:
-        """Whether there is a node to talk to, and since when it is so."""
+        """Whether a node is connected, and since when."""
         return self._opened()[1].connection
 
     wait_connected = waits(client.Registry.wait_connected)
@@ -121,14 +121,14 @@ class Registry(Configuring):
     subscribe = makes(Subscription, client.Registry.subscribe)
     subscribe_prefix = makes(PrefixSubscription, client.Registry.subscribe_prefix)
 
-    # --- how far changes have got; `on_progress` is called in the client's own thread -------
+    # --- draining; `on_progress` is called in the client's own thread ----------------------
 
     subscribers = waits(client.Registry.subscribers)
     await_applied = waits(client.Registry.await_applied)
     release = waits(client.Registry.release)
     drain = waits(client.Registry.drain)
 
-    # --- looking on ------------------------------------------------------------------------
+    # --- sessions and events ---------------------------------------------------------------
 
     sessions = waits(client.Registry.sessions)
     events = waits(client.Registry.events)

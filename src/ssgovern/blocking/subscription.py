@@ -1,4 +1,4 @@
-"""Following services without an event loop: changes come by iteration, waiting for each.
+"""Blocking subscriptions and event feeds: iteration waits for each change or event.
 
 The list of a subscription that was closed stays readable.
 """
@@ -21,13 +21,13 @@ S = TypeVar("S", AsyncSubscription, AsyncPrefixSubscription)
 
 
 class _Following(StreamWrapper[S]):
-    """What subscriptions to one service and to many have in common."""
+    """Base class of service and prefix subscriptions."""
 
     is_current: Attribute[bool] = reads(AsyncSubscription, "is_current", on_loop=True)
     stale_since: Attribute[datetime | None] = reads(AsyncSubscription, "stale_since", on_loop=True)
 
     def next_change(self, timeout: float | None = None) -> Change | None:
-        """Wait for the next change; None: closed. Raises TimeoutError; nothing is lost then."""
+        """Wait for the next change; None: closed. Raises TimeoutError without losing a change."""
         return self._next(self._inner.next_change, timeout)
 
     def __iter__(self) -> Iterator[Change]:

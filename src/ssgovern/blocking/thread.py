@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 CLOSE_TIMEOUT_S = 10.0
 _TURNS_TO_END = 1000
-"""Turns of the loop that cancelled tasks get to end in."""
+"""Loop iterations that cancelled tasks get to finish."""
 
 
 class LoopThread:
@@ -27,8 +27,8 @@ class LoopThread:
 
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
-        # Our own, to look up names: ending the loop's takes a thread, which a program that is
-        # leaving does not always get.
+        # A dedicated executor for DNS lookups: shutting down the loop's default one needs a new
+        # thread, which may not start at interpreter exit.
         self._names = concurrent.futures.ThreadPoolExecutor(thread_name_prefix="ssgovern names")
         self._loop.set_default_executor(self._names)
         self._process = os.getpid()
@@ -42,7 +42,7 @@ class LoopThread:
         return self._thread.is_alive()
 
     def check_caller(self) -> None:
-        """Raise if the caller would wait for ever: for itself, or for a thread it has not."""
+        """Raise if a call would hang: from the loop's own thread, or in a forked child."""
         if threading.current_thread() is self._thread:
             raise RuntimeError("a blocking call from within a callback would wait for itself")
         if os.getpid() != self._process:
@@ -53,7 +53,7 @@ class LoopThread:
     def call(self, coroutine: Coroutine[Any, Any, T], timeout: float | None = None) -> T:
         """Run a coroutine on the loop and return its result; TimeoutError cancels it."""
         try:
-            # Before the gate: when the process forked, another thread may have held it.
+            # Check before locking: another thread may have held the lock at a fork.
             self.check_caller()
         except BaseException:
             coroutine.close()
@@ -68,13 +68,13 @@ class LoopThread:
         except concurrent.futures.CancelledError:
             raise ClosedError("the client was closed") from None
         finally:
-            # Interrupted or out of time: nobody waits for it any more.
+            # Stops the coroutine if the wait was interrupted or timed out.
             future.cancel()
 
     def look(self, function: Callable[[], T]) -> T:
-        """Run a function on the loop, where nothing changes meanwhile, and return its result.
+        """Run a function on the loop, safe from concurrent changes, and return its result.
 
-        After the end there is no loop, and nothing changes any more either.
+        After `end` the state no longer changes, so the function runs in the calling thread.
         """
 
         async def looked() -> T:
@@ -84,16 +84,16 @@ class LoopThread:
             try:
                 return self.call(looked())
             except ClosedError:
-                # Ended by another thread meanwhile, or what `function` itself has to say.
+                # Either another thread ended the loop, or `function` itself raised this.
                 if not self._ending:
                     raise
         self._thread.join(CLOSE_TIMEOUT_S)
         return function()
 
     def end(self) -> None:
-        """Cancel what is left, stop the loop and wait for the thread."""
+        """Cancel the remaining tasks, stop the loop and join the thread."""
         with self._gate:
-            # What was handed over before is on the loop and will be cancelled there.
+            # Calls submitted earlier are already on the loop, which cancels them.
             if not self._ending:
                 self._ending = True
                 self._loop.call_soon_threadsafe(self._loop.stop)

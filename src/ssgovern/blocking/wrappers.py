@@ -31,7 +31,7 @@ class Blocking(Protocol[I_co]):
     """An object of the blocking SDK."""
 
     def _opened(self) -> tuple[LoopThread, I_co]:
-        """Return the thread, and what is inside. Raises ClosedError before it is there."""
+        """Return the thread and the wrapped object. Raises ClosedError if not open yet."""
 
 
 class Wrapper(Generic[I]):
@@ -139,7 +139,7 @@ def closes(method: Callable[[S], None]) -> Callable[[S], None]:
 def waits(
     method: Callable[Concatenate[I, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Blocking[I], P], T]:
-    """Return a method that waits for the result of a coroutine."""
+    """Wrap a coroutine method: block until it returns."""
 
     @functools.wraps(method)
     def call(self: Blocking[I], /, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -154,7 +154,7 @@ def waits_for(
     kind: Callable[[LoopThread, T], S],
     method: Callable[Concatenate[I, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Blocking[I], P], S]:
-    """Return a method that waits, and whose result is of the blocking SDK, too."""
+    """Like `waits`, and wrap the result in the blocking class `kind`."""
 
     @functools.wraps(method)
     def call(self: Blocking[I], /, *args: P.args, **kwargs: P.kwargs) -> S:
@@ -167,7 +167,7 @@ def waits_for(
 def makes(
     kind: Callable[[LoopThread, Callable[[], T]], S], method: Callable[Concatenate[I, P], T]
 ) -> Callable[Concatenate[Blocking[I], P], S]:
-    """Return a method for one that makes something to be opened: `with` is its `async with`."""
+    """Wrap a method that returns an async context manager; the result is used with `with`."""
 
     @functools.wraps(method)
     def call(self: Blocking[I], /, *args: P.args, **kwargs: P.kwargs) -> S:

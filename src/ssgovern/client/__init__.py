@@ -1,1 +1,1 @@
-"""The SDK: everything a program needs to register, discover and be told. `ssgovern` exports it."""
+"""The SDK: registration, discovery and subscriptions. Exported by `ssgovern`."""

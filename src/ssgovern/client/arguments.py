@@ -1,8 +1,8 @@
-"""Converts callers' arguments to their types, or refuses them in words that name the argument.
+"""Converts callers' arguments to their types, or raises an error that names the argument.
 
-Pure. Callers have no type checker, and values come from the environment and from YAML: a number
-may be written as text. Text is never made of something else: `2.10` would become `2.1`. What a
-value may be beyond its type is checked where it is used.
+Pure. Callers may have no type checker and often read values from the environment or YAML, so a
+number may be given as a string. Nothing is converted to a string: `2.10` would become `2.1`. Ranges
+and formats are checked where a value is used.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ E = TypeVar("E", bound=Enum)
 
 
 def text(name: str, value: object) -> str:
-    """Return a text as it is."""
+    """Return a string unchanged; reject any other type."""
     if isinstance(value, str):
         return value
     raise _refusal(name, value, f"write it as text: {name}={_as_text(value)!r}")
 
 
 def whole(name: str, value: object) -> int:
-    """Return a whole number, which may be written as text."""
+    """Return an integer, which may be given as a string."""
     if type(value) is int:
         return value
     try:
@@ -43,7 +43,7 @@ def whole(name: str, value: object) -> int:
 
 
 def unsigned(name: str, value: object, bits: int = 64) -> int:
-    """Return a number of something, or the id of a node, which may be written as text."""
+    """Return an unsigned integer, such as a count or a node id; it may be given as a string."""
     found = whole(name, value)
     if not 0 <= found < 1 << bits:
         raise _refusal(name, value, f"allowed are 0 to {(1 << bits) - 1}")
@@ -71,23 +71,23 @@ def seconds(name: str, value: object) -> float:
 
 
 def pairs(name: str, value: object) -> dict[str, str]:
-    """Return pairs of text; None: none."""
+    """Return a dict of strings; None becomes an empty dict."""
     if value is None:
         return {}
     if not isinstance(value, Mapping):
-        raise _refusal(name, value, "it has to be a dict of texts")
+        raise _refusal(name, value, "it has to be a dict of strings")
     for key, each in value.items():
         if not isinstance(key, str):
-            raise _refusal(name, key, "its keys have to be texts")
+            raise _refusal(name, key, "its keys have to be strings")
         if not isinstance(each, str):
             raise _refusal(f"{name}[{key!r}]", each, f"write it as text: {_as_text(each)!r}")
     return dict(value)
 
 
 def texts(name: str, value: object) -> list[str]:
-    """Return several texts; one text alone is refused, as it would be read letter by letter."""
+    """Return a list of strings. A bare string is rejected: it would be split into characters."""
     if isinstance(value, str | bytes) or not isinstance(value, Iterable):
-        raise _refusal(name, value, "it has to be a list of texts")
+        raise _refusal(name, value, "it has to be a list of strings")
     return [text(f"{name}[{index}]", each) for index, each in enumerate(value)]
 
 
@@ -116,7 +116,7 @@ def instances(name: str, value: object) -> list[tuple[str, Instance]]:
 
 
 def typed(instance: Instance) -> Instance:
-    """Return an instance whose fields are of the types that they are said to be."""
+    """Return the instance with every field converted to its declared type."""
     if (
         type(instance.port) is int
         and type(instance.weight) is float
@@ -148,7 +148,7 @@ def path(name: str, value: object) -> str:
 
 
 def function(name: str, value: Callable[..., object] | None) -> None:
-    """Raise unless this can be called, or is None."""
+    """Raise unless the value is callable or None."""
     if value is not None and not callable(value):
         raise _refusal(name, value, "it has to be a function")
 

@@ -1,6 +1,6 @@
-"""What a capability's part of the SDK asks by: the client's session, watches and deadlines.
+"""Gives a capability's SDK code access to the client's session, watches and deadlines.
 
-Words requests and topics, and knows no capability. Made by `Registry.capability`.
+Builds requests and topic keys for any capability. Created by `Registry.capability`.
 """
 
 from __future__ import annotations
@@ -42,41 +42,41 @@ class CapabilityClient:
 
     @property
     def namespace(self) -> str:
-        """What is asked for is in this one."""
+        """The namespace of all requests."""
         return self._client.namespace
 
     @property
     def client_name(self) -> str:
-        """What the program calls itself."""
+        """The name that the program reports to nodes."""
         return self._client._client_name
 
     @property
     def zone(self) -> str:
-        """Where the program runs."""
+        """The zone in which the program runs."""
         return self._client._zone
 
     @property
     def watches(self) -> Watches:
-        """Tells what is followed, by `topic`s."""
+        """The client's watches, keyed by `topic`."""
         self._client._session.check_started()
         return self._client._watches
 
     def key(self, name: str, group: str = DEFAULT_GROUP) -> ServiceKey:
-        """Return what something is known by. Raises InvalidArgumentError for what is no name."""
+        """Return the full key of a name. Raises InvalidArgumentError for an invalid name."""
         check_name("name", arguments.text("name", name))
         check_name("group", arguments.text("group", group))
         return ServiceKey(self.namespace, group, name)
 
     def topic(self, key: ServiceKey) -> ServiceKey:
-        """Return by what it is followed."""
+        """Return the topic key under which a key is routed and subscribed to."""
         return topic_of(self.name, key)
 
     def seconds(self, timeout: float | None) -> float:
-        """Return how long a request may take; None: as long as any."""
+        """Return a timeout in seconds; None selects the client's default."""
         return self._client._seconds(timeout)
 
     def tries(self, deadline: float) -> Tries:
-        """Return the pauses of something that takes several requests, and may be tried again."""
+        """Return the retry schedule for an operation that spans several requests."""
         return self._client._session.tries(deadline)
 
     # --- requests --------------------------------------------------------------------------
@@ -91,10 +91,10 @@ class CapabilityClient:
         repeatable: bool = False,
         timeout: float | None = None,
     ) -> M:
-        """Ask the primary of the shard of `key`, or without one any node.
+        """Send a request to the primary of the key's shard, or to any node if there is no key.
 
-        `repeatable`: it may be asked again when it is not known whether it took effect. Raises the
-        node's error, UnavailableError or DeadlineExceededError.
+        `repeatable`: the request may be retried when its outcome is unknown. Raises the node's
+        error, UnavailableError or DeadlineExceededError.
         """
         return await self._client._session.call(
             MessageType.CAPABILITY,
@@ -106,7 +106,7 @@ class CapabilityClient:
         )
 
     def note_written(self, key: ServiceKey, epoch: int, revision: int) -> None:
-        """Have what is followed wait for what this client was acknowledged."""
+        """Record an acknowledged write, so that new subscriptions wait until they include it."""
         self._client._session.on_acknowledged(self.topic(key), epoch, revision)
 
     async def ask_for_all(
@@ -119,9 +119,9 @@ class CapabilityClient:
         *,
         timeout: float | None = None,
     ) -> list[L]:
-        """Ask the primaries of all shards, page by page; return the lines in the order of keys.
+        """Read all pages from the primaries of all shards; return the rows in key order.
 
-        `request` makes one from the token of a page and a mask of shards; an answer has a
+        `request` builds a request from a page token and a shard mask. The response type must have a
         `next_page_token`.
         """
         listed = Listed(
@@ -136,9 +136,9 @@ class CapabilityClient:
     async def follow(
         self, key: ServiceKey, *, timeout: float | None = None
     ) -> AsyncIterator[tuple[ReceivedDocument, ...]]:
-        """Yield what nodes tell of something: now, and as often as it changes.
+        """Yield the documents of a topic: first the current ones, then after each change.
 
-        Raises UnavailableError if no node tells it in time.
+        Raises UnavailableError if no node sends them in time.
         """
         reader = _Reader()
         watch = self.watches.open(self.topic(key), reader)
@@ -147,7 +147,7 @@ class CapabilityClient:
                 async with asyncio.timeout(self.seconds(timeout)):
                     await watch.settled.wait()
             except TimeoutError:
-                raise UnavailableError(f"no node told of {key.service} in time") from None
+                raise UnavailableError(f"no node sent {key.service} in time") from None
             while watch.error is None:
                 reader.changed.clear()
                 yield cast("tuple[ReceivedDocument, ...]", watch.views[self.topic(key)].instances)
@@ -156,12 +156,12 @@ class CapabilityClient:
         finally:
             self.watches.release(watch, reader)
 
-    # --- who follows -----------------------------------------------------------------------
+    # --- subscribers -----------------------------------------------------------------------
 
     async def followers(
         self, key: ServiceKey, *, timeout: float | None = None
     ) -> ServiceSubscribers:
-        """Ask all nodes who follows something, and what each has applied."""
+        """List the subscribers of a topic on all nodes, with the position each has applied."""
         return await subscribers_of(
             self._client._session, self.topic(key), self._client._deadline(timeout)
         )
@@ -182,15 +182,15 @@ class CapabilityClient:
 
 
 class _Reader:
-    """Hears that there is something new, or that there will be no more."""
+    """Sets an event when the watch changes or ends."""
 
     def __init__(self) -> None:
         self.changed = asyncio.Event()
 
     def on_change(self, _change: Change) -> None:
-        """Note it."""
+        """Wake the waiting task."""
         self.changed.set()
 
     def on_ended(self) -> None:
-        """Note it."""
+        """Wake the waiting task."""
         self.changed.set()

@@ -1,9 +1,8 @@
-"""The SDK's face: what a program does with the registry.
+"""The SDK's entry point: `connect`, the client's lifecycle, and the calls that write instances.
 
-Knows names, instances and how requests are worded; dialling and retries are `ClientSession`'s,
-lists
-are `Watches`'. Values are checked here, before anything is sent, by the same rules as at the
-node. Every request has a deadline; every method may be called by many tasks at once.
+`ClientSession` handles dialling and retries; `Watches` maintains lists. Values are validated before
+sending, by the same rules as on the node. Every request has a deadline, and every method may be
+called concurrently.
 """
 
 from __future__ import annotations
@@ -102,7 +101,7 @@ class Registry(Administration, Configuring, Discovering, Observing):
             check_text("zone", zone, limits.ZONE_BYTES_MAX)
         arguments.function("on_connection", on_connection)
         self._addresses = parse_addresses(addresses)
-        # Empty, as a variable that is not set: none.
+        # An empty string, as from an unset variable, disables the cache.
         self._cache_dir = arguments.path("cache_dir", cache_dir) if cache_dir else None
         timeout_s = arguments.seconds("timeout", timeout)
         self._on_connection = on_connection
@@ -137,12 +136,12 @@ class Registry(Administration, Configuring, Discovering, Observing):
     def __repr__(self) -> str:
         return f"<Registry namespace={self.namespace} {self._session!r}>"
 
-    # --- its life --------------------------------------------------------------------------
+    # --- lifecycle -------------------------------------------------------------------------
 
     async def open(self) -> None:
         """Start to connect. `async with` calls it."""
         if self._upkeep is not None:
-            raise ClosedError("a client is opened once; connect again")
+            raise ClosedError("a client can be opened only once; connect again")
         loop = asyncio.get_running_loop()
         if self._cache_dir is not None:
             await self._open_cache(self._cache_dir)
@@ -151,9 +150,9 @@ class Registry(Administration, Configuring, Discovering, Observing):
         self._upkeep.add_done_callback(self._on_upkeep_ended)
 
     async def close(self) -> None:
-        """End the session: its ephemeral instances go at once. Takes about a second at most.
+        """End the session, which removes its ephemeral instances. Takes about a second at most.
 
-        Lists of subscriptions stay readable; everything that waits raises ClosedError.
+        Subscribed lists stay readable; pending calls raise ClosedError.
         """
         if self._upkeep is not None and self._upkeep.get_loop().is_closed():
             # Its connections ended with their loop.
@@ -175,7 +174,7 @@ class Registry(Administration, Configuring, Discovering, Observing):
             try:
                 await self._end_tasks()
             finally:
-                # Also if who closes was cancelled: others must not wait for it.
+                # Set even if this task was cancelled, so that other callers return.
                 self._closed.set()
 
     async def _end_tasks(self) -> None:
@@ -190,7 +189,7 @@ class Registry(Administration, Configuring, Discovering, Observing):
                 async with asyncio.timeout(CACHE_CLOSE_TIMEOUT_S):
                     await asyncio.shield(self._keeping)
             except TimeoutError:
-                _logger.warning("the disk is slow, the last lists were not kept")
+                _logger.warning("the disk is slow: the latest lists were not cached")
                 self._keeping.cancel()
                 await _ended(self._keeping)
 
@@ -217,7 +216,7 @@ class Registry(Administration, Configuring, Discovering, Observing):
             message = f"{self!r} was not closed"
             warnings.warn(message, ResourceWarning, stacklevel=1, source=self)
         if not task.cancelled() and (failure := task.exception()) is not None:
-            # A fault of our own. Whoever waits must not wait for ever.
+            # A bug in the SDK. Fail the waiting callers so that they do not hang.
             _logger.critical("the client stopped", exc_info=failure)
             error = ClosedError(f"the client stopped: {failure!r}")
             self._session.close(error)
@@ -237,22 +236,22 @@ class Registry(Administration, Configuring, Discovering, Observing):
 
     @property
     def connection(self) -> ConnectionState:
-        """Whether there is a node to talk to, and since when it is so."""
+        """Whether a node is connected, and since when."""
         return self._session.state
 
     @property
     def session_id(self) -> str:
-        """What nodes know this client by, in hexadecimal."""
+        """The session id, in hexadecimal."""
         return self._session.id.hex()
 
     async def wait_connected(self, *, timeout: float | None = None) -> ConnectionState:
-        """Wait until there is a node to talk to. Raises UnavailableError."""
+        """Wait until a node is connected. Raises UnavailableError."""
         await self._session.connected(self._deadline(timeout))
         return self._session.state
 
     def _on_state(self, state: ConnectionState) -> None:
         if self._on_connection is not None:
-            # By the loop: what the caller's code raises is not ours to handle.
+            # Run it from the loop, so that the callback's exceptions do not reach the SDK.
             asyncio.get_running_loop().call_soon(self._on_connection, state)
 
     # --- registering -----------------------------------------------------------------------
@@ -276,11 +275,10 @@ class Registry(Administration, Configuring, Discovering, Observing):
     ) -> Registration:
         """Register an instance of this process and keep it registered until `close`.
 
-        `host` None: the address from which this machine reaches its node, also after it has
-        changed. `zone` None: the client's. `instance_id` None: `host:port`. An instance with the
-        same id is replaced.
-        `wait` False: return at once and register it as soon as a node accepts it, however long
-        that takes; see `Registration.is_registered`.
+        `host` defaults to the local address of the connection, and follows it if it changes. `zone`
+        defaults to the client's zone, `instance_id` to `host:port`. An instance with the same id is
+        replaced. With `wait=False`, return immediately and keep retrying in the background; see
+        `Registration.is_registered`.
         """
         instance = Instance(
             id="" if instance_id is None else instance_id,
@@ -310,7 +308,7 @@ class Registry(Administration, Configuring, Discovering, Observing):
         self, key: ServiceKey, instance: Instance, timeout_s: float
     ) -> Registration:
         self._session.check_started()
-        # Wrong values raise an error at once; only the host may not be known yet.
+        # Validate now, with a placeholder if the host is not known yet.
         known = checked(instance if instance.host else replace(instance, host="localhost"))
         instance = replace(known, id=instance.id, host=instance.host)
         registration = Registration(self, key, instance, 0)
@@ -393,11 +391,11 @@ class Registry(Administration, Configuring, Discovering, Observing):
         if_revision: int = 0,
         timeout: float | None = None,
     ) -> bool:
-        """Remove an instance; return whether there was one. None there is not an error.
+        """Remove an instance; return whether it existed.
 
-        `any_owner`: also if another client registered it. `if_revision`: only if it was last
-        changed at that revision, else RevisionConflictError; such a request is not repeated
-        when a connection is lost, its outcome is then unknown (UnavailableError).
+        `any_owner`: even if another client registered it. `if_revision`: only if it was last
+        changed at that revision, otherwise RevisionConflictError. A conditional request is not
+        retried after a lost connection: it raises UnavailableError, and its outcome is unknown.
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
@@ -463,13 +461,13 @@ class Registry(Administration, Configuring, Discovering, Observing):
         if_revision: int = 0,
         timeout: float | None = None,
     ) -> Instance:
-        """Change fields of an instance and return it as it is now; what is not named stays.
+        """Change the given fields of an instance and return the updated instance.
 
-        `metadata` replaces all pairs; `metadata_remove` and `metadata_set` change some.
-        `enabled` is the operator's switch. It stays when the instance registers again, and so do a
-        weight and metadata that were not set by an owner; `reset` takes these two back.
-        `any_owner` and `if_revision` as in `deregister`. Of another client's instance, a caller
-        without the right to read the service gets only `id`, `revision` and `lease_ms`.
+        `metadata` replaces all pairs; `metadata_remove` and `metadata_set` change some. `enabled`
+        is the operator's switch. It survives a new registration, as do a weight and metadata set by
+        a non-owner; `reset` reverts those two. `any_owner` and `if_revision` are as in
+        `deregister`. For another client's instance, a caller without read permission gets only
+        `id`, `revision` and `lease_ms`.
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
@@ -511,8 +509,8 @@ class Registry(Administration, Configuring, Discovering, Observing):
             held = self._holdings.held(key, request.instance_id)
             if held is None or request.if_revision or self._session.map.is_single:
                 raise
-            # The session ended at the shard's primary while nothing reached it, and what it
-            # owned is not back yet: the caller is not to see that.
+            # The session expired on an unreachable primary, and the instance is not restored yet.
+            # Restore it now instead of failing.
             [outcome] = await self._register([(key, held)], deadline)
             if isinstance(outcome, SsGovernError):
                 raise outcome from None
@@ -539,9 +537,9 @@ class Registry(Administration, Configuring, Discovering, Observing):
     async def subscribers(
         self, service: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
     ) -> ServiceSubscribers:
-        """Ask all nodes who follows a service and what each has applied.
+        """List the subscribers of a service on all nodes, with the position each has applied.
 
-        What subscribers say comes with their heartbeats, so it may be a second old.
+        Subscribers report with their heartbeats, so a position may be a second old.
         """
         return await subscribers_of(
             self._session, self._key(service, group), self._deadline(timeout)
@@ -558,8 +556,8 @@ class Registry(Administration, Configuring, Discovering, Observing):
     ) -> Delivery:
         """Wait until every live subscriber of a service has applied a position.
 
-        Returns when they have, or when the time is up, with those who have not: look at
-        `complete`. `on_progress` hears about once a second how far it is.
+        A timeout is not an error: check `complete` and `lacking` in the result. `on_progress` is
+        called about once a second.
         """
         key = self._key(service, group)
         return await wait_for_delivery(
@@ -578,7 +576,7 @@ class Registry(Administration, Configuring, Discovering, Observing):
     ) -> Release:
         """Remove an instance and wait until every live subscriber knows that it is gone.
 
-        Raises what `deregister` raises; that some do not know in time is no error.
+        Raises the same errors as `deregister`. Subscribers that are too slow cause no error.
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
@@ -600,13 +598,13 @@ class Registry(Administration, Configuring, Discovering, Observing):
     ) -> Release:
         """Take an instance out of traffic and wait until every live subscriber knows.
 
-        With `deregister` it is then given `grace` seconds to finish what it is at, removed, and
-        that is waited for, too; if some do not know in time, it is not removed, nor is who
-        registered under its id meanwhile.
+        With `deregister`, then allow `grace` seconds for calls in flight, remove the instance, and
+        wait for subscribers again. It is not removed if a subscriber was too slow, or if its id was
+        registered again in the meantime.
 
-        Its owner says by this that it is stopping, which ends when it registers again. With
-        `any_owner` it is put out of service by an operator's switch, which stays until it is
-        put back with `update(enabled=True)`, or removed with `any_owner`.
+        For an owner, this sets the status to stopping until the next registration. With `any_owner`
+        it sets the operator's switch, which lasts until `update(enabled=True)` or a removal with
+        `any_owner`.
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
@@ -675,15 +673,15 @@ class Registry(Administration, Configuring, Discovering, Observing):
         on_progress: OnDelivery | None,
     ) -> Release:
         position = LogPosition(response.epoch, response.revision)
-        # Also if there was none to remove: a first attempt may have done it, whose answer was
-        # lost.
+        # Wait even if nothing was removed: an earlier attempt whose response was lost may have
+        # removed it.
         gone = await wait_for_delivery(self._session, key, position, deadline, on_progress)
         return Release(key, instance_id, drained, response.removed, gone)
 
     # --- capabilities ----------------------------------------------------------------------
 
     def capability(self, name: str) -> CapabilityClient:
-        """Return what the SDK's part of a capability asks by, one of an installed package say."""
+        """Return the low-level client of a capability, such as one from an installed package."""
         return CapabilityClient(name, self)
 
 
@@ -726,7 +724,7 @@ def connect(
 
 
 async def _ended(task: asyncio.Task[None]) -> None:
-    """Wait for a cancelled task to be gone; how it ended was reported where it failed."""
+    """Wait for a cancelled task to finish. Its failure, if any, is reported elsewhere."""
     done = asyncio.Event()
     task.add_done_callback(lambda _: done.set())
     await done.wait()

@@ -10,11 +10,10 @@ from ssgovern.model import Instance, LogPosition, ServiceKey
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What became of a service's list since the reader last looked.
+    """The difference in a service's list since the reader's previous change.
 
-    `changed` holds the instances as they are now, `removed` as they last were. An instance is
-    in one of the three at most. Several changes of the service may have been merged; the list
-    is then what it is at `revision`.
+    `changed` holds the new values, `removed` the last values. An instance appears in at most one of
+    the three fields. Several changes may have been merged; the result is the list at `revision`.
     """
 
     key: ServiceKey
@@ -54,10 +53,10 @@ class ServiceSummary:
 
 @dataclass(frozen=True, slots=True)
 class ConnectionState:
-    """Whether the client has a node to talk to, and since when it is so.
+    """Whether the client is connected to a node, and since when.
 
-    While disconnected the lists of subscriptions stay as they were; `reason` says what is
-    wrong. `node_name` and `address` are the present node's, or the last one's.
+    While disconnected, subscribed lists keep their last state and `reason` gives the cause.
+    `node_name` and `address` describe the current node, or else the last one.
     """
 
     connected: bool
@@ -69,7 +68,7 @@ class ConnectionState:
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """What a node says of itself. Counters run since its start."""
+    """A node's own status. Counters start at zero when the node starts."""
 
     node_name: str
     node_id: int
@@ -100,7 +99,7 @@ class NodeStatus:
 
 @dataclass(frozen=True, slots=True)
 class ClusterNode:
-    """What the cluster knows of one of its nodes."""
+    """A node as recorded in the cluster's metadata."""
 
     node_id: int
     name: str
@@ -118,8 +117,10 @@ class ClusterNode:
 
 @dataclass(frozen=True, slots=True)
 class ShardRow:
-    """Who keeps one shard. `primary` 0: nobody at present; `incoming`, `outgoing` and
-    `successor` are of a move under way, 0 if there is none."""
+    """The nodes that hold one shard. `primary` 0: currently none.
+
+    `incoming`, `outgoing` and `successor` describe a move in progress; 0 if there is none.
+    """
 
     shard: int
     epoch: int
@@ -135,11 +136,11 @@ class ShardRow:
 
 @dataclass(frozen=True, slots=True)
 class ShardPiece:
-    """A part of all that a shard holds at a position, encoded as in snapshots."""
+    """One chunk of a shard's snapshot at a position."""
 
     position: LogPosition
     instances: int
-    """In the whole shard."""
+    """The number of instances in the whole shard."""
     chunk: bytes
 
 
@@ -164,12 +165,12 @@ class ClusterStatus:
     controller_heard: bool
     candidates: tuple[int, ...]
     node_id_next: int = 0
-    """The least id above all that nodes have or had; 0: a node that does not say."""
+    """The lowest id above all current and retired node ids; 0: not reported."""
     moves_max: int = 0
-    """Moves at the same time; 0, as below: the node stands alone."""
+    """Maximum concurrent moves. This and the next two are 0 on a standalone node."""
     fence_after_ms: int = 0
-    """A node silent for so long is replaced."""
+    """A node that is silent for this long is replaced."""
     lost_after_ms: int = 0
-    """A node away for so long has its shards copied elsewhere."""
+    """When a node is down for this long, its shards are copied elsewhere."""
     awaited: tuple[ClusterNode, ...] = ()
-    """The candidates of a cluster that is not founded yet, and which of them are there."""
+    """Before the cluster is founded: its candidates, and whether each is up."""

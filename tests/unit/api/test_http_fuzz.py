@@ -118,7 +118,7 @@ def test_no_request_makes_the_node_fail(operation: Operation, mode: GenerationMo
         scope, body = request_of(case)
         status, headers, said = asyncio.run(ask(site, scope, body))
         assert status < 500, said
-        if status == 404 and b"nothing is here" in said:
+        if status == 404 and b"no such path" in said:
             return  # what was made has another number of parts
         assert str(status) in statuses, said
         if status >= 400:

@@ -72,7 +72,7 @@ def shown_to(far: Far, meant_for: int) -> str:
 def test_a_node_answers_the_one_it_dialled() -> None:
     """A challenge that comes from elsewhere may be that of a third node, passed on."""
     assert shown_to(Far(), 2) == shown_to(Far(), 0) == "b's' b'n' 2"
-    with pytest.raises(UnavailableError, match="at n2:7420 node 3 answered, and not node 2"):
+    with pytest.raises(UnavailableError, match="expected node 2 at n2:7420, but node 3 answered"):
         shown_to(Far(3), 2)
 
 

@@ -70,7 +70,7 @@ def test_a_client_says_that_it_belongs_to_another_loop() -> None:
             await client.get("orders")
         with pytest.raises(ClosedError, match="another event loop"):
             client.subscribe("orders")
-        with pytest.raises(ClosedError, match="opened once"):
+        with pytest.raises(ClosedError, match="opened only once"):
             await client.open()
         await client.close()
 

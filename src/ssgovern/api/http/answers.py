@@ -1,4 +1,4 @@
-"""What an operation gives back: a document, or a stream. Knows no sockets."""
+"""The results of an operation: a document or an event stream."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from pydantic import BaseModel
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A document. `tag` is equal as long as it is, whichever node of the cluster answers."""
+    """A document. `tag` is its ETag, which is the same on every node."""
 
     body: BaseModel | bytes
-    """A model, or one that was encoded before."""
+    """A model, or an already encoded body."""
     tag: str = ""
     status: int = 200
-    """Of a change that made something new: 201. Unchanged since what was named: 304."""
+    """201 if something was created; 304 if the client's version is still current."""
     media_type: str = ""
-    """Of what is no document of the API; empty: it is one."""
+    """The media type of raw content; empty for a JSON document."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stream:
-    """Server-sent events, one after the other. It ends when whoever makes them is done."""
+    """A stream of server-sent events, which ends with its generator."""
 
     events: AsyncGenerator[bytes]

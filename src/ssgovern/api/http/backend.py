@@ -1,7 +1,7 @@
-"""What HTTP needs of its node. Knows no HTTP.
+"""The interface that the HTTP API needs from its node.
 
-Invariant: nothing here waits and nothing changes anything, except through the `gateway`; every
-other answer holds for this turn of the loop.
+Invariant: nothing here waits or writes, except through `gateway`. Other results are valid until the
+next await.
 """
 
 from __future__ import annotations
@@ -17,36 +17,36 @@ from ssgovern.wire.pb import native_pb2
 
 
 class Backend(Protocol):
-    """A node, as its HTTP port sees it. It is there before the node serves."""
+    """A node as its HTTP port sees it. It exists before the node starts serving."""
 
     @property
     def registry(self) -> RegistryService:
-        """The registry. Raises UnavailableError before there is one, ShuttingDownError after."""
+        """The registry. Raises UnavailableError at startup, ShuttingDownError at shutdown."""
 
     @property
     def push(self) -> PushService:
-        """Who is told of changes. Raises as `registry`."""
+        """The service that pushes changes to subscribers. Raises like `registry`."""
 
     @property
     def services(self) -> Mapping[str, Any]:
-        """The use cases of capabilities on this node, by their names. Raises as `registry`."""
+        """The service of each capability, by name. Raises like `registry`."""
 
     @property
     def runtime(self) -> Runtime:
-        """The clock of the wall, and randomness for secrets."""
+        """The wall clock, and randomness for secrets."""
 
     @property
     def gateway(self) -> Gateway:
-        """The way to the other nodes, and to whatever changes something."""
+        """The client for all writes and for requests to other nodes."""
 
     def not_ready(self) -> str:
-        """Return why this node is not to be sent clients; empty if it is."""
+        """Return why this node is not ready for clients; empty if it is ready."""
 
     def status(self, lately_ms: int = 0) -> native_pb2.StatusResponse:
-        """Describe the node, and its last minutes if asked for. Raises as `registry`."""
+        """Return the node's status, optionally with recent history. Raises like `registry`."""
 
     def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
         """Describe the cluster as this node knows it. Raises as `registry`."""
 
     def metrics(self, accept: str) -> tuple[bytes, str]:
-        """Return the metrics and their media type, in the format the client likes best."""
+        """Return the metrics and their media type, negotiated from the Accept header."""

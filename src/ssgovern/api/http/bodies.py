@@ -1,4 +1,4 @@
-"""The documents that the open API answers with, as types; the OpenAPI description is made of them.
+"""The response bodies of the open API, from which the OpenAPI schemas are generated.
 
 Names are those of the command line's `--json`. This module knows no requests and no state. Fields
 may be added and are never renamed, because other people's programs read them.
@@ -65,7 +65,7 @@ class ServicePage(Body):
 # A dict, because a page has a thousand: as a model each costs twice as much.
 @with_config(ConfigDict(extra="forbid"))
 class Own(TypedDict):
-    """The values that an operator replaced, as the instance gave them; null: not replaced."""
+    """The instance's own values that an operator has overridden; null: not overridden."""
 
     weight: float | None
     metadata: dict[str, str] | None
@@ -138,11 +138,9 @@ class Updated(Body):
 class Lease(Body):
     """A lease: as long as it is renewed, its instance stays registered."""
 
-    token: str = Field(
-        description="keep it: a request with it in the header Lease comes from the owner"
-    )
+    token: str = Field(description="send it in the Lease header to act as the instance's owner")
     ttl_ms: int = Field(description="the lease ends if it is not renewed for this long")
-    expires_at_ms: int = Field(description="the end, by the node's clock; renew well before")
+    expires_at_ms: int = Field(description="expiry by the node's clock; renew well before it")
 
 
 class Registered(Body):
@@ -155,7 +153,7 @@ class Registered(Body):
 
 
 class Deregistered(Body):
-    """An instance that is not there any more."""
+    """The result of a deregistration."""
 
     removed: bool = Field(description="false: there was none")
     epoch: int
@@ -163,7 +161,7 @@ class Deregistered(Body):
 
 
 class Renewed(Body):
-    """A lease that has its full time again."""
+    """A lease whose time to live was restarted."""
 
     ttl_ms: int
     expires_at_ms: int
@@ -205,7 +203,7 @@ class Changes(Body):
     """The changes of all services of a pattern."""
 
     reset: list[int] = Field(
-        description="shards that are sent anew: first forget the services that you know in them"
+        description="shards that are sent in full: first discard your services of these shards"
     )
     services: list[ServiceChange]
     position: str = Field(description="value for `after` in the next request")
@@ -243,7 +241,7 @@ class Subscribers(Body):
 
 
 class Drained(Body):
-    """How far the drain of an instance has come."""
+    """The result of a drain."""
 
     applied: bool = Field(
         description="every live subscriber knows that the instance is out of service"
@@ -276,7 +274,7 @@ class FailedNode(Body):
 
 
 class Session(Body):
-    """A client's identity across reconnects, or a lease, as all nodes together know it."""
+    """A client's session or a lease, merged from all nodes."""
 
     id: str
     client_name: str = Field(description="empty: it is not connected")
@@ -288,7 +286,7 @@ class Session(Body):
     ttl_ms: int
     instances: int
     subscriptions: int
-    protected: bool = Field(description="it would have expired, and protection holds it back")
+    protected: bool = Field(description="protection is delaying its expiry")
     nodes: list[int] = Field(description="ids of the nodes that know it")
 
 
@@ -331,7 +329,7 @@ class Event(Body):
     revision: int
     session_id: str = Field(description="session that sent the request")
     changes: list[FieldChange]
-    reason: str = Field(description="of an event of the cluster: what was decided, and why")
+    reason: str = Field(description="for a cluster event: the decision and its reason")
 
 
 class EventPage(Body):
@@ -342,7 +340,7 @@ class EventPage(Body):
 
 
 class AuditEntry(Body):
-    """A change that somebody made, or a request that was refused."""
+    """A change, or a rejected request."""
 
     node_id: int = Field(description="id of the node that got the request")
     number: int = Field(description="rises by one with each entry of a node")
@@ -397,7 +395,7 @@ class Cluster(Body):
     candidates: list[int]
     copies: int
     min_in_sync: int
-    moves_max: int = Field(description="0, like the next two: the node stands alone")
+    moves_max: int = Field(description="0 on a standalone node, like the next two")
     fence_after_ms: int = Field(description="a node that is silent for this long is replaced")
     lost_after_ms: int = Field(
         description="when a node is away for this long, its shards are copied elsewhere"
@@ -415,9 +413,7 @@ class ClusterNode(Body):
 
     id: int
     name: str
-    address: str = Field(
-        description="address of its native port; empty: the answering node, which stands alone"
-    )
+    address: str = Field(description="address of its native port; empty on a standalone node")
     zone: str
     live: bool
     leaving: bool
@@ -456,7 +452,7 @@ class Shards(Body):
 
 
 class NodeStatus(Body):
-    """One node by itself."""
+    """The status of one node."""
 
     node_id: int
     node_name: str

@@ -1,6 +1,6 @@
-"""What the operations of the open API share: the node, and what is kept between requests.
+"""State shared by the operations of the open API: the node, caches and waiting requests.
 
-One per HTTP port. Knows no request.
+There is one context per HTTP port.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ssgovern.model import ServiceKey
 
 
 class ApiContext:
-    """Where the operations find everything they need."""
+    """The shared state passed to every handler."""
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
@@ -27,22 +27,22 @@ class ApiContext:
         self.lingering = Lingering()
 
     def stop(self) -> None:
-        """End what would else go on for ever: streams of changes."""
+        """End all streams and long polls."""
         self.watches.stop()
         self.event_streams.stop()
 
 
 class Lingering:
-    """What was followed by the node's own client a moment ago, each once.
+    """Keeps the node client's recent subscriptions open for a while, one per target.
 
-    The client shares what it is told between all that follow the same, as long as there is one.
+    A watch lives as long as it has a reader, so the next long poll can reuse it.
     """
 
     def __init__(self) -> None:
         self._kept: dict[Target, tuple[RemoteChanges, asyncio.TimerHandle]] = {}
 
     def keep(self, target: Target, following: RemoteChanges) -> None:
-        """Close what is followed a while later, and the one that was kept before it now."""
+        """Close a subscription after a delay; close its predecessor for the same target now."""
         self._drop(target)
         loop = asyncio.get_running_loop()
         timer = loop.call_later(limits.HTTP_FOLLOWED_MS / 1000.0, self._drop, target)
@@ -57,9 +57,9 @@ class Lingering:
 
 
 class PageCache:
-    """First pages of services as they were sent, by the tag that says what state they show.
+    """The encoded first page of each service, validated by its tag.
 
-    Bounded by bytes; what was not asked for longest goes first.
+    Bounded in bytes, with LRU eviction.
     """
 
     def __init__(self, bytes_max: int = limits.HTTP_PAGE_CACHE_BYTES) -> None:
@@ -68,7 +68,7 @@ class PageCache:
         self.bytes = 0
 
     def get(self, key: ServiceKey, tag: str) -> bytes | None:
-        """Return the page of a service if it is still that of `tag`."""
+        """Return the cached page of a service if its tag matches."""
         kept = self._kept.get(key)
         if kept is None or kept[0] != tag:
             return None
@@ -76,7 +76,7 @@ class PageCache:
         return kept[1]
 
     def put(self, key: ServiceKey, tag: str, page: bytes) -> None:
-        """Keep a page instead of the one before it."""
+        """Cache a page, replacing the service's previous one."""
         before = self._kept.pop(key, None)
         if before is not None:
             self.bytes -= len(before[1])

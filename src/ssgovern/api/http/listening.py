@@ -1,7 +1,6 @@
-"""Answers that take their time, and who listens to them: for as long as somebody does who may.
+"""Cancels long-running responses when the client disconnects or loses permission.
 
-Knows no operation and no page. Invariant: a block that runs for a listener is ended at once when
-the listener leaves or its right is gone, whatever the block waits for.
+Invariant: the cancellation is immediate, whatever the handler is waiting for.
 """
 
 from __future__ import annotations
@@ -16,11 +15,11 @@ from ssgovern.errors import SsGovernError
 
 
 class ListenerLeft(Exception):  # noqa: N818 - it unwinds an answer that nobody waits for
-    """Nobody is there to be answered."""
+    """The client disconnected before the response was complete."""
 
 
 class _Listener:
-    """One of them. `check` raises when it may listen no more."""
+    """One long-running response. `check` raises once the client has lost permission."""
 
     def __init__(self, check: Callable[[], None], until: asyncio.Timeout) -> None:
         self._check = check
@@ -30,23 +29,23 @@ class _Listener:
         self.refusal: Exception | None = None
 
     def look(self) -> None:
-        """End the block if the right to it is gone."""
+        """Cancel the block if the client has lost permission."""
         try:
             self._check()
         except SsGovernError as error:
-            # Whatever it is: who changes rights must not hear of it.
+            # The error belongs to this request, not to the task that changed the permissions.
             self.refusal = self.refusal or error
             self.end()
 
     def end(self) -> None:
-        """End the block, wherever it waits."""
+        """Cancel the block."""
         if not self.is_over:
             self.is_over = True
             self._until.reschedule(asyncio.get_running_loop().time())
 
 
 class Listeners:
-    """All listeners of a port."""
+    """All long-running responses of a port."""
 
     def __init__(self) -> None:
         self._listening: dict[_Listener, None] = {}
@@ -55,15 +54,16 @@ class Listeners:
         return len(self._listening)
 
     def look(self) -> None:
-        """Rights have changed: end what goes on without one."""
+        """Check permissions again, and cancel the responses that have lost theirs."""
         for listener in list(self._listening):
             listener.look()
 
     @asynccontextmanager
     async def listening(self, check: Callable[[], None], receive: Receive) -> AsyncIterator[None]:
-        """Run a block while its client is there and `check` raises nothing.
+        """Run a block while its client is connected and `check` passes.
 
-        Raises what `check` raised, or ListenerLeft. The request's body was read before.
+        Raises the error from `check`, or ListenerLeft. The request body must already have been
+        read.
         """
         leaving = asyncio.get_running_loop().create_task(left(receive))
         until = asyncio.timeout(None)

@@ -1,4 +1,4 @@
-"""The description of the open API (OpenAPI 3.1), made from what serves it.
+"""Generates the OpenAPI 3.1 description of the open API.
 
 Everything in it comes from `operations` and the types in `bodies`; nothing is written twice.
 """
@@ -27,7 +27,7 @@ _IN_BRACES = re.compile(r"\{(\w+)\}")
 
 
 _TAG: dict[str, Json] = {
-    "ETag": {"description": "changes with what it is the tag of", "schema": {"type": "string"}}
+    "ETag": {"description": "changes whenever the resource does", "schema": {"type": "string"}}
 }
 
 
@@ -43,7 +43,7 @@ def openapi_document(operations: Iterable[Operation]) -> dict[str, Json]:
     paths: dict[str, Json] = {}
     for operation in described:
         methods = paths.setdefault(operation.path, {})
-        assert isinstance(methods, dict), "made here"
+        assert isinstance(methods, dict), "every path entry is created as a dict"
         methods[operation.method.lower()] = _operation(operation)
     return {
         "openapi": "3.1.0",
@@ -64,7 +64,7 @@ def openapi_document(operations: Iterable[Operation]) -> dict[str, Json]:
                 "token": {
                     "type": "http",
                     "scheme": "bearer",
-                    "description": "where access is controlled",
+                    "description": "required if access control is enabled",
                 }
             },
         },
@@ -86,9 +86,9 @@ def _operation(operation: Operation) -> dict[str, Json]:
         found["headers"] = _TAG
     responses: dict[str, Json] = {"200": found}
     if operation.made:
-        responses["201"] = {**found, "description": "It was not there before"}
+        responses["201"] = {**found, "description": "Created"}
     if operation.tagged and operation.method == "GET":
-        responses["304"] = {"description": "It is what If-None-Match or `after` named"}
+        responses["304"] = {"description": "Not modified since If-None-Match or `after`"}
     responses.update(_problems(operation))
     described: dict[str, Json] = {
         "operationId": operation.id,
@@ -116,7 +116,7 @@ def _operation(operation: Operation) -> dict[str, Json]:
 
 def _headers_of(operation: Operation) -> Iterable[tuple[str, Header]]:
     if operation.tagged and operation.method == "GET":
-        yield "If-None-Match", Header("an earlier ETag: 304 if it is still that")
+        yield "If-None-Match", Header("an earlier ETag: 304 if it is still current")
     for name in operation.headers:
         yield name, HEADERS[name]
 
@@ -133,7 +133,7 @@ def _header_parameter(named: tuple[str, Header]) -> Json:
 
 
 def _problems(operation: Operation) -> dict[str, Json]:
-    # What the port itself says before any operation is looked at.
+    # Errors that the server sends before routing.
     by_status: dict[int, list[str]] = {
         408: ["the request did not come in time"],
         431: ["the request line and headers are too long"],
@@ -141,10 +141,10 @@ def _problems(operation: Operation) -> dict[str, Json]:
     for error in operation.all_errors:
         by_status.setdefault(STATUSES[error], []).append(f"{error.name} ({int(error)})")
     if "If-Match" in operation.headers or "If-None-Match" in operation.headers:
-        by_status[412] = ["what If-Match or If-None-Match asks for is not so"]
+        by_status[412] = ["the If-Match or If-None-Match condition failed"]
     if operation.body is not None:
         by_status[413] = ["the body is too long"]
-        by_status[415] = ["the body is no JSON"]
+        by_status[415] = ["the body is not JSON"]
     return {
         str(status): {
             "description": " or ".join(names),
@@ -160,7 +160,7 @@ def _path_parameters(operation: Operation) -> list[Json]:
             "name": name,
             "in": "path",
             "required": True,
-            "description": "percent-encoded, also the slashes in it",
+            "description": "percent-encoded, including slashes",
             "schema": {
                 "type": "string",
                 "pattern": "^[^ *?]+$",

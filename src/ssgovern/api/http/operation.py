@@ -1,4 +1,4 @@
-"""What an operation of the open API is, with the headers and errors that many share."""
+"""The definition of an open API operation, and the headers and errors that many share."""
 
 from __future__ import annotations
 
@@ -54,17 +54,15 @@ class Header(NamedTuple):
 
 HEADERS = {
     "Lease": Header(
-        "the lease of the instance: with it, a request comes from the owner",
+        "the instance's lease token, to act as its owner",
         "^ssl_[A-Za-z0-9_-]{22}$",
     ),
     "If-Match": Header(
-        "the ETag of what is changed: only if it is still that; *: only if there is one",
+        "apply only if the resource still has this ETag; *: only if it exists",
         r'^(\*|"[1-9][0-9]{0,17}")$',
     ),
-    "If-None-Match": Header("*: only if there is none", r"^\*$"),
-    "Last-Event-ID": Header(
-        "id of the last event of an interrupted stream, which goes on from there"
-    ),
+    "If-None-Match": Header("*: apply only if the resource does not exist", r"^\*$"),
+    "Last-Event-ID": Header("id of the last event received, to resume an interrupted stream"),
 }
 """Headers of requests, by their names."""
 
@@ -85,7 +83,7 @@ class Operation:
     method: Literal["GET", "PUT", "POST", "PATCH", "DELETE"] = "GET"
     action: str = "read"
     action_as_owner: str | None = None
-    """The right that a request with the lease of the instance needs instead."""
+    """The permission required instead of `action` if the request carries a lease."""
     body: type[parameters.Ask] | None = None
     body_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     headers: tuple[str, ...] = ()
@@ -93,13 +91,13 @@ class Operation:
     made: bool = False
     """It answers 201 if it created something."""
     tagged: bool = False
-    """Its answers have an ETag; of a GET, If-None-Match is honoured."""
+    """Responses have an ETag, and a GET honours If-None-Match."""
     anywhere: bool = False
-    """The right to some services is enough. The answer then has only these (`ApiRequest.reach`)."""
+    """Permission for any service suffices; the response is limited to `ApiRequest.reach`."""
     raw: bool = False
-    """With the parameter `raw` it answers with a content, and no document."""
+    """With the parameter `raw`, it returns raw content instead of JSON."""
     streams: bool = False
-    """It may also be had as server-sent events."""
+    """It can also respond with server-sent events."""
 
     def needs(self, request: ApiRequest) -> str:
         """Return the right that a request needs."""

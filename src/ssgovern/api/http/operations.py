@@ -1,7 +1,6 @@
 """The table of all operations of the open API, from which routes and description are made.
 
-So there is no route without a description, and no description without a route. Capabilities bring
-theirs.
+Routes and description therefore cannot diverge. Capabilities contribute their own operations.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ _OF_NODES = (
     Operation(
         "listSessions",
         f"{PREFIX}/sessions",
-        "Sessions and leases, as all nodes together know them, in pages",
+        "The sessions and leases of all nodes, in pages",
         bodies.SessionPage,
         observing.sessions,
         parameters.SessionsQuery,
@@ -27,7 +26,7 @@ _OF_NODES = (
     Operation(
         "listEvents",
         f"{PREFIX}/events",
-        "What happened lately to instances and the cluster; as text/event-stream, what happens",
+        "Recent events of instances and the cluster; live events as text/event-stream",
         bodies.EventPage,
         observing.events,
         parameters.EventsQuery,
@@ -38,7 +37,7 @@ _OF_NODES = (
     Operation(
         "listAudit",
         f"{PREFIX}/audit",
-        "Who changed what and who was refused, as all nodes together wrote it down, in pages",
+        "The audit log of all nodes: changes and rejected requests, in pages",
         bodies.AuditPage,
         observing.audit,
         parameters.AuditQuery,
@@ -64,7 +63,7 @@ _OF_NODES = (
     Operation(
         "listShards",
         f"{PREFIX}/cluster/shards",
-        "Who is primary of which shard, who holds it, who is in sync",
+        "The primary, copies and in-sync set of each shard",
         bodies.Shards,
         cluster.shards,
         anywhere=True,
@@ -72,7 +71,7 @@ _OF_NODES = (
     Operation(
         "getStatus",
         f"{PREFIX}/status",
-        "The node that answers, by itself",
+        "The status of the responding node",
         bodies.NodeStatus,
         cluster.node_status,
         anywhere=True,
@@ -80,7 +79,7 @@ _OF_NODES = (
     Operation(
         "leaveCluster",
         f"{PREFIX}/cluster/leave",
-        "Have everything moved away from a node, which is then removed for good",
+        "Move all shards off a node, then remove it permanently",
         bodies.Decided,
         cluster.leave,
         errors=COMMANDING,
@@ -91,7 +90,7 @@ _OF_NODES = (
     Operation(
         "stayInCluster",
         f"{PREFIX}/cluster/stay",
-        "Take back that a node shall leave",
+        "Cancel a node's pending leave",
         bodies.Decided,
         cluster.stay,
         errors=COMMANDING,
@@ -113,7 +112,7 @@ _OF_NODES = (
     Operation(
         "transferController",
         f"{PREFIX}/cluster/transfer-controller",
-        "Hand the controller's duty to another candidate",
+        "Transfer the controller role to another candidate",
         bodies.Decided,
         cluster.transfer_controller,
         errors=COMMANDING,

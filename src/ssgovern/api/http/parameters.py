@@ -1,8 +1,8 @@
 """Parameters and bodies of requests to the open API, as types.
 
-Requests are checked against these types before anything is done, and the OpenAPI description is
-made of them. Names are those of the answers (`bodies`). The types bound memory and shape; limits of
-values are the model's and are checked where a value is used.
+Requests are validated against these types first, and the OpenAPI description is generated from
+them. Field names match the responses (`bodies`). The types bound size and shape; the model's limits
+on values are checked where a value is used.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Pair = Annotated[
 
 
 class Query(BaseModel):
-    """Parameters behind the question mark. This one: none."""
+    """Base class of query parameters. Used directly, it accepts none."""
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
@@ -37,30 +37,35 @@ class Query(BaseModel):
 
 
 class PageQuery(Query):
-    """Which page."""
+    """Paging parameters."""
 
     page_size: int = Field(
-        default=limits.HTTP_PAGE_DEFAULT, ge=1, le=limits.HTTP_PAGE_MAX, description="at most"
+        default=limits.HTTP_PAGE_DEFAULT,
+        ge=1,
+        le=limits.HTTP_PAGE_MAX,
+        description="maximum number of results",
     )
     page_token: str = Field(
-        default="", max_length=limits.NAME_BYTES_MAX, description="from the page before"
+        default="",
+        max_length=limits.NAME_BYTES_MAX,
+        description="`next_page_token` of the previous page",
     )
 
 
 class NamespacesQuery(PageQuery):
-    """Which namespaces."""
+    """Parameters for listing namespaces."""
 
-    prefix: Name = Field(default="", description="of the namespace's name")
+    prefix: Name = Field(default="", description="prefix of the namespace's name")
 
 
 class ServicesQuery(PageQuery):
-    """Which services."""
+    """Parameters for listing services."""
 
-    prefix: Name = Field(default="", description="of the service's name")
+    prefix: Name = Field(default="", description="prefix of the service's name")
     name: Name = Field(
         default="", description="a pattern of the name: * is any text, ? one character"
     )
-    group: Name = Field(default="", description="empty: of all groups")
+    group: Name = Field(default="", description="empty: all groups")
     health: Literal["", "all", "some", "none"] = Field(
         default="",
         description="only services of which all, some or none of the instances take traffic",
@@ -71,7 +76,7 @@ class ServicesQuery(PageQuery):
 
 
 class InstancesQuery(PageQuery):
-    """Which instances, and when."""
+    """Parameters for listing instances and waiting for their changes."""
 
     zone: str = Field(default="", max_length=limits.ZONE_BYTES_MAX, description="empty: any")
     version: str = Field(default="", max_length=limits.VERSION_BYTES_MAX, description="empty: any")
@@ -105,10 +110,10 @@ class InstancesQuery(PageQuery):
 
 
 class ChangesQuery(Query):
-    """Changes of what, and since when."""
+    """Parameters for following the changes of a prefix."""
 
     group: Name = Field(default=DEFAULT_GROUP, min_length=1)
-    prefix: Name = Field(default="", description="of the names; empty: all of the group")
+    prefix: Name = Field(default="", description="prefix of the names; empty: the whole group")
     after: str = Field(
         default="",
         max_length=limits.HTTP_POSITION_CHARS_MAX,
@@ -127,7 +132,7 @@ class ChangesQuery(Query):
 
 
 class InstanceQuery(Query):
-    """How to read an instance."""
+    """Parameters for reading one instance."""
 
     fresh: bool = Field(
         default=False,
@@ -136,7 +141,7 @@ class InstanceQuery(Query):
 
 
 class SubscribersQuery(Query):
-    """Which subscribers."""
+    """Parameters for listing subscribers."""
 
     lacking: str = Field(
         default="",
@@ -144,15 +149,18 @@ class SubscribersQuery(Query):
         description="epoch.revision: only subscribers that have not reported that they applied it",
     )
     limit: int = Field(
-        default=limits.HTTP_PAGE_DEFAULT, ge=1, le=limits.HTTP_PAGE_MAX, description="at most"
+        default=limits.HTTP_PAGE_DEFAULT,
+        ge=1,
+        le=limits.HTTP_PAGE_MAX,
+        description="maximum number of results",
     )
 
 
 class SessionsQuery(Query):
-    """Which sessions."""
+    """Parameters for listing sessions."""
 
     id_prefix: str = Field(
-        default="", pattern=r"^([0-9a-f]{2}){0,16}$", description="of the id, in hexadecimal"
+        default="", pattern=r"^([0-9a-f]{2}){0,16}$", description="prefix of the id, in hexadecimal"
     )
     client_name: str = Field(
         default="",
@@ -160,19 +168,24 @@ class SessionsQuery(Query):
         description="only clients with this text in their name",
     )
     page_size: int = Field(
-        default=limits.HTTP_PAGE_DEFAULT, ge=1, le=limits.SESSIONS_PAGE_MAX, description="at most"
+        default=limits.HTTP_PAGE_DEFAULT,
+        ge=1,
+        le=limits.SESSIONS_PAGE_MAX,
+        description="maximum number of results",
     )
     page_token: str = Field(
-        default="", pattern=r"^([0-9a-f]{2}){0,16}$", description="from the page before"
+        default="",
+        pattern=r"^([0-9a-f]{2}){0,16}$",
+        description="`next_page_token` of the previous page",
     )
 
 
 class EventsQuery(Query):
-    """Which events."""
+    """Parameters for listing events."""
 
-    namespace: Name = Field(default="", description="empty: of all namespaces")
-    group: Name = Field(default="", description="empty: of all groups")
-    service: Name = Field(default="", description="empty: of all services")
+    namespace: Name = Field(default="", description="empty: all namespaces")
+    group: Name = Field(default="", description="empty: all groups")
+    service: Name = Field(default="", description="empty: all services")
     cluster: bool = Field(default=False, description="also decisions about nodes and shards")
     limit: int = Field(
         default=limits.HTTP_PAGE_DEFAULT,
@@ -183,7 +196,7 @@ class EventsQuery(Query):
 
 
 class AuditQuery(Query):
-    """Which entries of the audit."""
+    """Parameters for listing audit entries."""
 
     who: str = Field(
         default="",
@@ -191,10 +204,15 @@ class AuditQuery(Query):
         description="only entries of this user or token, by the exact name; empty: all",
     )
     page_size: int = Field(
-        default=limits.HTTP_PAGE_DEFAULT, ge=1, le=limits.AUDIT_PAGE_MAX, description="at most"
+        default=limits.HTTP_PAGE_DEFAULT,
+        ge=1,
+        le=limits.AUDIT_PAGE_MAX,
+        description="maximum number of results",
     )
     page_token: str = Field(
-        default="", max_length=limits.NAME_BYTES_MAX, description="from the page before"
+        default="",
+        max_length=limits.NAME_BYTES_MAX,
+        description="`next_page_token` of the previous page",
     )
 
 
@@ -202,13 +220,13 @@ class AuditQuery(Query):
 
 
 class Ask(BaseModel):
-    """The body of a request. This one is empty."""
+    """Base class of request bodies."""
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
     in_audit: ClassVar[bool] = True
-    """Whether the audit gets its fields: not if one of them is a secret."""
+    """Whether the audit records the fields. False if any of them is a secret."""
     null_is_absent: ClassVar[bool] = True
-    """Many programs write null for what they leave out."""
+    """Treat null as an omitted field, as many clients send it that way."""
 
 
 Metadata = Annotated[dict[str, str], Field(max_length=limits.METADATA_PAIRS_MAX)]
@@ -238,7 +256,7 @@ class InstanceAsk(Ask):
 
 
 class NewInstanceAsk(InstanceAsk):
-    """An instance to register, with its id or without."""
+    """An instance to register, with an optional id."""
 
     id: str = Field(
         default="", max_length=limits.INSTANCE_ID_CHARS_MAX, description="empty: host:port"
@@ -246,7 +264,7 @@ class NewInstanceAsk(InstanceAsk):
 
 
 class PatchAsk(Ask):
-    """What to change of an instance (RFC 7396); what is left out stays."""
+    """A merge patch for an instance (RFC 7396); omitted fields stay unchanged."""
 
     null_is_absent = False
 
@@ -265,7 +283,7 @@ class PatchAsk(Ask):
     )
     reset: bool = Field(
         default=False,
-        description="first take back what operators decided about weight and metadata",
+        description="first revert the weight and metadata that operators set",
     )
 
 
@@ -313,7 +331,7 @@ class TransferAsk(Ask):
 
 
 class SettingsAsk(Ask):
-    """Settings of the cluster; what is left out stays."""
+    """Settings of the cluster; omitted fields stay unchanged."""
 
     copies: int | None = Field(default=None, ge=1, le=100)
     min_in_sync: int | None = Field(default=None, ge=1, le=100)

@@ -1,6 +1,6 @@
-"""Errors as HTTP tells them: a status, and RFC 9457 with our stable code in it.
+"""Maps errors to HTTP: a status, and an RFC 9457 body with the stable error code.
 
-The one table from codes to statuses. Refuses to know which request failed.
+This is the only table from error codes to statuses.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ STATUSES: MappingProxyType[ErrorCode, int] = MappingProxyType(
         ErrorCode.OVERLOADED: 503,
         ErrorCode.DISK_FULL: 507,
         ErrorCode.SHUTTING_DOWN: 503,
-        # Not a redirect: who asks may not be able to reach the other node, a browser even less.
+        # Not a redirect: the client, especially a browser, may be unable to reach the other node.
         ErrorCode.SHARD_MOVED: 421,
         ErrorCode.FENCED: 503,
         ErrorCode.SHARD_UNAVAILABLE: 503,
@@ -53,7 +53,7 @@ _TRY_LATER = (503, 507)
 
 
 class RefusedError(Exception):
-    """An error for which there is a better status than the table's, or better words."""
+    """Wraps an error to override its status, detail or headers."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class RefusedError(Exception):
 
 
 def problem_of(error: SsGovernError, status: int = 0, detail: str = "") -> Problem:
-    """Return the document of an error; `status` and `detail` where there are better ones."""
+    """Return the problem body of an error; `status` and `detail` override the defaults."""
     return Problem(
         type=f"urn:ss-govern:error:{error.code.name.lower()}",
         title=error.code.name.replace("_", " ").lower(),

@@ -1,8 +1,7 @@
-"""The open API as a page for people, made from the same description as programs are given.
+"""The HTML reference of the open API, generated from the same table as the OpenAPI description.
 
-No script, no image, nothing from elsewhere: it is readable without the internet and under the
-strictest policy; its style is allowed by its hash. Knows no request. Invariant: whatever is in
-the description is text here, never markup.
+The page has no scripts, images or external resources, so it works offline and under a strict
+content security policy; its style is allowed by hash. Invariant: all descriptions are escaped.
 """
 
 from __future__ import annotations
@@ -104,7 +103,7 @@ def _fields(title: str, model: type[BaseModel]) -> str:
 
 
 def _type_of(field: dict[str, object]) -> str:
-    """Return a type in few words."""
+    """Return a short description of a field's type."""
     if "$ref" in field:
         return str(field["$ref"]).rpartition("/")[2]
     several = field.get("anyOf")

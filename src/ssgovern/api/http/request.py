@@ -1,8 +1,7 @@
-"""Reads a request: names, parameters, headers and body are checked before anything is done.
+"""Parses and validates a request's path, query, headers and body.
 
-Knows the rules of HTTP and none of the registry. Refusals are `SsGovernError`s that name the
-field. Invariant: what is not understood is refused, never passed over: a misspelt filter must
-not answer with everything.
+Errors are `SsGovernError`s that name the field. Invariant: unknown input is rejected, never
+ignored, so that a misspelt filter cannot return everything.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ _PLAIN_TYPES = (int, float, bool, str)
 TIME_EXTENSION = "ssgovern.time"
 """Key in the scope's extensions of a function that gives a slow answer more time."""
 WHO = "ssgovern.who"
-"""In the scope: who asks, for the audit and for shares, whatever becomes of them by that."""
+"""Key in the scope of the principal as first authenticated, for the audit and for fair shares."""
 WANTED = "ssgovern.wanted"
 """Key in the scope of the values that the request asks for, for the audit."""
 CHANGED = "ssgovern.changed"
@@ -49,24 +48,24 @@ CHANGED = "ssgovern.changed"
 
 @dataclass(slots=True)
 class ApiRequest:
-    """A request that was read."""
+    """A parsed request."""
 
     path: Mapping[str, str]
     query: BaseModel
     body: BaseModel | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
-    """Values by names in lower case; several of one name are joined by commas."""
+    """Keyed by lower-case name; repeated headers are joined by commas."""
     scope: Scope = field(default_factory=dict)
     """The request as the server passed it, with the client's address and the time left."""
     reach: Reach | None = None
-    """The services that the caller may be told of at present; None: all."""
+    """The services that the caller may currently see; None: all."""
 
     may_read: bool = True
     """Whether the caller may read the service of the request."""
 
     @property
     def asker(self) -> str:
-        """As `asker_of`."""
+        """The caller's key for fair shares; see `asker_of`."""
         return asker_of(self.scope)
 
     def give_time(self, time_ms: int) -> None:
@@ -82,8 +81,7 @@ def give_time(scope: Scope, time_ms: int) -> None:
 
 
 def asker_of(scope: Scope) -> str:
-    """Return as whom a client is counted where many share something: its user or token; without
-    one, its address, as a trusted proxy says it."""
+    """Return the caller's key for fair shares: its user or token, or else its client address."""
     principal: Principal | None = scope.get(WHO)
     if principal is not None:
         return principal.credential
@@ -102,7 +100,7 @@ def headers_of(pairs: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
 def cookie_in(headers: Mapping[str, str], name: str) -> str:
     """Return the value of a cookie; empty: there is none.
 
-    Others that come with it are of whoever has a port of this host, and may be anything.
+    Parsing is lenient, because servers on other ports of this host may set arbitrary cookies.
     """
     for pair in headers.get("cookie", "").split(";"):
         named, _, value = pair.partition("=")
@@ -145,7 +143,7 @@ def query_of(kind: type[M], text: str) -> M:
         known = kind.model_fields.get(name)
         if known is not None and get_origin(known.annotation) is list:
             several = said.setdefault(name, [])
-            assert isinstance(several, list), "the name alone decides"
+            assert isinstance(several, list), "a list field always collects a list"
             several.append(value)
         elif name in said:
             raise InvalidArgumentError(f"{name[:100]} is given twice", field="query")
@@ -174,8 +172,8 @@ async def body_of(
         media_type = headers.get("content-type", "").partition(";")[0].strip().lower()
         if media_type not in (JSON_MEDIA_TYPE, PATCH_MEDIA_TYPE):
             error = UnsupportedTypeError(
-                f"a body is {JSON_MEDIA_TYPE}, not {media_type[:100] or 'of no type'}: send the "
-                f"header `content-type: {JSON_MEDIA_TYPE}` (curl: --json, or -H)",
+                f"the body must be {JSON_MEDIA_TYPE}, not {media_type[:100] or 'of no type'}: "
+                f"send the header `content-type: {JSON_MEDIA_TYPE}` (curl: --json, or -H)",
                 field="content-type",
             )
             raise RefusedError(error, 415)
@@ -183,7 +181,7 @@ async def body_of(
         text = decode_text(raw)
     except UnicodeDecodeError:
         raise InvalidArgumentError(
-            "the body is not UTF-8: JSON is sent as that", field="body"
+            "the body is not UTF-8, which JSON requires", field="body"
         ) from None
     try:
         return _body(kind, text)
@@ -192,7 +190,7 @@ async def body_of(
 
 
 def _body(kind: type[M], text: str) -> M:
-    """Return a body; one that is refused as it stands is read once more as it may be meant."""
+    """Parse a body strictly; if that fails, coerce its values and try once more."""
     try:
         return kind.model_validate_json(text, strict=True)
     except ValidationError:
@@ -206,7 +204,7 @@ def _body(kind: type[M], text: str) -> M:
 
 
 def _meant(kind: type[BaseModel], said: Mapping[str, object]) -> dict[str, object]:
-    """Return values in the types of their fields, where they say one in other words."""
+    """Coerce values to their fields' types, such as "80" to 80."""
     fields = kind.model_fields
     drops_null = getattr(kind, "null_is_absent", False)
     return {
@@ -217,7 +215,7 @@ def _meant(kind: type[BaseModel], said: Mapping[str, object]) -> dict[str, objec
 
 
 def _wanted(annotation: object) -> tuple[object, tuple[str, ...]]:
-    """Return the plain type of a field, as int of `int | None`, and the words it is limited to."""
+    """Return a field's base type (int for `int | None`) and its allowed literals, if any."""
     parts = get_args(annotation)
     if get_origin(annotation) is Literal:
         return str, parts
@@ -230,7 +228,7 @@ async def _read(receive: Receive, most: int) -> bytes:
     while True:
         message = await receive()
         if message["type"] == "http.disconnect":
-            raise UnavailableError("the client went away")
+            raise UnavailableError("the client disconnected")
         parts.append(message.get("body", b""))
         size_bytes += len(parts[-1])
         if size_bytes > most:
@@ -241,7 +239,7 @@ async def _read(receive: Receive, most: int) -> bytes:
 
 
 def _fault_of(error: ValidationError, kind: type[BaseModel]) -> InvalidArgumentError:
-    """Return the first fault as an error of ours; what was sent is not repeated in it."""
+    """Convert the first validation error, without echoing the submitted value."""
     fault = error.errors(include_input=False, include_url=False)[0]
     name = ".".join(str(part) for part in fault["loc"])[:100] or "body"
     known = kind.model_fields.get(str(fault["loc"][0])) if fault["loc"] else None
@@ -254,7 +252,7 @@ def _fault_of(error: ValidationError, kind: type[BaseModel]) -> InvalidArgumentE
     return InvalidArgumentError(f"{name}: {fault['msg']}", field=name)
 
 
-# --- what is written down ------------------------------------------------------------------
+# --- audit ---------------------------------------------------------------------------------
 
 
 def note_changed(scope: Scope, changes: Iterable[Changed]) -> None:
@@ -263,13 +261,13 @@ def note_changed(scope: Scope, changes: Iterable[Changed]) -> None:
 
 
 def noted(scope: Scope) -> Sequence[Changed]:
-    """Return what is to be written down: what was changed, else what was wanted."""
+    """Return the fields to audit: the actual changes, or else the requested values."""
     found: Sequence[Changed] | None = scope.get(CHANGED)
     return scope.get(WANTED, ()) if found is None else found
 
 
 def wanted_of(body: Ask) -> list[Changed]:
-    """Return what a body wants fields to be, for the audit; nothing of one with a secret."""
+    """Return a body's requested values for the audit; none if it contains a secret."""
     if not body.in_audit:
         return []
     found: list[Changed] = []
@@ -294,7 +292,7 @@ def _shown(value: object) -> str:
 
 
 def names_tag(if_none_match: str, tag: str) -> bool:
-    """Tell whether the header names a tag; weak ones are as good for reading (RFC 9110)."""
+    """Return whether If-None-Match contains a tag, by weak comparison (RFC 9110)."""
     named = [each.strip().removeprefix("W/") for each in if_none_match.split(",")]
     return tag in named or "*" in named
 
@@ -307,19 +305,19 @@ def wanted_revision(headers: Mapping[str, str]) -> int:
     digits = said[1:-1] if len(said) > 2 and said[0] == said[-1] == '"' else ""
     if not (digits.isascii() and digits.isdigit() and len(digits) <= 19) or not int(digits):
         raise InvalidArgumentError(
-            'If-Match names one ETag of this instance, as "17"', field="if-match"
+            'If-Match must be one ETag of this instance, such as "17"', field="if-match"
         )
     if int(digits) > limits.REVISION_MAX:
-        raise InvalidArgumentError("If-Match names no revision", field="if-match")
+        raise InvalidArgumentError("the revision in If-Match is out of range", field="if-match")
     return int(digits)
 
 
 def wants_absent(headers: Mapping[str, str]) -> bool:
-    """Tell whether If-None-Match asks that there be none. Raises InvalidArgumentError."""
+    """Return whether If-None-Match is `*`. Raises InvalidArgumentError for other values."""
     said = headers.get("if-none-match")
     if said is not None and said.strip() != "*":
         raise InvalidArgumentError(
-            "If-None-Match of a change is * (only if there is none) or left out",
+            "on a write, If-None-Match must be * (create only) or be omitted",
             field="if-none-match",
         )
     return said is not None

@@ -1,7 +1,7 @@
-"""Requests that wait until something changes: how many there are, and that they end.
+"""Limits the number of long polls and streams, and ends them at shutdown.
 
-Knows no service. Invariants: once stopped, nobody waits any more and nobody begins to; nobody
-waits so often that others cannot (`transport.shares`).
+Invariants: after `stop`, all waiting requests end and new ones are rejected; no caller can use up
+the whole limit (`transport.shares`).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ssgovern.transport.shares import Shares
 
 
 class WaitingRequests:
-    """All requests of a port that wait."""
+    """The waiting requests of one port."""
 
     def __init__(self, watches_max: int = limits.HTTP_WATCHES_MAX) -> None:
         self._shares: Shares[str] = Shares(watches_max)
@@ -28,7 +28,7 @@ class WaitingRequests:
 
     @contextmanager
     def one_more(self, wakeup: asyncio.Event, asker: str) -> Iterator[None]:
-        """Be among those who wait; `wakeup` is set when all have to end. As `check_room`."""
+        """Count a request during the block; `stop` sets `wakeup`. Raises like `check_room`."""
         self.check_room(asker)
         self._waiting[wakeup] = None
         self._shares.take(asker)
@@ -39,16 +39,16 @@ class WaitingRequests:
             del self._waiting[wakeup]
 
     def check_room(self, asker: str) -> None:
-        """Raise OverloadedError if there are as many as may be, ShuttingDownError.
+        """Raise OverloadedError if the caller's share is used up, or ShuttingDownError.
 
-        `asker` is who asks, as `Asked.asker` says it.
+        `asker` is the value of `ApiRequest.asker`.
         """
         if self.stopping:
             raise ShuttingDownError("this node is stopping")
         self._shares.check(asker, "requests wait for changes at this node")
 
     def stop(self) -> None:
-        """Have everybody who waits end."""
+        """Wake all waiting requests so that they end."""
         self.stopping = True
         for wakeup in self._waiting:
             wakeup.set()

@@ -1,4 +1,4 @@
-"""Addresses of nodes, as callers write them. Pure."""
+"""Parses node addresses given by callers."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ VARIABLE = "SS_GOVERN_SERVER"
 def parse_addresses(addresses: str | Sequence[str] | None) -> list[Address]:
     """Parse `host`, `host:port`, `[::1]:port`; several in a list or separated by commas.
 
-    None: those of the environment, `SS_GOVERN_SERVER`, or a node on this machine.
+    None: use the environment variable `SS_GOVERN_SERVER`, or else a node on this machine.
     """
     if addresses is None:
         addresses = os.environ.get(VARIABLE, "").strip() or DEFAULT_ADDRESS

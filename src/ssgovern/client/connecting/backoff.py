@@ -1,8 +1,7 @@
-"""How long to wait before the next try.
+"""Exponential backoff with jitter.
 
-Pure. Pauses grow by a factor up to a maximum, and each is drawn from the upper half of its
-range: many clients that lost the same node do not come back in step, and none comes back at
-once for ever.
+Pure. Pauses grow by a factor up to a maximum. Each is drawn from the upper half of its range, so
+clients that lost the same node do not reconnect in lockstep, and no pause is close to zero.
 """
 
 from __future__ import annotations
@@ -11,12 +10,12 @@ from ssgovern.runtime import Rng
 
 
 class Backoff:
-    """The pauses of one who tries again. `reset` after a success that lasted."""
+    """The pauses between retries. Call `reset` after a lasting success."""
 
     __slots__ = ("_factor", "_first_s", "_most_s", "_pause_s", "_rng")
 
     def __init__(self, rng: Rng, *, first_s: float, most_s: float, factor: float = 2.0) -> None:
-        assert 0.0 < first_s <= most_s, "a pause is positive and the first the shortest"
+        assert 0.0 < first_s <= most_s, "the first pause must be positive and at most the maximum"
         assert factor >= 1.0, "pauses do not shrink"
         self._rng = rng
         self._first_s = first_s

@@ -1,7 +1,6 @@
-"""The token a client shows: said by the program, by the environment, or in a file.
+"""The token that a client presents, from an argument, the environment or a file.
 
-Knows where tokens come from and not what they mean. Invariant: no token is in a `repr`, a log
-line or an error.
+Tokens are opaque here. Invariant: no token appears in a `repr`, a log line or an error.
 """
 
 from __future__ import annotations
@@ -28,39 +27,39 @@ FILE_VARIABLE = "SS_GOVERN_TOKEN_FILE"
 
 
 class Answering(NamedTuple):
-    """Makes a token for each connection: the answer to a challenge of the node there."""
+    """Creates a token for each connection by responding to the node's challenge."""
 
     answer: Callable[[bytes, bytes, int], str]
-    """Takes the id of the session, the challenge, and the node that made it."""
+    """Called with the session id, the challenge and the id of the challenging node."""
     older: Callable[[bytes], str]
-    """Takes the id of the session, for a node that knows no challenges."""
+    """Called with the session id if the node is too old to support challenges."""
 
 
 TokenSource = str | Callable[[bytes], str] | Answering
-"""A token, or what makes one for the id of a session."""
+"""A token, or a factory that creates one from the session id."""
 
 
 class Credential:
-    """What one session shows, with each hello anew."""
+    """The token of one session, resolved again for each hello."""
 
     def __init__(self, said: TokenSource | None, session_id: bytes) -> None:
-        """Raises InvalidArgumentError for what is no token."""
+        """Raises InvalidArgumentError if the token is malformed."""
         self._said = said
         self._session_id = session_id
         self._last = "" if isinstance(said, Answering) else token_of(said, session_id)
 
     async def show(self, channel: Channel, meant_for: int, deadline: float) -> str:
-        """Return the token for a connection on which no hello was said.
+        """Return the token to send in the hello of a new connection.
 
-        `meant_for` is the node that is to be there, 0 if that is not known. Raises
-        UnavailableError if another one asks for an answer: it might pass that on.
+        `meant_for` is the expected node, or 0 if unknown. Raises UnavailableError if another node
+        sends the challenge, because it could relay the response.
         """
         if isinstance(self._said, Answering):
             return await self._answer(self._said, channel, meant_for, deadline)
         try:
             self._last = token_of(self._said, self._session_id)
         except InvalidArgumentError as error:
-            _logger.warning("showing the token that was there before: %s", error)
+            _logger.warning("cannot reload the token, using the previous one: %s", error)
         return self._last
 
     async def _answer(
@@ -74,15 +73,16 @@ class Credential:
         challenge = decode(native_pb2.ChallengeResponse, body)
         if meant_for not in (0, challenge.node_id):
             raise UnavailableError(
-                f"at {channel.peer} node {challenge.node_id} answered, and not node {meant_for}"
+                f"expected node {meant_for} at {channel.peer}, but node {challenge.node_id} "
+                "answered"
             )
         return said.answer(self._session_id, challenge.nonce, challenge.node_id)
 
 
 def token_of(said: str | Callable[[bytes], str] | None, session_id: bytes) -> str:
-    """Return the token to show; empty: none. Raises InvalidArgumentError.
+    """Resolve a token source; empty: no token. Raises InvalidArgumentError.
 
-    None: that of the environment, `SS_GOVERN_TOKEN` or the file `SS_GOVERN_TOKEN_FILE`.
+    None: read `SS_GOVERN_TOKEN`, or else the file named by `SS_GOVERN_TOKEN_FILE`.
     """
     if callable(said):
         said = _made(said, session_id)
@@ -91,11 +91,11 @@ def token_of(said: str | Callable[[bytes], str] | None, session_id: bytes) -> st
         file = os.environ.get(FILE_VARIABLE, "")
         if not said and file:
             said = read_token(file)
-    # What was read from a file or a command ends with a newline.
+    # Tokens read from a file or a command often end with a newline.
     said = arguments.text("token", said).strip()
     if len(said) > limits.ACCESS_TOKEN_BYTES_MAX or not said.isprintable() or " " in said:
         raise InvalidArgumentError(
-            "the token is none: a token is one word, as it was printed", field="token"
+            "malformed token: a token is one word, exactly as it was printed", field="token"
         )
     return said
 
@@ -106,11 +106,11 @@ def _made(make: Callable[[bytes], str], session_id: bytes) -> str:
     except Exception as error:
         # The caller's code may raise anything, and that must not end the client.
         raise InvalidArgumentError(
-            f"no token was made: {type(error).__name__}", field="token"
+            f"the token function raised {type(error).__name__}", field="token"
         ) from error
     if not isinstance(token, str):
         raise InvalidArgumentError(
-            f"no token was made, but a {type(token).__name__}", field="token"
+            f"the token function returned a {type(token).__name__}, not a string", field="token"
         )
     return token
 

@@ -1,9 +1,9 @@
 """Connections that a forked child must not keep open.
 
-A child has a copy of every descriptor, and to a node a connection ends with the last copy: a
-parent that was killed would be taken for alive. In the child each copy becomes one of the null
-device. It is not closed: the parent's selector and its TLS stay as they are, nothing is sent, and
-the number stays taken until the objects that think it theirs are gone.
+A child inherits every descriptor, and a connection closes only with its last copy, so a killed
+parent would still look connected. In the child, each descriptor is redirected to the null device
+instead of being closed. That leaves the parent's selector and TLS state intact, sends nothing, and
+keeps the number from being reused while Python objects still refer to it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _open: dict[Channel, None] = {}
 
 @contextmanager
 def kept_from_children(channel: Channel) -> Iterator[None]:
-    """Let no child that is forked meanwhile keep a connection open."""
+    """Detach the connection in any child process that is forked during the block."""
     _open[channel] = None
     try:
         yield

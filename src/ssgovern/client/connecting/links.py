@@ -1,11 +1,12 @@
-"""Connections to nodes: one at most to each, made while it is needed.
+"""Connections to nodes: at most one per node, opened on demand.
 
-Knows dialling, hellos, heartbeats and pauses; what a connection is for, and what has to be done
-before it may be used, is its owner's. Every connection says hello with the same session.
-Invariants: while no connection is open, all known addresses are tried in turn, those the caller
-gave among them; between two rounds of dialling there is always a pause; a node is dialled by one
-task at most; a hello whose answer was lost is remembered, because it may have opened a session
-that the next hello would resume, empty.
+Handles dialling, hellos, heartbeats and backoff. The owner decides which connections are needed and
+prepares them for use. All connections share one session.
+
+Invariants: while no connection is open, all known addresses, including the caller's, are tried in
+turn; there is always a pause between two rounds; at most one task dials a node; a hello whose
+response was lost is remembered, because it may have opened an empty session that the next hello
+would resume.
 """
 
 from __future__ import annotations
@@ -47,19 +48,19 @@ M = TypeVar("M", bound=Message)
 DIAL_TIMEOUT_S = 3.0
 HELLO_TIMEOUT_S = 5.0
 STABLE_AFTER_S = 3.0
-"""A connection that lasted so long was a good one: the next loss starts with short pauses."""
+"""A connection that lasts this long resets the backoff."""
 SILENT_BEATS_MAX = 2
-"""Heartbeats in a row without any sign of the node before the connection is given up."""
+"""Consecutive heartbeats without any message from the node before the connection is dropped."""
 REDIAL_FIRST_S = 0.1
 REDIAL_MOST_S = 3.0
 LED_SPREAD_S = 0.5
-"""Within so long clients dial a node that was given shards of theirs: not all at once."""
+"""Maximum jitter before dialling a node that became primary of this client's shards."""
 IDLE_CLOSE_S = 30.0
-"""A connection nobody needs any more is kept so long."""
+"""An unused connection is closed after this long."""
 
 
 class _IdleError(UnavailableError):
-    """Nobody needs the connection."""
+    """The connection is closed because it is unused."""
 
 
 class Link:
@@ -95,36 +96,36 @@ class Link:
         self.feeder = feeder
         self.name = ""
         self.address: Address | None = None
-        """Where it last answered."""
+        """The address at which the node last responded."""
         self.local_host = ""
-        """From which address it was reached then."""
+        """The local address of the last connection."""
         self.open: Channel | None = None
-        """Past its hello, if it is still there."""
+        """The connection, once its hello has succeeded."""
         self.ready: Channel | None = None
-        """Past what has to be registered again: open for requests."""
+        """The connection, once registrations are restored and requests may be sent."""
         self.ready_s = 0.0
-        """Since when, if it is."""
+        """When the connection became ready."""
         self.reason = "no connection yet"
         self.unsure = False
-        """A hello opened a new session, or may have, and not all of it was done."""
+        """A hello may have opened a new session, and registrations are not fully restored yet."""
         self.follows = False
         """The node pushes changes of the shard map."""
         self.lost_s = -math.inf
-        """When the last connection that was past its hello was lost."""
+        """When the last established connection was lost."""
         self.map_version = 0
-        """The node's, as far as it said."""
+        """The map version that the node last reported."""
         self.waiting = 0
         """Requests that wait for a connection to this node."""
         self.urgent = Signal()
-        """Set when somebody waits: no time for being considerate."""
+        """Set when a request is waiting, to skip the jitter before dialling."""
         self.leads = Signal()
-        """Set when shards of ours were given to this node: whoever did that had heard of it."""
+        """Set when the node becomes primary of our shards, which suggests that it is up."""
         self.claims_due = asyncio.Event()
         self.used = False
-        """A request was sent since this was last looked at."""
+        """A request was sent since the last idle check."""
         self.busy_s = 0.0
         self.working = False
-        """A task keeps the connection."""
+        """A task is maintaining the connection."""
         self.tries = 0
         self._backoff: Backoff | None = None
 
@@ -139,60 +140,60 @@ class Link:
         return ready if ready is not None and ready.is_open else None
 
     def backoff(self, runtime: Runtime) -> Backoff:
-        """Return the pauses between dials, which outlive the task that dials."""
+        """Return the redial backoff, which outlives the dialling task."""
         if self._backoff is None:
             self._backoff = Backoff(runtime.rng, first_s=REDIAL_FIRST_S, most_s=REDIAL_MOST_S)
         return self._backoff
 
 
 class LinkOwner(Protocol):
-    """What the connections are for."""
+    """Decides which connections are needed, and handles their events."""
 
     def is_needed(self, link: Link) -> bool:
-        """Tell whether a connection to a node is to be had at present."""
+        """Return whether a connection to the node is currently needed."""
 
     def addresses_of(self, link: Link) -> list[Address]:
         """Return where a node may be reached."""
 
     def known_addresses(self) -> list[Address]:
-        """Return all addresses at which a node of the cluster may be."""
+        """Return all known addresses of the cluster's nodes."""
 
     def node_at(self, address: Address) -> NodeId:
-        """Return the node that is to be at an address; 0: not known."""
+        """Return the node expected at an address; 0: unknown."""
 
     def feeder_for(self, node_id: NodeId) -> Feeder:
-        """Return the feeder of a node that was not known before."""
+        """Create the feeder for a newly known node."""
 
     def on_hello(self, link: Link, address: Address, hello: native_pb2.HelloResponse) -> None:
-        """A node answered. Raises what makes it useless."""
+        """Handle a hello response. Raises if the node must not be used."""
 
     async def prepare(self, link: Link, channel: Channel, hello: native_pb2.HelloResponse) -> None:
-        """Do what has to be done before requests are sent."""
+        """Prepare a new connection before requests are sent on it."""
 
     def on_moved(self, old: str, new: str) -> None:
-        """A node that was reached from one address of this machine is reached from another."""
+        """Handle a change of the local address from which a node is reached."""
 
     def on_ready(self, link: Link) -> None:
-        """Requests may be sent."""
+        """Handle a connection becoming ready for requests."""
 
     async def attend(self, link: Link, channel: Channel) -> None:
-        """Do what is to be done on a connection as long as there is one; never returns."""
+        """Run the connection's background work; ends only by an error or cancellation."""
 
     def on_lost(self, link: Link, address: Address, cause: SsGovernError | None) -> None:
-        """A connection is gone."""
+        """Handle the loss of a connection."""
 
     def on_unreachable(self, link: Link | None, address: Address, cause: SsGovernError) -> None:
-        """There is no node at an address; `link`: the one that was looked for, if any."""
+        """Handle a failed dial or hello; `link` is the node that was expected, if any."""
 
     def on_push(self, link: Link, type_: int, body: bytes) -> None:
-        """A node pushed something."""
+        """Handle a push from a node."""
 
     def on_map_version(self, link: Link, version: int) -> None:
-        """A node said which shard map it has."""
+        """Handle the map version that a node reported."""
 
 
 class _Tap:
-    """Where pushes of a connection go; whose they are is known after its hello."""
+    """Forwards a connection's pushes to the owner, once the hello has identified the node."""
 
     __slots__ = ("_owner", "link")
 
@@ -201,17 +202,17 @@ class _Tap:
         self.link: Link | None = None
 
     def __call__(self, type_: int, request_id: int, body: bytes) -> None:
-        del request_id  # A push names what it is about; it may serve several subscriptions.
+        del request_id  # A push names its topic, and may serve several subscriptions.
         if self.link is None:
             return
         try:
             self._owner.on_push(self.link, type_, body)
         except SsGovernError as error:
-            raise RemoteProtocolError(f"a push makes no sense: {error}") from None
+            raise RemoteProtocolError(f"invalid push: {error}") from None
 
 
 class Links:
-    """All connections of one session. `run` is its task and owns all others."""
+    """All connections of one session. `run` owns all their tasks."""
 
     def __init__(
         self,
@@ -229,7 +230,7 @@ class Links:
         self._group: TaskGroup | None = None
         self._closing = Signal()
         self._unanswered: dict[Address, tuple[NodeId, Channel]] = {}
-        """Hellos without an answer: whom they were meant for, and the connection of the last."""
+        """Unanswered hellos by address: the expected node, and the latest connection."""
         self.by_node: dict[NodeId, Link] = {}
 
     def __repr__(self) -> str:
@@ -249,24 +250,23 @@ class Links:
         return [link for link in self.by_node.values() if link.channel is not None]
 
     def ensure(self, link: Link, *, within_s: float = 0.0) -> None:
-        """See to it that there is, within so many seconds, a task that keeps a connection."""
+        """Start a task that maintains the connection, dialling within `within_s` seconds."""
         if not link.working and self._group is not None and not self._closing.is_set():
             link.working = True
             name = f"ssgovern node {link.node_id}"
             self._group.create_task(self._keep(link, within_s), name=name)
 
     def open_channels(self) -> list[Channel]:
-        """Return all connections that are past their hello."""
+        """Return all connections whose hello has succeeded."""
         found = [link.open for link in self.by_node.values()]
         return [channel for channel in found if channel is not None and channel.is_open]
 
     def leave(self) -> None:
-        """Make no more connections and send no more heartbeats: the goodbye is on its way, and
-        what a node heard after it would bring back what left."""
+        """Stop dialling and sending heartbeats: after the goodbye they would revive the session."""
         self._closing.set()
 
     def close(self, error: SsGovernError) -> None:
-        """Give up all connections and make no more."""
+        """Drop all connections and stop dialling."""
         self.leave()
         for link in self.by_node.values():
             link.urgent.set()
@@ -277,12 +277,12 @@ class Links:
     # --- dialling --------------------------------------------------------------------------
 
     async def run(self, group: TaskGroup) -> None:
-        """Look for a node whenever there is none, until `close`."""
+        """Dial known addresses whenever no connection is open, until `close`."""
         self._group = group
         loop = asyncio.get_running_loop()
         rng = self._runtime.rng
         backoff = Backoff(rng, first_s=REDIAL_FIRST_S, most_s=REDIAL_MOST_S)
-        # Many clients are given the same list; not all of them should load its first node.
+        # Start at a random address, because many clients share the same list.
         number = rng.randrange(len(self._owner.known_addresses()))
         tried = 0
         while not self._closing.is_set():
@@ -308,7 +308,7 @@ class Links:
                 await self._sleep(backoff.next_pause_s())
 
     def _is_dialled(self, address: Address) -> bool:
-        """Whether some other task tries this address already."""
+        """Whether another task is already dialling this address."""
         return any(
             link.working and address in self._owner.addresses_of(link)
             for link in self.by_node.values()
@@ -322,15 +322,15 @@ class Links:
             if within_s and link.open is None:
                 await self._until_urgent(link, self._runtime.rng.uniform(0.0, within_s))
             if loop.time() - link.lost_s < REDIAL_FIRST_S:
-                # A process that dies is dialled in vain, or worse: its socket still takes a hello
-                # that nobody answers, after which nothing is sure to be there.
+                # Do not redial immediately: a dying process may still accept a hello and never
+                # respond, which would force all registrations to be restored.
                 await self._sleep(backoff.next_pause_s())
             while not self._closing.is_set() and self._owner.is_needed(link):
                 if link.open is not None:
                     started_s = loop.time()
                     await link.open.wait_lost()
                     lasted = loop.time() - started_s >= STABLE_AFTER_S
-                    # Whoever made the connection has yet to notice.
+                    # Let the task that opened the connection notice the loss first.
                     await asyncio.sleep(0)
                 else:
                     addresses = self._owner.addresses_of(link)
@@ -345,10 +345,10 @@ class Links:
             link.working = False
 
     async def _pause(self, link: Link, backoff: Backoff) -> None:
-        """Pause before the next dial, but not for long once the node leads what we hold.
+        """Back off before redialling; stop early if the node becomes primary of our shards.
 
-        Sessions have one time to live to come to a new primary, and a pause that grew while it
-        was down may be longer than that.
+        A session must reach a new primary within one time to live, and the backoff may have grown
+        beyond that while the node was down.
         """
         if not await link.leads.wait(backoff.next_pause_s()):
             return
@@ -357,9 +357,9 @@ class Links:
         await self._sleep(self._runtime.rng.uniform(0.0, LED_SPREAD_S))
 
     async def _serve(self, address: Address, expected: Link | None) -> bool:
-        """Dial an address and live with the node there until the connection is lost.
+        """Dial an address and run the connection until it is lost.
 
-        Return whether it was a good one: what is slow to answer and then fails is none.
+        Return whether it was stable. Only the time after it became ready counts.
         """
         owner = self._owner
         tap = _Tap(owner)
@@ -393,7 +393,8 @@ class Links:
                 raise ClosedError("the client was closed")
             link = tap.link = self._adopt(channel, address, expected, hello)
             if hello.wants_applied:
-                # Before anything is subscribed to: from then on the node counts on it.
+                # Announce applied-position reports before subscribing: the node relies on them from
+                # then on.
                 channel.send(link.feeder.applied.begin())
             interval_s = max(hello.heartbeat_interval_ms, 10) / 1000.0
             async with TaskGroup() as group:
@@ -424,8 +425,8 @@ class Links:
             channel, meant_for or self._owner.node_at(address), deadline
         )
         lost = self._unanswered.get(address)
-        # A hello whose answer is lost may have opened the session: the next one would resume
-        # it, empty. Only an answer can tell.
+        # If the response is lost, this hello may still have opened the session, and the next hello
+        # would resume it empty. Remember it until a response arrives.
         if lost is not None and lost[0] != meant_for:
             meant_for = NodeId(0)
         self._unanswered[address] = meant_for, channel
@@ -434,7 +435,7 @@ class Links:
         hello = decode_or_give_up(channel, native_pb2.HelloResponse, body)
         said_last = self._unanswered.get(address)
         if lost is None and said_last is not None and said_last[1] is channel:
-            # Else another task dialled the same address meanwhile, and may still wait.
+            # Otherwise another task has dialled the same address and may still be waiting.
             del self._unanswered[address]
         return hello
 
@@ -445,14 +446,15 @@ class Links:
         expected: Link | None,
         hello: native_pb2.HelloResponse,
     ) -> Link:
-        """Let a connection be that of the node that answered."""
+        """Attach a connection to the link of the node that responded."""
         node_id = NodeId(hello.node_id)
         if expected is not None and expected.node_id != node_id:
             if expected.open is None and expected.address == address:
-                # A name of several nodes: each hello there ends the connection to one of them.
+                # The address resolves to several nodes. Forget it: each hello there would replace
+                # the connection to one of them.
                 expected.address = None
             raise UnavailableError(
-                f"at {address} node {node_id} answered, and not node {expected.node_id}"
+                f"expected node {expected.node_id} at {address}, but node {node_id} answered"
             )
         link = self.of(node_id)
         self._owner.on_hello(link, address, hello)
@@ -465,7 +467,7 @@ class Links:
         unanswered.pop(address, None)
         link.unsure = not (hello.resumed and sure)
         if link.open is not None:
-            link.open.give_up(UnavailableError(f"{address} is the same node, reached anew"))
+            link.open.give_up(UnavailableError(f"replaced by a new connection to {address}"))
             self._owner.on_lost(link, address, None)
         link.open = channel
         link.ready = None
@@ -496,10 +498,10 @@ class Links:
         await self._owner.attend(link, channel)
 
     async def _keep_alive(self, link: Link, channel: Channel, interval_s: float) -> None:
-        """Beat until the connection is lost or of no use; raise why.
+        """Send heartbeats until the connection is lost, silent or idle; raise the reason.
 
-        Silence is counted in beats, not in seconds: if it was this process that stood still,
-        the answers are waiting to be read, and one more beat lets them in.
+        Silence is counted in heartbeats, not seconds: if this process stalled, the responses are
+        still in the socket buffer, and one more heartbeat gives time to read them.
         """
         loop = asyncio.get_running_loop()
         silent = 0
@@ -521,7 +523,7 @@ class Links:
                         f"{channel.peer} has been silent for {silent} heartbeats"
                     ) from None
             if self._is_idle(link, channel, loop.time()):
-                raise _IdleError("nobody needs the connection")
+                raise _IdleError("the connection is idle")
             if await channel.wait_lost(max(0.0, due - loop.time())):
                 break
         await channel.wait_lost()
@@ -546,7 +548,7 @@ class Links:
 
 
 def decode_or_give_up(channel: Channel, kind: type[M], body: bytes) -> M:
-    """Decode an answer; a node that sends garbage is not talked to any further."""
+    """Decode a response; drop the connection if it is malformed."""
     try:
         return decode(kind, body)
     except InvalidArgumentError as error:
@@ -556,9 +558,9 @@ def decode_or_give_up(channel: Channel, kind: type[M], body: bytes) -> M:
 
 
 def _first_of(errors: ExceptionGroup[SsGovernError]) -> SsGovernError:
-    """Return the error that ended a connection; what followed from it comes later."""
+    """Return the first error of a group: the cause, of which later ones are consequences."""
     found: BaseException = errors
     while isinstance(found, BaseExceptionGroup):
         found = found.exceptions[0]
-    assert isinstance(found, SsGovernError), "split by this very type"
+    assert isinstance(found, SsGovernError), "the group was filtered by this type"
     return found

@@ -1,10 +1,11 @@
-"""The nodes of the cluster as this session has them: the shard map, and connections.
+"""The session's view of the cluster: the shard map and the connections to nodes.
 
-Decides which nodes are needed, which of them is home (where the map comes from, and what is the
-same everywhere is asked) and what follows when the map changes or a node is lost. Invariants:
-as long as any node answers, the session is connected; the map is asked for a few times a second
-at most, however many find it wanting; a node of another cluster is not talked to, unless it
-answers where the caller said that one is and no other node does.
+Decides which nodes are needed, picks the home node (which supplies the map and serves requests that
+have no key), and reacts to map changes and lost nodes.
+
+Invariants: the session is connected as long as any node responds; the map is fetched at most a few
+times per second; a node of another cluster is rejected, unless it is at one of the caller's
+addresses and no other node is connected.
 """
 
 from __future__ import annotations
@@ -47,11 +48,11 @@ GOODBYE_TIMEOUT_S = 1.0
 MAP_TIMEOUT_S = 1.0
 MAP_PAUSE_S = 0.2
 WAITING_SAID_AFTER_S = 0.5
-"""A client that has no node by then says what it waits for."""
+"""A client that is not connected after this long logs a warning."""
 
 
 class Nodes:
-    """Owner of the links, host of the watches."""
+    """Implements `LinkOwner` for the connections and `FeederHost` for the watches."""
 
     def __init__(
         self,
@@ -78,15 +79,15 @@ class Nodes:
         self.links = Links(hello, runtime, self, tls, credential)
         self._claims = Claims(holdings, self.map, runtime, self.want_map)
         self.home: Link | None = None
-        """Where the map comes from, and what is the same at all nodes is asked."""
+        """The node that supplies the map and serves requests that have no key."""
         self._refusals: dict[Address, str] = {}
-        """Where what answered last knows nobody by the token, and its words."""
+        """Addresses that rejected the token on the last attempt, with the error message."""
         self._foreign: dict[Address, None] = {}
-        """Where what answered last speaks something else, or TLS where this client does not."""
+        """Addresses that last responded with another protocol, or with unexpected TLS."""
         self.principal = ""
-        """Whom the last node takes this client for; empty: access is not controlled there."""
+        """This client's identity according to the last hello; empty: no access control."""
         self.changed = asyncio.Event()
-        """Set while there is something to see for those who wait for a connection."""
+        """Wakes requests that are waiting for a connection."""
         self.news = asyncio.Event()
         """Set, and replaced, when the map changes."""
         self._map_wanted = asyncio.Event()
@@ -99,32 +100,32 @@ class Nodes:
 
     @property
     def is_misled(self) -> bool:
-        """Whether nothing that answers, at any address, speaks as this client does."""
+        """Whether every known address responded with another protocol."""
         foreign = self._foreign
         return bool(foreign) and all(address in foreign for address in self.known_addresses())
 
     @property
     def refusal(self) -> str:
-        """Why a node that answered last knows nobody by the token; empty: none said so."""
+        """The message of the latest token rejection; empty: there was none."""
         return next(reversed(self._refusals.values()), "")
 
     @property
     def is_refused(self) -> bool:
-        """Whether the nodes at all addresses know nobody by the token."""
+        """Whether every known address rejected the token."""
         refusals = self._refusals
         return bool(refusals) and all(address in refusals for address in self.known_addresses())
 
     # --- the map ---------------------------------------------------------------------------
 
     def want_map(self) -> None:
-        """Have the map looked at soon."""
+        """Schedule a refresh of the shard map."""
         self._map_wanted.set()
 
     async def _keep_map(self) -> None:
-        """Ask for the map when somebody misses something in it.
+        """Fetch the map whenever a refresh is requested.
 
-        Whoever says that it has a newer one is asked first, then home; after an answer that
-        was of no use the next node, because home may be cut off from what happens.
+        Prefer a node that reported a newer version, then the home node. If that brings nothing new,
+        try the next node, because the home node may be partitioned from the cluster.
         """
         turn = 0
         while not self._closed:
@@ -152,7 +153,7 @@ class Nodes:
     async def _fetch_map(
         self, link: Link, channel: Channel, *, follow: bool, timeout_s: float = MAP_TIMEOUT_S
     ) -> None:
-        """Ask a node for what changed in the map, or for all of it."""
+        """Fetch the changes to the map from a node, or the whole map after a gap."""
         known = self.map.version
         while True:
             request = native_pb2.ShardMapRequest(known_version=known, follow=follow)
@@ -165,8 +166,8 @@ class Nodes:
             link.follows = link.follows or follow
             update = decode_or_give_up(channel, native_pb2.ShardMapUpdate, body)
             if not update.rows and not known and not self.map.version:
-                # A node that stands alone, or one of a cluster that has yet to be founded: it
-                # will say so itself.
+                # A standalone node, or one whose cluster is not founded yet; the latter pushes the
+                # map later.
                 self._assume_single(link)
                 return
             outcome = self._take_update(link, update)
@@ -175,11 +176,11 @@ class Nodes:
             known = 0
 
     def _assume_single(self, link: Link) -> None:
-        assert link.address is not None, "it has just answered there"
+        assert link.address is not None, "a connected link has an address"
         self._on_map_change(self.map.assume_single(link.node_id, link.name, link.address))
 
     def _take_update(self, link: Link, update: native_pb2.ShardMapUpdate) -> MapChange | MapGap:
-        assert link.address is not None, "it has just answered there"
+        assert link.address is not None, "a connected link has an address"
         link.map_version = update.version
         outcome = self.map.apply(update, link.address)
         self._watches.on_cluster(self.map.cluster_id)
@@ -198,7 +199,7 @@ class Nodes:
         self.changed.set()
 
     def _see_to_claims(self) -> None:
-        """Have connections to all nodes where something is due, though not all at once."""
+        """Connect, with jitter, to the primaries of our instances and wake their due claims."""
         for node in dict.fromkeys(map(self.map.primary_of, self._holdings_of().shards())):
             if node:
                 link = self.links.of(node)
@@ -219,77 +220,77 @@ class Nodes:
     # --- LinkOwner and FeederHost ----------------------------------------------------------
 
     def is_needed(self, link: Link) -> bool:
-        """Tell whether a connection to a node is to be had at present."""
+        """Return whether a connection to the node is currently needed."""
         return (
             link.waiting > 0
             or link.feeder.is_wanted
             or self._claims.holds_at(link)
-            # An idle connection is not let go while the node may know more than we do.
+            # Keep an idle connection while its node has a newer map.
             or (link.channel is not None and link.map_version > self.map.version)
         )
 
     def addresses_of(self, link: Link) -> list[Address]:
-        """Return where a node may be reached: where it says, and where it last answered."""
+        """Return a node's advertised address and the one at which it last responded."""
         told = self.map.address_of(link.node_id)
         found = [address for address in (told, link.address) if address is not None]
         return list(dict.fromkeys(found)) or list(self._addresses)
 
     def known_addresses(self) -> list[Address]:
-        """Return all addresses at which a node of the cluster may be."""
+        """Return all known addresses of the cluster's nodes."""
         return list(dict.fromkeys([*self._addresses, *self.map.addresses()]))
 
     def node_at(self, address: Address) -> NodeId:
-        """Return the node that is to be at an address; 0: not known."""
+        """Return the node expected at an address; 0: unknown."""
         there = (node.id for node in self.map.nodes.values() if node.address == address)
         return next(there, NodeId(0))
 
     def feeder_for(self, node_id: NodeId) -> Feeder:
-        """Return the feeder of a node that was not known before."""
+        """Create the feeder for a newly known node."""
         return Feeder(node_id, self._watches, self._runtime)
 
     def feeder_of(self, node: NodeId) -> Feeder:
-        """Return a node's feeder, to which a feed is added in this turn of the loop."""
+        """Return a node's feeder. The caller must add a feed before yielding to the loop."""
         link = self.links.of(node)
-        # The task looks in its first turn whether it is needed: it will be.
+        # The new task checks `is_needed` when it first runs, after the feed is added.
         self.links.ensure(link)
         return link.feeder
 
     def on_hello(self, link: Link, address: Address, hello: native_pb2.HelloResponse) -> None:
-        """See whether a node is of our cluster. Raises UnavailableError if it is not."""
+        """Check that the node belongs to our cluster. Raises UnavailableError otherwise."""
         self._refusals.clear()
         self._foreign.clear()
         self.principal = hello.principal
         ours = self.map.cluster_id
         if not hello.cluster_id:
-            # Of a cluster that has yet to be founded, or that it has yet to hear of.
+            # The cluster is not founded yet, or the node has not learned its id.
             return
         if ours and hello.cluster_id != ours:
             alone = not self.links.open_channels()
             if not alone or address not in self._addresses:
                 raise UnavailableError(
-                    f"{address} is of another cluster, {hello.cluster_id.hex()}, than the nodes "
-                    f"this client talked to, {ours.hex()}"
+                    f"{address} belongs to another cluster, {hello.cluster_id.hex()}; this client "
+                    f"is using {ours.hex()}"
                 )
-            _logger.warning("%s is of another cluster now: starting over", address)
+            _logger.warning("%s now belongs to another cluster: starting over", address)
             self.map.start_over(hello.cluster_id)
-            # A node made from a backup knows sessions, but not all that they registered since.
+            # A node restored from a backup knows the session but may lack its later registrations.
             for each in self.links.by_node.values():
                 each.unsure = True
         self.map.cluster_id = hello.cluster_id
         self._watches.on_cluster(hello.cluster_id)
 
     async def prepare(self, link: Link, channel: Channel, hello: native_pb2.HelloResponse) -> None:
-        """Know the map, and have the node know what is held, before requests are sent."""
+        """Fetch the map and restore this client's registrations before requests are sent."""
         home = self.home
         if home is None or not self.map or hello.map_version > self.map.version:
-            # Who gave up soon would only say hello again, to a node that has much to do.
+            # Use the longer timeout: giving up early would only send a busy node another hello.
             await self._fetch_map(link, channel, follow=home is None, timeout_s=HELLO_TIMEOUT_S)
-        # One of several may have ended the session in a shard and know it again by another.
+        # In a cluster, a resumed session may still have expired in some of the node's shards.
         if link.unsure or not self.map.is_single:
             await self._claims.restore(link, channel, resumed=hello.resumed)
 
     def on_ready(self, link: Link) -> None:
-        """Take up what waits for a node."""
+        """Resume the subscriptions, claims and requests that wait for this node."""
         if self.home is None:
             self._make_home(link)
         link.reason = ""
@@ -299,13 +300,13 @@ class Nodes:
         self.changed.set()
 
     async def attend(self, link: Link, channel: Channel) -> None:
-        """Follow lists and claim shards as long as there is a connection."""
+        """Maintain subscriptions and claims for the lifetime of the connection."""
         async with TaskGroup() as group:
             group.create_task(self._claims.run(link, channel))
             await link.feeder.run(channel)
 
     def on_lost(self, link: Link, address: Address, cause: SsGovernError | None) -> None:
-        """Go on without a node."""
+        """Move the home role and subscriptions to other nodes; redial if still needed."""
         link.reason = "not needed" if cause is None else str(cause)
         if self.home is link:
             self.home = None
@@ -321,7 +322,7 @@ class Nodes:
         self.changed.set()
 
     def on_unreachable(self, link: Link | None, address: Address, cause: SsGovernError) -> None:
-        """Try elsewhere."""
+        """Record why an address failed, and move its subscriptions to other nodes."""
         self._refusals.pop(address, None)
         if isinstance(cause, UnauthenticatedError):
             self._refusals[address] = cause.message
@@ -344,34 +345,35 @@ class Nodes:
         self._note_disconnected(address, cause)
 
     def on_push(self, link: Link, type_: int, body: bytes) -> None:
-        """Take what a node pushed."""
+        """Handle a push from a node."""
         if type_ == MessageType.SHARD_MAP:
             outcome = self._take_update(link, decode(native_pb2.ShardMapUpdate, body))
             if outcome is MAP_GAP:
                 self.want_map()
         elif type_ == MessageType.APPLIED:
-            # The node asks: somebody waits for it.
+            # A request on the node is waiting for our applied positions.
             now_s = asyncio.get_running_loop().time()
             if link.open is not None and (frames := link.feeder.applied.take_all(now_s)):
                 link.open.send(frames)
         elif type_ == MessageType.DEREGISTER:
-            # By somebody else: it must not come back when this client claims what it holds.
+            # Another client removed the instance: a later claim must not bring it back.
             removed = decode(native_pb2.DeregisterRequest, body)
             key = key_from_wire(removed.service)
-            # Whoever registered it may have been answered just before, and holds it in a moment.
+            # Deferred: the registration's response may have just arrived, and its task has yet to
+            # record the instance.
             drop = self._holdings_of().drop
             asyncio.get_running_loop().call_soon(drop, key, removed.instance_id)
-            _logger.info("%s of %s was deregistered by somebody else", removed.instance_id, key)
+            _logger.info("%s of %s was deregistered by another client", removed.instance_id, key)
         else:
             self._watches.on_push(link.feeder, type_, body)
 
     def on_map_version(self, link: Link, version: int) -> None:
-        """Have a newer map fetched."""
+        """Schedule a refresh if the node has a newer map."""
         if version > self.map.version and not self.map.is_single:
             self.want_map()
 
     def spread_best(self, links: list[Link]) -> Link:
-        """Return the link this client likes best: the one its lists come from, probably."""
+        """Return the preferred link, which probably also serves the subscriptions."""
         best = self.spread.best([link.node_id for link in links])
         return next(link for link in links if link.node_id == best)
 
@@ -388,7 +390,7 @@ class Nodes:
     # --- state and upkeep ------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Keep connections until `close`."""
+        """Maintain connections until `close`."""
         loop = asyncio.get_running_loop()
         waiting = loop.call_later(WAITING_SAID_AFTER_S, self._say_what_is_waited_for)
         try:
@@ -397,7 +399,7 @@ class Nodes:
                 try:
                     await self.links.run(group)
                 except asyncio.CancelledError:
-                    # The group takes no more tasks, as for a connection in place of a lost one.
+                    # Close first: a cancelled group accepts no new tasks, such as a redial.
                     self.close(ClosedError("the client was closed"))
                     raise
                 keeping.cancel()
@@ -455,10 +457,10 @@ class Nodes:
             self.changed.set()
             self._on_state(self.state)
 
-    # --- the end ---------------------------------------------------------------------------
+    # --- shutdown --------------------------------------------------------------------------
 
     async def say_goodbye(self) -> None:
-        """End the session at all nodes, so that what it registered goes at once. Never raises."""
+        """End the session on all nodes, which removes its ephemeral instances. Never raises."""
         self.links.leave()
         deadline = asyncio.get_running_loop().time() + GOODBYE_TIMEOUT_S
         body = encode(native_pb2.GoodbyeRequest())
@@ -470,10 +472,10 @@ class Nodes:
             try:
                 await answer
             except SsGovernError as error:
-                _logger.info("no goodbye, the session will expire: %s", error)
+                _logger.info("goodbye failed, the session will expire: %s", error)
 
     def close(self, error: SsGovernError) -> None:
-        """Refuse what waits and what comes; `run` ends by itself or may be cancelled."""
+        """Fail pending and future requests; `run` then returns, or may be cancelled."""
         self._closed = True
         self.links.close(error)
         self._map_wanted.set()

@@ -1,8 +1,7 @@
-"""The pauses of one call that is tried again until its deadline.
+"""The retry schedule of one call, up to its deadline.
 
-Knows when to try next; what is tried, and whether it may be, its caller knows. Who was refused
-because a shard moved waits for the map to say where it is: a change that came since the last try
-ends the pause, or leaves none.
+Decides when to retry; the caller decides whether a retry is safe. After an error that needs a newer
+shard map, any map change since the last attempt ends the pause.
 """
 
 from __future__ import annotations
@@ -17,18 +16,16 @@ from ssgovern.runtime import Rng
 FIRST_S = 0.02
 MOST_S = 2.0
 NEWS_MOST_S = 0.5
-"""The longest pause of who waits for another primary, if nothing is heard of the map."""
+"""The longest pause while waiting for a new primary without a map change."""
 
 
 class Tries:
-    """Made before the first try."""
+    """The retry state of one call. Create it before the first attempt."""
 
     __slots__ = ("_backoff", "_deadline", "_heard", "_news", "_rng")
 
     def __init__(self, news: Callable[[], asyncio.Event], rng: Rng, deadline: float) -> None:
-        """`news` returns what is set with the next change of the map; `deadline` is in
-        `loop.time()`.
-        """
+        """`news` returns the event that the next map change sets; `deadline` is loop time."""
         self._news = news
         self._rng = rng
         self._deadline = deadline
@@ -36,7 +33,7 @@ class Tries:
         self._backoff: Backoff | None = None
 
     async def pause(self, last: SsGovernError) -> bool:
-        """Wait before the next try; False, at once, if there is no time for that."""
+        """Wait before the next attempt; return False immediately if the deadline is too close."""
         backoff = self._backoff
         if backoff is None:
             backoff = self._backoff = Backoff(self._rng, first_s=FIRST_S, most_s=MOST_S)
@@ -53,7 +50,7 @@ class Tries:
             except TimeoutError:
                 pass
             else:
-                # Who the map names now may need another moment to begin, and no more.
+                # The new primary needs at most a moment to start serving.
                 backoff.reset()
         else:
             await asyncio.sleep(pause_s)

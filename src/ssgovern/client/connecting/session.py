@@ -1,8 +1,8 @@
-"""The client's session with the cluster: which node is asked what, and again after a failure.
+"""The client's session with the cluster: routing, retries and deadlines.
 
-Knows routes, retries and deadlines; connections and the map are `Nodes`'. Invariants: a request
-goes to the primary of its shard, unless its caller takes what is a little old; none outlives
-its deadline, and none is repeated that might then have a second effect.
+`Nodes` owns the connections and the map. Invariants: a request goes to the primary of its shard
+unless the caller accepts stale data; no request outlives its deadline; a request is never retried
+if it could take effect twice.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _logger = logging.getLogger("ssgovern.client")
 M = TypeVar("M", bound=Message)
 
 STALE_READ_S = 1.0
-"""How long one node is given for a read that another may answer too."""
+"""Timeout per node for a stale read, before another copy is tried."""
 _ASK_THE_MAP = (
     ErrorCode.SHARD_MOVED,
     ErrorCode.SHARD_UNAVAILABLE,
@@ -60,7 +60,7 @@ _ASK_THE_MAP_IF_MANY = (ErrorCode.SHUTTING_DOWN, ErrorCode.FENCED, ErrorCode.UNA
 
 
 class ClientSession:
-    """One session with the cluster. `run` is its task; `call` may be used by many."""
+    """One session with the cluster. One task runs `run`; `call` may be used concurrently."""
 
     def __init__(
         self,
@@ -93,13 +93,13 @@ class ClientSession:
             addresses,
             hello,
             runtime=runtime,
-            # Asked for each time: the simulator replaces them.
+            # Looked up on each use, because the simulator replaces the object.
             holdings=lambda: self._holdings,
             watches=watches,
             on_state=on_state,
             on_moved=on_moved,
             tls=tls,
-            # What is wrong with it is told at once.
+            # Validates the token, so that a bad one fails early.
             credential=Credential(token, self._session_id),
         )
         self.map = self._nodes.map
@@ -114,12 +114,12 @@ class ClientSession:
 
     @property
     def id(self) -> bytes:
-        """What nodes know this client by. May be shown to anyone."""
+        """The session id. Not a secret."""
         return self._session_id
 
     @property
     def principal(self) -> str:
-        """Whom nodes take this client for; empty: access is not controlled."""
+        """This client's authenticated identity; empty: no access control."""
         return self._nodes.principal
 
     # --- requests --------------------------------------------------------------------------
@@ -134,12 +134,12 @@ class ClientSession:
         repeatable: bool,
         key: ServiceKey | None = None,
     ) -> M:
-        """Send a request and return the answer, over as many connections as it takes.
+        """Send a request and return the response, retrying across reconnects and failovers.
 
-        It goes to the primary of the key's shard; without a key to any node. A request that is
-        not `repeatable` is sent again only if it surely had no effect. Raises the node's error;
-        UnavailableError if no node could be reached in time; DeadlineExceededError if one was
-        and did not answer.
+        It goes to the primary of the key's shard, or to any node if there is no key. A request that
+        is not `repeatable` is retried only if it certainly had no effect. Raises the node's error,
+        UnavailableError if no node was reached in time, or DeadlineExceededError if a node was
+        reached but did not respond.
         """
         body = encode(request)
         tries = self.tries(deadline)
@@ -151,7 +151,7 @@ class ClientSession:
             while True:
                 link = self._route(key) or await self._reach(key, deadline)
                 channel = link.ready
-                assert channel is not None, "a link that was found ready, in this turn"
+                assert channel is not None, "the link was ready, with no await since"
                 try:
                     reply = await channel.request(type_, body, deadline)
                     return decode_or_give_up(channel, answer, reply)
@@ -164,7 +164,7 @@ class ClientSession:
                     last: SsGovernError = error
                     self._nodes.want_map()
                 except DeadlineExceededError:
-                    # Ours, or the node's own: in both the time is used up.
+                    # Whether raised here or by the node, no time is left to retry.
                     raise
                 except SsGovernError as error:
                     if error.retry is Retry.NEVER or (error.code in _IN_DOUBT and not repeatable):
@@ -176,7 +176,7 @@ class ClientSession:
                         and isinstance(error, ShardMovedError)
                         and not self.map.is_single
                     ):
-                        # What was asked of the only node is now to be asked of several.
+                        # The single node has become a cluster: the caller must query each primary.
                         raise
                 if not await tries.pause(last):
                     raise last
@@ -186,7 +186,7 @@ class ClientSession:
     async def read_stale(
         self, type_: int, request: Message, answer: type[M], deadline: float, key: ServiceKey
     ) -> M:
-        """Ask any node that keeps the key's shard, and another if it does not answer soon."""
+        """Read from any copy of the key's shard; try another if it does not respond soon."""
         loop = asyncio.get_running_loop()
         tries = self.tries(deadline)
         skip = NOBODY
@@ -209,8 +209,8 @@ class ClientSession:
     ) -> M:
         """Send a request to one node, once.
 
-        Raises the node's error, ConnectionLostError, or UnavailableError if there is no
-        connection by the deadline or the map changed while it was waited for.
+        Raises the node's error; ConnectionLostError if the connection breaks or the map changes
+        while connecting; UnavailableError if there is no connection by the deadline.
         """
         body = encode(request)
         if self._in_flight.locked():
@@ -223,7 +223,7 @@ class ClientSession:
                 link = await self._reach_node(node, deadline)
             link.used = True
             channel = link.ready
-            assert channel is not None, "a link that was found ready, in this turn"
+            assert channel is not None, "the link was ready, with no await since"
             try:
                 return decode_or_give_up(
                     channel, answer, await channel.request(type_, body, deadline)
@@ -235,33 +235,33 @@ class ClientSession:
             self._in_flight.release()
 
     def primary_of(self, key: ServiceKey) -> NodeId:
-        """Return the node to which what concerns a service goes; 0: nobody at present."""
+        """Return the primary of a service's shard; 0: currently none."""
         return self.primary_of_shard(shard_of(*key))
 
     def primary_of_shard(self, shard: ShardId) -> NodeId:
-        """Return the node to which what concerns a shard goes; 0: nobody at present."""
+        """Return the primary of a shard; 0: currently none."""
         home = self._nodes.home
         if self.map.is_single and home is not None:
             return home.node_id
         return self.map.primary_of(shard)
 
     def tries(self, deadline: float) -> Tries:
-        """Return the pauses of a call that is about to be tried for the first time."""
+        """Return the retry schedule for a new call."""
         return Tries(lambda: self._nodes.news, self.runtime.rng, deadline)
 
     async def connected(self, deadline: float) -> Channel:
         """Return a connection to any node, waiting for one until the deadline."""
         link = self._route(None) or await self._reach(None, deadline)
         channel = link.ready
-        assert channel is not None, "a link that was found ready, in this turn"
+        assert channel is not None, "the link was ready, with no await since"
         return channel
 
     def start(self) -> None:
-        """Let requests wait for the connections that `run` is about to make."""
+        """Bind the session to the running loop; from now on requests wait for connections."""
         self._loop = asyncio.get_running_loop()
 
     def check_started(self) -> None:
-        """Raise ClosedError if nobody is going to make a connection for this caller."""
+        """Raise ClosedError unless the session was started on the caller's event loop."""
         if self._loop is None:
             raise ClosedError("the client is not open; use it with `async with`")
         if self._loop is not asyncio.get_running_loop():
@@ -271,7 +271,7 @@ class ClientSession:
             )
 
     def refresh_after(self, node: NodeId, outcomes: Sequence[object]) -> None:
-        """Look at the map, or redial, if a part of a node's answer asks for it."""
+        """Refresh the map or redial if any item of a batch response requires it."""
         for outcome in outcomes:
             if isinstance(outcome, SsGovernError) and outcome.retry is Retry.AFTER_REFRESH:
                 link = self._links.of(node)
@@ -280,7 +280,7 @@ class ClientSession:
                 return
 
     def _refresh(self, link: Link, channel: Channel, error: SsGovernError) -> None:
-        """Do what an error asks for before anything is sent again."""
+        """Refresh the map or drop the connection, as the error requires before a retry."""
         if error.retry is not Retry.AFTER_REFRESH or isinstance(error, DeadlineExceededError):
             return
         many = not self.map.is_single
@@ -315,7 +315,7 @@ class ClientSession:
         return link
 
     def _holder_of(self, key: ServiceKey, skip: NodeId) -> NodeId:
-        """Return a node that keeps a shard, rather one to which there is a connection."""
+        """Return a node that has a copy of the shard, preferring connected nodes."""
         shard = shard_of(*key)
         row = self.map.rows.get(shard)
         holders = [node for node in (() if row is None else row.holders) if node != skip]
@@ -344,7 +344,7 @@ class ClientSession:
     async def _reach_node(self, node: NodeId, deadline: float) -> Link:
         if not node:
             self._nodes.want_map()
-            raise ShardUnavailableError("nobody serves the shard at present")
+            raise ShardUnavailableError("the shard is currently unavailable")
         news = self._nodes.news
         while True:
             self._check_open()
@@ -359,7 +359,7 @@ class ClientSession:
     def _check_open(self) -> None:
         self.check_started()
         if self._closed is not None:
-            # A new one each time: one that is raised again and again collects tracebacks.
+            # Create a new exception: re-raising one object would accumulate tracebacks.
             raise ClosedError(self._closed.message)
         if self._nodes.home is None:
             if self._nodes.is_refused:
@@ -368,7 +368,7 @@ class ClientSession:
                 raise UnavailableError(self._why_not(None, NOBODY))
 
     async def _wait_for(self, node: NodeId, deadline: float) -> bool:
-        """Wait until something changed that may help, with a connection to a node in the making.
+        """Start connecting to a node, and wait for any change of connections or the map.
 
         Returns False if the time runs out first.
         """
@@ -400,16 +400,16 @@ class ClientSession:
         reasons = dict.fromkeys([self.state.reason or "no answer yet", self._nodes.refusal])
         return f"no node at {addresses}: {'; '.join(filter(None, reasons))}"
 
-    # --- its life --------------------------------------------------------------------------
+    # --- lifecycle -------------------------------------------------------------------------
 
     @property
     def is_connected(self) -> bool:
-        """Whether a node answers, so that the map is known too."""
+        """Whether a node is connected, which implies that the map is known."""
         return self._nodes.home is not None
 
     @property
     def state(self) -> ConnectionState:
-        """Whether there is a node to talk to."""
+        """The current connection state."""
         return self._nodes.state
 
     def on_acknowledged(self, key: ServiceKey, epoch: int, revision: int) -> None:
@@ -417,15 +417,15 @@ class ClientSession:
         self._nodes.on_acknowledged(key, LogPosition(epoch, revision))
 
     async def run(self) -> None:
-        """Keep connections until `close`."""
+        """Maintain connections until `close`."""
         await self._nodes.run()
 
     async def say_goodbye(self) -> None:
-        """End the session at all nodes, so that what it registered goes at once. Never raises."""
+        """End the session on all nodes, which removes its ephemeral instances. Never raises."""
         await self._nodes.say_goodbye()
 
     def close(self, error: SsGovernError) -> None:
-        """Refuse what waits and what comes; `run` ends by itself or may be cancelled."""
+        """Fail pending and future requests; `run` then returns, or may be cancelled."""
         if self._closed is None:
             self._closed = error
         self._nodes.close(error)

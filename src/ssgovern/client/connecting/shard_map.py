@@ -1,9 +1,9 @@
-"""The client's shard map: who is primary of a shard, who keeps it, and where those nodes are.
+"""The client's shard map: each shard's primary and copies, and the addresses of nodes.
 
-Pure: what nodes say comes in, what changed comes out. Invariants: within one cluster the map
-never goes back; what does not fit (something before it is missing) changes nothing and is
-called a gap; another cluster's map is refused until the client has decided to start over. A
-map of one node, or of none, routes nothing: everything goes to whichever node there is.
+Pure: applies updates from nodes and returns the differences. Invariants: within one cluster the
+version never decreases; an update whose predecessor is missing changes nothing and is reported as a
+gap; another cluster's map is rejected until `start_over`. With at most one node, the map is not
+used for routing: all requests go to the connected node.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ NOBODY = NodeId(0)
 
 
 class MapNode(NamedTuple):
-    """A node as the map has it."""
+    """A node's entry in the map."""
 
     id: NodeId
     name: str
@@ -30,7 +30,7 @@ class MapNode(NamedTuple):
 
 
 class Row(NamedTuple):
-    """Who has a shard; `primary` 0: nobody at present."""
+    """The nodes that hold a shard; `primary` 0: currently none."""
 
     epoch: int
     primary: NodeId
@@ -39,12 +39,12 @@ class Row(NamedTuple):
 
 
 class MapChange(NamedTuple):
-    """What an update changed."""
+    """The differences that an update made."""
 
     led: tuple[ShardId, ...]
-    """Shards with another primary, or the same in another epoch."""
+    """Shards whose primary or epoch changed."""
     rows: tuple[ShardId, ...]
-    """Shards of which anything changed, `led` included."""
+    """Shards with any change, including those in `led`."""
     nodes: bool
 
     def __bool__(self) -> bool:
@@ -52,7 +52,7 @@ class MapChange(NamedTuple):
 
 
 class MapGap(Enum):
-    """An update that does not fit: the whole map is to be asked for."""
+    """An earlier update is missing: the whole map must be fetched."""
 
     GAP = "gap"
 
@@ -62,7 +62,7 @@ NOTHING = MapChange((), (), nodes=False)
 
 
 class ClientMap:
-    """The map as this client knows it. One object for the client's whole life."""
+    """The client's copy of the shard map, updated in place."""
 
     __slots__ = ("cluster_id", "is_single", "nodes", "rows", "version")
 
@@ -72,7 +72,7 @@ class ClientMap:
         self.nodes: dict[NodeId, MapNode] = {}
         self.rows: dict[ShardId, Row] = {}
         self.is_single = True
-        """One node or none known: there is nothing to choose."""
+        """At most one node is known, so no routing is needed."""
 
     def __repr__(self) -> str:
         return f"<ClientMap version={self.version} nodes={len(self.nodes)} rows={len(self.rows)}>"
@@ -80,12 +80,12 @@ class ClientMap:
     def __bool__(self) -> bool:
         return bool(self.rows)
 
-    # --- what nodes say --------------------------------------------------------------------
+    # --- updates ---------------------------------------------------------------------------
 
     def apply(self, update: native_pb2.ShardMapUpdate, said_by: Address) -> MapChange | MapGap:
-        """Take an update; `said_by` is where the node that sent it was reached.
+        """Apply an update; `said_by` is the address of the node that sent it.
 
-        Raises RemoteProtocolError if it is another cluster's or makes no sense.
+        Raises RemoteProtocolError if it is invalid or from another cluster.
         """
         if self.cluster_id and update.cluster_id and update.cluster_id != self.cluster_id:
             raise RemoteProtocolError(
@@ -95,7 +95,7 @@ class ClientMap:
             return NOTHING
         if update.since > self.version:
             return MAP_GAP
-        # Both are read before anything is changed: a bad update changes nothing.
+        # Parse everything first, so that an invalid update changes nothing.
         nodes = {NodeId(each.node_id): self._node(each, said_by) for each in update.nodes}
         rows = {ShardId(each.shard): _row(each) for each in update.rows}
         if any(shard >= SHARDS for shard in rows):
@@ -105,14 +105,14 @@ class ClientMap:
         return self._take(nodes or self.nodes, rows)
 
     def assume_single(self, node_id: NodeId, name: str, address: Address) -> MapChange:
-        """Note that there is only one node: it is older than shard maps, or has none."""
+        """Assign all shards to one node, which has no shard map or is too old to send one."""
         node = MapNode(node_id, name, address, "", live=True)
         row = Row(0, node_id, (node_id,), (node_id,))
         self.version = 0
         return self._take({node_id: node}, {ShardId(number): row for number in range(SHARDS)})
 
     def start_over(self, cluster_id: bytes) -> None:
-        """Forget everything: what answers now is another cluster."""
+        """Clear the map, because the client has reached a different cluster."""
         self.cluster_id = cluster_id
         self.version = 0
         self.nodes = {}
@@ -127,7 +127,7 @@ class ClientMap:
             if old == row:
                 continue
             if old is not None and row.epoch < old.epoch and self.version:
-                # An older row in a newer answer: nothing goes back.
+                # A newer update may contain an older row; epochs never decrease.
                 continue
             changed.append(shard)
             self.rows[shard] = row
@@ -142,12 +142,10 @@ class ClientMap:
         try:
             address = parse_addresses(each.address)[0] if each.address else said_by
         except InvalidArgumentError as error:
-            raise RemoteProtocolError(
-                f"{said_by} sent a map that makes no sense: {error}"
-            ) from None
+            raise RemoteProtocolError(f"{said_by} sent an invalid shard map: {error}") from None
         return MapNode(NodeId(each.node_id), each.name, address, each.zone, each.live)
 
-    # --- what the client asks --------------------------------------------------------------
+    # --- queries ---------------------------------------------------------------------------
 
     def primary_of(self, shard: ShardId) -> NodeId:
         """Return the primary of a shard; 0 if there is none at present."""
@@ -155,7 +153,7 @@ class ClientMap:
         return NOBODY if row is None else row.primary
 
     def address_of(self, node: NodeId) -> Address | None:
-        """Return where a node says that it listens."""
+        """Return a node's advertised address."""
         known = self.nodes.get(node)
         return None if known is None else known.address
 

@@ -1,8 +1,8 @@
-"""How a client is to use TLS, as callers say it.
+"""The client's TLS options.
 
-Knows what callers may write and the files they name; dialling is the transport's. Invariant:
-files are read when the client is made, so that what is wrong with them is told at once, and
-again when they were changed: what is changed for the worse is logged, and the old kept.
+Loads the files that the caller names; the transport does the dialling. Files are read when the
+client is created, so that errors surface early, and again whenever they change. A failed reload is
+logged, and the previous context stays in use.
 """
 
 from __future__ import annotations
@@ -22,24 +22,24 @@ _logger = logging.getLogger("ssgovern.client")
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """TLS with files in PEM form. Nodes must show a certificate for the name that is dialled."""
+    """TLS settings with PEM files. A node's certificate must match the dialled name."""
 
     ca: str | os.PathLike[str] | None = None
-    """Who has to have signed it; None: a CA that the system trusts."""
+    """The CA that signs node certificates; None: the system's trusted CAs."""
     cert: str | os.PathLike[str] | None = None
-    """What nodes are shown that ask for a certificate (tls.client_auth), with its chain."""
+    """The client certificate with its chain, for nodes that require one (tls.client_auth)."""
     key: str | os.PathLike[str] | None = None
     """The key of `cert`; None: it is in the same file."""
     server_name: str | None = None
-    """The name nodes' certificates are for, where they are dialled by another one."""
+    """The name to verify in node certificates, if it differs from the dialled name."""
 
 
 TlsOption: TypeAlias = bool | str | os.PathLike[str] | Tls | ssl.SSLContext | TlsDialler
-"""False: none. True: CAs of the system. A path: the CA's file. `Tls`: all there is to say."""
+"""False: no TLS. True: the system's CAs. A path: a CA file. `Tls`: all settings."""
 
 
 def dialler_of(option: TlsOption) -> TlsDialler | None:
-    """Return how to dial; None: without TLS. Raises InvalidArgumentError."""
+    """Return the dialler for a TLS option; None: no TLS. Raises InvalidArgumentError."""
     if isinstance(option, bool):
         return FileDialler(Tls()) if option else None
     if isinstance(option, (str, os.PathLike)):
@@ -54,7 +54,7 @@ def dialler_of(option: TlsOption) -> TlsDialler | None:
 
 
 class FileDialler:
-    """Dials with what the files of a `Tls` say at the time."""
+    """Dials with the current contents of the files that a `Tls` names."""
 
     def __init__(self, tls: Tls) -> None:
         self._tls = tls
@@ -68,14 +68,14 @@ class FileDialler:
         return f"<FileDialler {self._tls}>"
 
     def trust(self, host: str, port: int) -> Trust:
-        """Return what is demanded of who listens there."""
+        """Return the TLS context and the name to verify, reloading changed files first."""
         marks = marks_of(self._paths)
         if marks != self._marks:
             self._marks = marks
             try:
                 self._context = dialling_context(self._ca, self._shown)
             except InvalidArgumentError as error:
-                _logger.warning("TLS goes on with what was there before: %s", error)
+                _logger.warning("cannot reload the TLS files, using the previous ones: %s", error)
         return Trust(self._context, self._tls.server_name or host)
 
 

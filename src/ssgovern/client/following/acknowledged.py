@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from ssgovern.model import ORIGIN, LogPosition, Pattern, ServiceKey
 
 KEPT_S = 600.0
-"""Clients read from no copy that lags this far behind."""
+"""Longer than the lag of any copy that clients read from."""
 
 
 class Acknowledged:
@@ -29,7 +29,7 @@ class Acknowledged:
     def note(self, key: ServiceKey, position: LogPosition, now_s: float) -> None:
         """Note that a change of a service was committed at a position."""
         positions = self._positions
-        # Answers of requests that were sent together may come in any order.
+        # Responses to concurrent requests may arrive in any order.
         position = max(position, self.of(key))
         positions.pop(key, None)
         positions[key] = (position, now_s)
@@ -37,7 +37,7 @@ class Acknowledged:
             del positions[oldest]
 
     def of(self, key: ServiceKey) -> LogPosition:
-        """Return the position that a list of a service must have reached; the origin: any."""
+        """Return the minimum position of an up-to-date list; ORIGIN if there is no minimum."""
         noted = self._positions.get(key)
         return ORIGIN if noted is None else noted[0]
 
@@ -46,5 +46,5 @@ class Acknowledged:
         return filter(pattern.matches, list(self._positions))
 
     def clear(self) -> None:
-        """Forget all positions: they are of another cluster."""
+        """Forget all positions, after switching to another cluster."""
         self._positions.clear()

@@ -1,9 +1,9 @@
-"""What one node is yet to be told of what this client has applied.
+"""Reports to one node the positions that this client has applied.
 
-Pure: lists that were applied come in, frames for the node go out, with heartbeats or when the
-node asks. Invariants: nothing is said of a list before its callers can read it, nor of one that
-waits for a snapshot; what waits is bounded by the lists that the client keeps; a node that did
-not ask for it at the hello is told nothing.
+Pure: collects applied views and builds frames, which are sent with heartbeats or on the node's
+request. Invariants: a position is reported only once callers can read the list, and never while the
+view waits for a snapshot; at most one report per view is pending; reports go only to nodes that
+requested them in the hello response.
 """
 
 from __future__ import annotations
@@ -21,35 +21,35 @@ _AGE_MS_MAX = 3_600_000
 
 
 class Applied:
-    """See the module."""
+    """The pending reports for one node."""
 
     __slots__ = ("_unsaid", "is_wanted")
 
     def __init__(self) -> None:
         self.is_wanted = False
         self._unsaid: dict[ServiceView, float] = {}
-        """Lists that the node told something of since it was told of them, and when."""
+        """Views that the node updated since their last report, with the time of the update."""
 
     def __repr__(self) -> str:
-        return f"<Applied wanted={self.is_wanted} unsaid={len(self._unsaid)}>"
+        return f"<Applied wanted={self.is_wanted} pending={len(self._unsaid)}>"
 
     def begin(self) -> bytes:
-        """Start anew on a connection; return the frame that says so."""
+        """Start reporting on a new connection; return the frame that announces it."""
         self._unsaid.clear()
         self.is_wanted = True
         return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
 
     def end(self) -> None:
-        """The connection is gone."""
+        """Stop reporting, because the connection is lost."""
         self._unsaid.clear()
         self.is_wanted = False
 
     def note(self, view: ServiceView, now_s: float) -> None:
-        """The node told something of a list, which has been applied as far as it fits."""
+        """Queue a report for a view that has just processed an update from the node."""
         self._unsaid[view] = now_s
 
     def take(self, now_s: float) -> bytes:
-        """Return a frame that says some of what is unsaid; nothing if there is none."""
+        """Dequeue as many reports as fit in one frame and return it; empty if there are none."""
         if not self._unsaid:
             return b""
         said = applied_pb2.Applied()
@@ -60,7 +60,7 @@ class Applied:
                 break
             applied_s = self._unsaid.pop(view)
             if view.has_gap or view.position == ORIGIN:
-                # The snapshot that is on its way brings it here again.
+                # The awaited snapshot will queue the view again.
                 continue
             said.services.add(
                 service=key_to_wire(view.key),
@@ -73,7 +73,7 @@ class Applied:
         return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, said.SerializeToString())
 
     def take_all(self, now_s: float) -> bytes:
-        """Return frames that say all that is unsaid."""
+        """Dequeue all reports and return their frames."""
         frames = []
         while self._unsaid:
             frames.append(self.take(now_s))

@@ -1,9 +1,9 @@
-"""Which instance the next call goes to.
+"""Client-side load balancing: chooses the instance for the next call.
 
-Pure: lists, time and randomness are handed in. Who may take traffic is the same for every
-strategy: instances that are available; if none is, those that only lack health (what is
-measured may be wrong, what an instance says of itself or an operator decided is not). Of these
-the ones whose last call failed a short while ago are passed over as long as there are others.
+Pure: lists, time and randomness are passed in. All strategies choose among available instances. If
+there are none, they fall back to instances that are only unhealthy, because a health measurement
+can be wrong, unlike a reported status or an operator's decision. Recently failed instances are
+skipped while others remain.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from ssgovern.model import Instance, Status
 from ssgovern.runtime import Rng
 
 AVOID_FIRST_S = 5.0
-"""How long an instance is passed over after a failed call; doubles with each further one."""
+"""How long an instance is skipped after a failed call; doubles with each further failure."""
 AVOID_MOST_S = 60.0
 SAME_MOMENT_S = 1.0
-"""What fails within so long has a common cause, which is not the instances'."""
+"""Failures this close together are assumed to share a cause outside the instances."""
 
 
 class Strategy(StrEnum):
@@ -34,7 +34,7 @@ class Strategy(StrEnum):
 
 
 class _Failure:
-    """The last failures of one instance in a row."""
+    """The consecutive failures of one instance."""
 
     __slots__ = ("at_s", "avoid_until_s", "count")
 
@@ -45,7 +45,7 @@ class _Failure:
 
 
 class Balancer:
-    """The choices of one caller among the instances of one service."""
+    """Balances one caller's calls over the instances of one service."""
 
     __slots__ = ("_failures", "_far", "_near", "_rng", "_source", "_strategy", "_zone")
 
@@ -66,7 +66,7 @@ class Balancer:
     ) -> Instance | None:
         """Return the instance for the next call, or None if none may take traffic.
 
-        `instances` must be the same object until it changes: what is worked out from it is kept.
+        Pass the same `instances` object until the list changes: derived data is cached by identity.
         """
         if instances is not self._source:
             self._prepare(instances)
@@ -78,16 +78,16 @@ class Balancer:
             if near is not None:
                 return near
         chosen = self._pick(self._far, strategy, now_s)
-        # All of them failed lately: better those that had longest to recover than none.
+        # If all failed recently, choose among those that have had longest to recover.
         return chosen or self._choose_least_recently_failed(now_s)
 
     def report_failure(self, instance_id: str, now_s: float) -> None:
-        """Pass over an instance for a while; the longer, the more failed in a row."""
+        """Skip an instance for a time that grows with consecutive failures."""
         failure = self._failures.setdefault(instance_id, _Failure())
         if now_s > failure.avoid_until_s + AVOID_MOST_S:
             failure.count = 0
         elif now_s < failure.avoid_until_s:
-            # Calls that were already on their way fail together; they count as one.
+            # Calls that were already in flight fail together; count them once.
             failure.at_s = now_s
             return
         avoid_s = min(AVOID_MOST_S, AVOID_FIRST_S * 2.0**failure.count)
@@ -112,7 +112,7 @@ class Balancer:
             self._failures = {k: f for k, f in self._failures.items() if k in ids}
 
     def _pick(self, pool: _Pool, strategy: Strategy, now_s: float) -> Instance | None:
-        """Return a choice that is not to be avoided, or None."""
+        """Pick an instance that has not failed recently; None if there is none."""
         avoided = {
             instance_id for instance_id, f in self._failures.items() if now_s < f.avoid_until_s
         }
@@ -124,20 +124,20 @@ class Balancer:
         failed_s = {
             instance_id: f.at_s
             for instance_id, f in self._failures.items()
-            # What was longer ago counts no more: else one would be left for all calls.
+            # Ignore old failures, or a single instance would end up with all calls.
             if now_s <= f.avoid_until_s + AVOID_MOST_S
         }
         chosen = self._far.weighted_random(failed_s.keys())
         if chosen is not None or not self._far.instances:
             return chosen
-        # One alone could not take all the calls. The longer none failed, the more are tried.
+        # One instance could not carry all calls. Widen the choice as time passes without a failure.
         at_s = [failed_s[instance.id] for instance in self._far.instances]
         until_s = min(at_s) + max(SAME_MOMENT_S, now_s - max(at_s))
         return self._far.weighted_random({i for i, at in failed_s.items() if at >= until_s})
 
 
 class _Pool:
-    """Instances among which is chosen, with what choosing fast needs."""
+    """Candidate instances, with precomputed data for choosing quickly."""
 
     __slots__ = ("_rng", "_sums", "_turns", "instances")
 
@@ -168,10 +168,10 @@ class _Pool:
         return instances[min(index, len(instances) - 1)]
 
     def next_in_turn(self, avoided: set[str]) -> Instance | None:
-        """Stride scheduling: who had the least for its weight is next.
+        """Stride scheduling: pick the instance with the fewest calls relative to its weight.
 
-        Equal weights take plain turns. Turns start at random, so that many callers that start
-        together do not all call the same instance first.
+        Equal weights give plain round robin. Starting offsets are random, so that callers that
+        start together do not all call the same instance first.
         """
         if self._turns is None:
             self._turns = self._new_turns([])
@@ -187,7 +187,7 @@ class _Pool:
             passed_over.append((had, instance_id, instance))
         now = turns[0][0] if turns else 0.0
         for had, instance_id, instance in passed_over:
-            # Without a claim to what it missed: it would get all traffic when it comes back.
+            # No credit for missed calls, or the instance would get all traffic on its return.
             heapq.heappush(turns, (max(had, now), instance_id, instance))
         return chosen
 

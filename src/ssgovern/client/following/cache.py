@@ -1,10 +1,11 @@
-"""The last good lists on disk, for a client that starts while no server answers.
+"""Caches the last good lists on disk, for a client that starts while no node is reachable.
 
-One file per service: written aside, synced, renamed; and one for each prefix of which all lists
-were there once. Knows no connection. Invariants: what is damaged is ignored and never an error to
-the caller; a list on disk is one that a node told us; writing is coalesced, so that a busy
-service costs at most one write per `WRITE_INTERVAL_S`. Several clients may share a directory: one
-writes, the others read what it has written by then.
+There is one file per service (written to a temporary name, fsynced, renamed) and one marker file
+per prefix that was once cached completely.
+
+Invariants: a damaged file is ignored and never raises to the caller; every cached list came from a
+node; writes are coalesced to at most one per service and `WRITE_INTERVAL_S`. Several clients may
+share a directory: one writes, the others only read.
 """
 
 from __future__ import annotations
@@ -38,18 +39,18 @@ WRITE_INTERVAL_S = 1.0
 
 _MAGIC = b"SSGLIST1"
 _HEADER = struct.Struct("!8sIq16s")
-"""Magic, CRC-32 of all that follows it, wall time of writing, cluster id; then a Snapshot."""
+"""Magic, CRC-32 of the rest of the file, write time, cluster id. A Snapshot follows."""
 _CRC_END = 12
 _SUFFIX = ".list"
 _WHOLE = ".whole"
 _ENCODE_SLICE = 256
-"""Instances encoded before the loop gets a turn."""
+"""Instances to encode before yielding to the event loop."""
 _ASIDE = ".aside"
 
 
 @dataclass(frozen=True, slots=True)
 class CachedList:
-    """A list as it was kept: where it came from, what it stood for and when it was written."""
+    """A cached list, with its cluster, position and write time."""
 
     key: ServiceKey
     cluster_id: bytes
@@ -64,17 +65,16 @@ class Cache:
     def __init__(self, disk: Disk, runtime: Runtime, *, read_only: bool = False) -> None:
         self._disk = disk
         self._read_only = read_only
-        """Another client writes here."""
+        """Another client holds the directory's write lock."""
         self._runtime = runtime
         self._sizes: dict[str, int] = {}
         self._bytes = 0
         self._dirty: dict[ServiceKey, tuple[ServiceView, bytes] | None] = {}
-        """What is to be written, with the cluster it is of; None: what is to be removed."""
+        """Views to write, each with its cluster id; None: delete the file."""
         self._whole: dict[str, bool] = {}
-        """Prefixes of which all lists are here, by the name of their file; False: it is to be
-        written as soon as they are."""
+        """Markers of completely cached prefixes, by file name; False: not written yet."""
         self._lacks_any = False
-        """There is no room for a list."""
+        """A list was skipped because the cache is full."""
         self._wakeup = asyncio.Event()
         self._stopping = asyncio.Event()
         self._failing = False
@@ -85,7 +85,7 @@ class Cache:
     # --- reading ---------------------------------------------------------------------------
 
     def load(self, key: ServiceKey) -> CachedList | None:
-        """Return what was kept of a service, or None."""
+        """Return the cached list of a service, or None."""
         name = _name_of(key)
         if name not in self._sizes and not self._read_only:
             return None
@@ -93,7 +93,7 @@ class Cache:
         return kept if kept is not None and kept.key == key else None
 
     def load_matching(self, pattern: Pattern) -> Iterator[CachedList]:
-        """Yield what was kept of all services that a pattern covers."""
+        """Yield the cached lists of all services that match a pattern."""
         names = self._disk.names() if self._read_only else sorted(self._sizes)
         for name in names:
             kept = self._read(name) if name.endswith(_SUFFIX) else None
@@ -101,7 +101,7 @@ class Cache:
                 yield kept
 
     def has_all(self, pattern: Pattern) -> bool:
-        """Tell whether what was kept of a pattern's services is more than some of them."""
+        """Return whether a pattern's services were cached completely."""
         name = _name_of_pattern(pattern)
         return name in self._disk.names() if self._read_only else self._whole.get(name, False)
 
@@ -112,17 +112,17 @@ class Cache:
             # Never written, or removed a moment ago.
             return None
         except (OSError, ValueError, SsGovernError) as error:
-            _logger.warning("kept list %s is ignored: %s", name, error)
+            _logger.warning("cached list %s is ignored: %s", name, error)
             return None
 
     # --- writing ---------------------------------------------------------------------------
 
     def mark(self, view: ServiceView, cluster_id: bytes) -> None:
-        """Have the list of a view written soon."""
+        """Schedule a view's list to be written."""
         self._note(view.key, (view, cluster_id))
 
     def forget(self, key: ServiceKey) -> None:
-        """Have what was kept of a service removed soon."""
+        """Schedule a service's cached list to be deleted."""
         self._note(key, None)
 
     def _note(self, key: ServiceKey, listed: tuple[ServiceView, bytes] | None) -> None:
@@ -131,12 +131,12 @@ class Cache:
             self._wakeup.set()
 
     def mark_all(self, pattern: Pattern) -> None:
-        """Have it noted that all services of a pattern are kept, once those marked by now are."""
+        """Schedule a pattern's completeness marker, to be written after the pending lists."""
         if not self._read_only and not self._whole.setdefault(_name_of_pattern(pattern), False):
             self._wakeup.set()
 
     async def open(self) -> None:
-        """Look at what is there, and remove what an earlier life did not finish."""
+        """Index the existing files, and delete temporary files left by an earlier run."""
         if self._read_only:
             return
         for name in self._disk.names():
@@ -149,9 +149,9 @@ class Cache:
         self._bytes = sum(self._sizes.values())
 
     async def run(self) -> None:
-        """Write what is marked, again and again, until `stop`; then write the rest and close.
+        """Flush pending changes until `stop`; then flush once more and close.
 
-        Not to be cancelled: a file half written would be continued by the next write.
+        Do not cancel it: the next write would append to the half-written file.
         """
         while not self._stopping.is_set():
             await self._wakeup.wait()
@@ -172,7 +172,7 @@ class Cache:
         written = False
         whole = [name for name, is_noted in self._whole.items() if not is_noted]
         try:
-            # What changes meanwhile waits for the next time: that may never end.
+            # Changes made meanwhile wait for the next flush, or this one might never end.
             for key in list(self._dirty):
                 listed = self._dirty.pop(key)
                 try:
@@ -183,7 +183,7 @@ class Cache:
                     else:
                         self._lacks_any = True
                 except OSError:
-                    # Behind all others, and only if it has not changed again.
+                    # Requeue it last, unless a newer change is already queued.
                     self._dirty.setdefault(key, listed)
                     raise
             if written:
@@ -193,8 +193,8 @@ class Cache:
                 await self._disk.append(name, [b"\n"], sync=True)
                 self._whole[name] = True
         except OSError as error:
-            # The lists in memory are what counts. It is tried again: this may be the last change
-            # for long.
+            # Not fatal: the lists in memory are authoritative. Retry, because no further change may
+            # come for a long time.
             self._wakeup.set()
             self._warn_once("lists cannot be kept on disk: %s", error)
 
@@ -216,7 +216,7 @@ class Cache:
         body = []
         for part in _encoded_parts(kept):
             body.append(part)
-            # The caller's loop is not held up by a list of thousands.
+            # Yield, so that a large list does not stall the caller's event loop.
             await asyncio.sleep(0)
         content = _with_header(kept, b"".join(body))
         size_before = self._sizes.get(name, 0)
@@ -232,7 +232,7 @@ class Cache:
             await self._disk.append(aside, [content], sync=True)
             await self._disk.rename(aside, name)
         except OSError:
-            # If even this fails, the next write makes a file whose checksum is wrong: ignored.
+            # If this fails too, the next write yields a bad checksum, and readers ignore the file.
             with contextlib.suppress(OSError):
                 await self._disk.remove(aside)
             raise
@@ -242,12 +242,12 @@ class Cache:
 
 
 def encode_list(kept: CachedList) -> bytes:
-    """Return the content of a file."""
+    """Encode a list as the content of a cache file."""
     return _with_header(kept, b"".join(_encoded_parts(kept)))
 
 
 def _encoded_parts(kept: CachedList) -> Iterator[bytes]:
-    """Yield the Snapshot in parts: protobuf merges what is concatenated."""
+    """Yield the Snapshot in parts; protobuf merges concatenated messages."""
     yield encode(
         native_pb2.Snapshot(
             service=key_to_wire(kept.key),
@@ -267,12 +267,12 @@ def _with_header(kept: CachedList, body: bytes) -> bytes:
 
 
 def parse_list(content: bytes) -> CachedList:
-    """Return what a file holds. Raises ValueError or InvalidArgumentError."""
+    """Parse a cache file. Raises ValueError or InvalidArgumentError."""
     if len(content) < _HEADER.size:
-        raise ValueError(f"{len(content)} bytes are too few")
+        raise ValueError(f"file too short: {len(content)} bytes")
     magic, crc, written_at_ms, cluster_id = _HEADER.unpack_from(content)
     if magic != _MAGIC:
-        raise ValueError("it does not begin as a list does")
+        raise ValueError("wrong magic number")
     if zlib.crc32(memoryview(content)[_CRC_END:]) != crc:
         raise ValueError("its checksum is wrong")
     snapshot = decode(raw_pb2.RawSnapshot, content[_HEADER.size :])
@@ -287,7 +287,7 @@ def parse_list(content: bytes) -> CachedList:
 
 
 def _name_of(key: ServiceKey) -> str:
-    """Names may be any text, file names may not: hence a hash. The file itself names the key."""
+    """Hash the key, which may not be a valid file name. The file itself contains the key."""
     return _hash_of(*key) + _SUFFIX
 
 

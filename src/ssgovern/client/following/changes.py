@@ -1,8 +1,8 @@
-"""Changes that wait for their reader.
+"""The queue of changes that a reader has not consumed yet.
 
-Pure. A reader that keeps up gets every change by itself; for one that does not, changes of a
-service merge, so that what is kept is bounded by the lists themselves and never by how long
-the reader was away. Order is kept within a service.
+Pure. A reader that keeps up gets each change separately. For a slow reader, the changes of a
+service are merged, so memory is bounded by the size of the lists and not by the delay. Order is
+preserved within a service.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ class MergedChange:
         self._removed: dict[str, Instance] = {}
 
     def add(self, change: Change) -> None:
-        """Take in a change that follows all before it."""
+        """Merge in the next change."""
         added, changed, removed = self._added, self._changed, self._removed
         for new in change.added:
-            # Removed and back: for who saw neither, it only changed.
+            # Removed and added again merges into a change.
             if removed.pop(new.id, None) is None:
                 added[new.id] = new
             else:
@@ -38,14 +38,14 @@ class MergedChange:
         for new in change.changed:
             (added if new.id in added else changed)[new.id] = new
         for gone in change.removed:
-            # Added and gone: for who saw neither, nothing happened.
+            # Added and then removed cancels out.
             if added.pop(gone.id, None) is None:
                 changed.pop(gone.id, None)
                 removed[gone.id] = gone
         self.revision = change.revision
 
     def as_change(self) -> Change:
-        """Return all of it; empty if it cancelled out."""
+        """Return the merged change; empty if the changes cancelled out."""
         return Change(
             self.key,
             added=tuple(self._added.values()),
@@ -56,7 +56,7 @@ class MergedChange:
 
 
 class ChangeQueue:
-    """Changes in the order in which they came; the older ones merged when they are too many."""
+    """A FIFO queue of changes that merges them when it overflows."""
 
     __slots__ = ("_changes_max", "_merged", "_recent")
 
@@ -84,7 +84,7 @@ class ChangeQueue:
         return self._recent.popleft() if self._recent else None
 
     def clear(self) -> None:
-        """Drop everything: the reader looks at the list itself."""
+        """Drop all changes, when the reader starts from the current list."""
         self._merged.clear()
         self._recent.clear()
 

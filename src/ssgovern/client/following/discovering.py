@@ -1,6 +1,6 @@
 """Finding services: read them once, or follow them.
 
-Knows names and how questions are worded; lists and their sources are `Watches`'.
+Validates arguments and builds requests; `Watches` maintains the subscribed lists.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class Discovering(RegistryBase):
-    """The part of `Registry` that finds services."""
+    """The service discovery calls of `Registry`."""
 
     async def get(
         self,
@@ -36,9 +36,9 @@ class Discovering(RegistryBase):
     ) -> tuple[Instance, ...]:
         """Read the instances of a service from a node, in the order of their ids.
 
-        The answer is the newest, also while a node fails over; with `stale_ok` any node that
-        has the service may answer, with what it knows. For a list that is there while no node
-        answers, and for one read often: `subscribe`.
+        The result includes every acknowledged write, even during a failover. With `stale_ok`, any
+        copy may respond, and it may lag. Use `subscribe` for a list that is read often or must
+        survive an outage.
         """
         key = self._key(service, group)
         deadline = self._deadline(timeout)
@@ -56,9 +56,10 @@ class Discovering(RegistryBase):
     async def services(
         self, prefix: str = "", *, group: str | None = None, timeout: float | None = None
     ) -> list[ServiceSummary]:
-        """List the services that have instances; `group` None: of all groups.
+        """List the services that have instances; `group` None: in all groups.
 
-        Read page by page, so it is not the state of one moment. `timeout` is for each page.
+        Read page by page, so the result is not a consistent snapshot. `timeout` applies to each
+        page.
         """
         check_prefix("prefix", arguments.text("prefix", prefix))
         if group is not None:
@@ -75,9 +76,9 @@ class Discovering(RegistryBase):
         zone: str | None = None,
         timeout: float | None = None,
     ) -> Subscription:
-        """Follow a service: `async with` it. The service need not exist yet.
+        """Subscribe to a service; use the result with `async with`. It need not exist yet.
 
-        Many subscriptions to one service share what the node sends.
+        Subscriptions to the same service share one stream from the node.
         """
         self._session.check_started()
         return Subscription(

@@ -1,6 +1,6 @@
-"""What topics hold, as this client understands it: instances, or documents of other capabilities.
+"""Decodes the contents of topics: instances, or the documents of other capabilities.
 
-Views compare documents and find them by `id`, and know no more of them: hence one type for all.
+Views only compare documents and index them by `id`, so all are typed as `Instance`.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from ssgovern.wire.pb import model_pb2
 
 
 class ReceivedDocument(NamedTuple):
-    """What a capability tells of a topic, for its own part of the SDK to read."""
+    """An encoded document, which the capability's own SDK code decodes."""
 
     id: str
     encoded: bytes
 
 
 def read_documents(topic: ServiceKey, encoded: Iterable[bytes]) -> Iterator[Instance]:
-    """Yield the documents of a topic. Raises InvalidArgumentError for bytes that are none."""
+    """Decode the documents of a topic. Raises InvalidArgumentError if one is malformed."""
     if is_service(topic.group):
         return (instance_from_wire(decode(model_pb2.Instance, each)) for each in encoded)
     found = (ReceivedDocument(decode(model_pb2.Document, each).id, each) for each in encoded)
@@ -30,7 +30,7 @@ def read_documents(topic: ServiceKey, encoded: Iterable[bytes]) -> Iterator[Inst
 
 
 def write_document(document: Instance | ReceivedDocument) -> bytes:
-    """Return the bytes that a document is read from."""
+    """Encode a document for `read_documents`."""
     if isinstance(document, ReceivedDocument):
         return document.encoded
     return encode(instance_to_wire(document))

@@ -1,11 +1,10 @@
-"""One node as a source of lists: what is subscribed to there, and what it owes.
+"""Maintains this client's subscriptions on one node, across reconnects.
 
-A feed is a part of a watch, some of its shards, subscribed to at one node; a feeder keeps a
-node's feeds as they are wanted, over as many connections as it takes. Knows nothing of why a
-feed is at this node. Invariants: a feed is current only after the node has told every service
-of it on this connection, from a position no older than what was known when it told, nor than
-what this client itself was acknowledged; a node that lags is asked again until it has caught up,
-with pauses.
+A feed covers some shards of a watch on one node; `Watches` chooses the node.
+
+Invariants: a feed is current only after the node has sent each of its services on this connection,
+at a position no older than the client's view and its own acknowledged writes; a lagging node is
+polled with backoff until it has caught up.
 """
 
 from __future__ import annotations
@@ -27,46 +26,46 @@ from ssgovern.wire.pb import native_pb2, raw_pb2
 
 ANSWER_TIMEOUT_S = 10.0
 PIPELINED_MAX = 64
-"""Subscriptions asked for before the first is answered."""
+"""Maximum subscribe requests in flight."""
 PROBE_FIRST_S = 0.1
 PROBE_MOST_S = 2.0
-"""Pauses between questions to a node that lags."""
+"""Backoff between polls of a lagging node."""
 MOVED = (ErrorCode.SHARD_MOVED, ErrorCode.SHARD_UNAVAILABLE)
 
 
 class FeedOwner(Protocol):
-    """Who decides what is fed from where."""
+    """Assigns feeds to nodes and holds their views; implemented by `Watches`."""
 
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
-        """Return the positions to name in a subscription, and the services that do not fit."""
+        """Return the positions to resume from, and the services that exceed the request size."""
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
-        """Return the services of a feed of which there is a list, or has to be one."""
+        """Return the feed's services that have a list or an acknowledged write."""
 
     def on_read(self, feeder: Feeder, key: ServiceKey, answer: raw_pb2.RawGetResponse) -> None:
-        """Take a list that was asked for."""
+        """Apply a list that was fetched with a GET request."""
 
     def on_settled(self, feed: Feed) -> None:
-        """The node has told all of a feed."""
+        """Handle a feed whose lists are all up to date."""
 
     def on_moved(self, feed: Feed) -> None:
-        """The node does not keep all shards of a feed."""
+        """Handle a node that does not hold all shards of a feed."""
 
     def on_refused(self, feed: Feed, error: SsGovernError) -> None:
-        """The node refuses a feed for good."""
+        """Handle the permanent rejection of a feed."""
 
     @property
     def is_single(self) -> bool:
-        """Whether there is one node, which needs no mask."""
+        """Whether there is only one node, so that requests need no shard mask."""
 
 
 class _Asked(NamedTuple):
-    """A subscription that waits for its answer."""
+    """A subscribe request in flight."""
 
     feed: Feed
     answer: asyncio.Future[bytes]
     loaded: dict[ServiceKey, None]
-    """Services of which there was a list when it was asked for: the node was told of them."""
+    """Services that already had a list when the request was sent."""
     left_out: list[ServiceKey]
 
 
@@ -79,24 +78,24 @@ class Feeder:
         self._runtime = runtime
         self._feeds: dict[Feed, None] = {}
         self._dirty: dict[Feed, None] = {}
-        """Those for which something is to be asked of the node."""
+        """Feeds that need a subscribe or unsubscribe request."""
         self._lagging: dict[Feed, None] = {}
         self._wakeup = asyncio.Event()
         self.is_connected = False
         self.applied = Applied()
-        """What the node is yet to be told of what was applied."""
+        """Applied positions not yet reported to the node."""
 
     def __repr__(self) -> str:
         return f"<Feeder node={self.node_id} feeds={len(self._feeds)}>"
 
     @property
     def is_wanted(self) -> bool:
-        """Whether anything is to come from this node."""
+        """Whether any feed needs this node."""
         return any(feed.wanted for feed in self._feeds)
 
     @property
     def feeds(self) -> list[Feed]:
-        """What is subscribed to here, or to be."""
+        """The active and pending feeds."""
         return [feed for feed in self._feeds if feed.wanted]
 
     def add(self, feed: Feed) -> None:
@@ -109,18 +108,18 @@ class Feeder:
         feed.wanted = False
         feed.is_current = False
         if not self.is_connected or (feed.subscription_id is None and feed in self._dirty):
-            # Nothing was asked of the node yet, or it is to be asked anew.
+            # The node has no subscription to cancel.
             self._drop(feed)
         elif feed in self._feeds:
             self.ask(feed)
 
     def ask(self, feed: Feed) -> None:
-        """Ask for a feed, from the beginning if there is one already."""
+        """Schedule a subscribe request, replacing the feed's subscription if it has one."""
         self._dirty[feed] = None
         self._wakeup.set()
 
     def lags(self, feed: Feed) -> None:
-        """Ask the node until it has caught up."""
+        """Poll the node until it has caught up."""
         self._lagging[feed] = None
         self._wakeup.set()
 
@@ -131,13 +130,13 @@ class Feeder:
     # --- the connection --------------------------------------------------------------------
 
     def on_connected(self) -> None:
-        """The node answered: everything is to be asked for."""
+        """Schedule subscribe requests for all feeds."""
         self.is_connected = True
         for feed in self._feeds:
             self.ask(feed)
 
     def on_disconnected(self) -> None:
-        """The connection is gone."""
+        """Mark all feeds as unsubscribed."""
         self.is_connected = False
         self.applied.end()
         self._lagging.clear()
@@ -149,7 +148,7 @@ class Feeder:
         self._dirty = dict.fromkeys(self._feeds)
 
     async def run(self, channel: Channel) -> None:
-        """Keep the node's subscriptions equal to what is wanted, on one connection.
+        """Reconcile the node's subscriptions with the wanted feeds, on one connection.
 
         Ends only by cancellation or by raising the error that makes the connection useless.
         """
@@ -182,7 +181,7 @@ class Feeder:
                 refusals.reset()
 
     async def _woken(self, until_s: float | None) -> None:
-        """Wait until there is something to ask, or it is time to ask a node that lags."""
+        """Wait until a request is scheduled or a lagging node is due to be polled."""
         try:
             async with asyncio.timeout_at(until_s):
                 await self._wakeup.wait()
@@ -195,13 +194,13 @@ class Feeder:
             if feed in self._feeds and not feed.is_current:
                 self.ask(feed)
 
-    # --- asking ----------------------------------------------------------------------------
+    # --- requests --------------------------------------------------------------------------
 
     def _ask(self, channel: Channel, feed: Feed) -> _Asked | None:
-        """Send what has to be asked for a feed; return its subscription, if it is wanted."""
+        """Send a feed's requests; return the pending subscription, or None if it was removed."""
         deadline = asyncio.get_running_loop().time() + ANSWER_TIMEOUT_S
         if feed.subscription_id is not None:
-            # Asked for again after a gap, or not wanted any more: the old one goes first.
+            # Cancel the old subscription first, whether resubscribing or removing the feed.
             gone = native_pb2.UnsubscribeRequest(subscription_id=feed.subscription_id)
             feed.subscription_id = None
             channel.send_request(MessageType.UNSUBSCRIBE, encode(gone), deadline)
@@ -226,13 +225,13 @@ class Feeder:
         return b"" if self._owner.is_single else mask_of(list(feed.shards))
 
     async def _on_answer(self, channel: Channel, asked: _Asked) -> bool:
-        """Take the answer to a subscription; return False if it is to be asked for later."""
+        """Handle a subscribe response; return False if the request must be retried later."""
         feed = asked.feed
         try:
             response = decode(native_pb2.SubscribeResponse, await asked.answer)
             feed.subscription_id = response.subscription_id
             if not feed.wanted:
-                # Dropped while it was asked for: it has no shards any more to be listed.
+                # Removed while the request was in flight: there are no shards left to list.
                 self.ask(feed)
                 return True
             for key in asked.left_out:
@@ -242,7 +241,7 @@ class Feeder:
         except SsGovernError as error:
             feed.stop()
             if error.code in MOVED and self._owner.is_single:
-                # The only node of a cluster has only begun, and has nothing to tell yet.
+                # The only node has just started and is not serving its shards yet.
                 return False
             if error.code in MOVED:
                 self._owner.on_moved(feed)
@@ -258,12 +257,11 @@ class Feeder:
     async def _await_listed(
         self, channel: Channel, feed: Feed, pattern: Pattern, asked: dict[ServiceKey, None]
     ) -> None:
-        """Find out what the node has yet to tell.
+        """Determine which services of a pattern the node has yet to send.
 
-        It tells services one by one and does not say when it is through; it does say which
-        there are. Those it told meanwhile are not waited for. What was never told and is not
-        listed has no instance, and will not be told either: if another node told of it since
-        this one was `asked`, it is read.
+        The node pushes services one by one with no end marker, so list them and wait for those not
+        yet received. A service that is neither listed nor named in the request is empty and will
+        not be pushed; if another node has sent it in the meantime, fetch it explicitly.
         """
         listed = dict.fromkeys(await self._list(channel, pattern, self._mask(feed)))
         while feed.told is not None:
@@ -277,9 +275,10 @@ class Feeder:
             for key in unasked:
                 await self._read(channel, key)
         if feed.told is None:
-            # Asked for again meanwhile.
+            # The feed was stopped for a resubscription in the meantime.
             return
-        # What was spread over several nodes may be asked of the one that is left, without a mask.
+        # If the cluster shrank to one node, the request had no mask and lists other feeds' shards
+        # too.
         mine = (key for key in listed if shard_of(*key) in feed.shards)
         expected = (*mine, *self._owner.loaded_of(feed))
         feed.awaited = {key: None for key in expected if key not in feed.told}
@@ -302,7 +301,7 @@ class Feeder:
             request.page_token = answer.next_page_token
 
     async def _probe(self, channel: Channel, feed: Feed) -> None:
-        """Ask a node that lags how far it is."""
+        """Poll a lagging node for its position."""
         try:
             asked = [*(key for _, key in feed.behind.values()), *feed.outdated]
             for key in dict.fromkeys(asked):
@@ -316,13 +315,13 @@ class Feeder:
             self._lagging.pop(feed, None)
 
     async def _read(self, channel: Channel, key: ServiceKey) -> None:
-        """Bring a view up to date that no push is going to."""
+        """Fetch a list that the node will not push."""
         request = native_pb2.GetRequest(service=key_to_wire(key), replica_too=True)
         body = await self._insist(channel, MessageType.GET, encode(request))
         self._owner.on_read(self, key, decode(raw_pb2.RawGetResponse, body))
 
     async def _insist(self, channel: Channel, type_: int, body: bytes) -> bytes:
-        """Send a request, again as long as the node says that it cannot take it now."""
+        """Send a request, retrying as long as the node rejects it temporarily."""
         backoff = Backoff(self._runtime.rng, first_s=0.1, most_s=5.0)
         while True:
             deadline = asyncio.get_running_loop().time() + ANSWER_TIMEOUT_S

@@ -1,9 +1,9 @@
-"""A caller's hold on the lists it follows: read them, wait for changes, choose an instance.
+"""The caller's handle on subscribed lists: read them, wait for changes, choose an instance.
 
-Knows the watch behind it and nothing of connections. Invariants: what `instances` shows is
-always the last good list, also before the node answered, while it is away and after the
-subscription was closed; the changes that iteration yields lead from the list at entry to the
-present one, merged if the caller is slow; the queue of changes is bounded.
+Backed by a watch, and independent of connections. Invariants: `instances` is always the last good
+list, even before a node responds, during an outage and after `close`; iteration yields the changes
+from the initial list to the current one, merged if the caller is slow; the queue of changes is
+bounded.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ CACHE_GRACE_S = 1.0
 
 
 class _Following(Generic[T]):
-    """What subscriptions to one service and to many have in common."""
+    """Base class of service and prefix subscriptions."""
 
     def __init__(self, watches: Watches, target: T, runtime: Runtime, timeout_s: float) -> None:
         self._watches = watches
         self._target: T = target
         self._runtime = runtime
-        # Its time is looked at even when it no longer runs: lists outlive the client.
+        # Its clock is read even after the loop stops, because lists outlive the client.
         self._loop = asyncio.get_running_loop()
         self._timeout_s = timeout_s
         self._watch: Watch | None = None
@@ -68,21 +68,21 @@ class _Following(Generic[T]):
         return datetime.fromtimestamp((ms or 0) / 1000.0, UTC)
 
     def begin(self) -> None:
-        """Start to follow without waiting for the list: changes are told as it comes in."""
+        """Subscribe without waiting for the list, which then arrives as a change."""
         if self._closed or self._watch is not None:
-            raise ClosedError("a subscription is opened once; subscribe again")
+            raise ClosedError("a subscription can be opened only once; subscribe again")
         self._watch = self._watches.open(self._target, self)
 
     async def open(self) -> None:
-        """Start to follow. Returns when the list is there: `async with` calls it.
+        """Subscribe and wait for the first list. `async with` calls this.
 
-        It has what this client registered, updated or deregistered before. With a list kept on
-        disk it waits for a node only a short while. Raises UnavailableError if there is no list
-        to start from, or the node's refusal.
+        The list includes this client's earlier writes. If a list is cached on disk, the wait for a
+        node is short. Raises UnavailableError if there is no list to start from, or the node's
+        error.
         """
         self.begin()
         watch = self._watch
-        assert watch is not None, "just begun"
+        assert watch is not None, "`begin` opens the watch"
         try:
             timeout_s = self._timeout_s
             if watch.is_loaded and not self._watches.is_outdated(watch):
@@ -94,7 +94,7 @@ class _Following(Generic[T]):
                 if not watch.is_loaded:
                     why = self._watches.obstacle
                     raise UnavailableError(
-                        f"{self._target}: no node told its list within {timeout_s:g} s and none "
+                        f"{self._target}: no node sent its list within {timeout_s:g} s and none "
                         f"is kept on disk{why and f' ({why})'}"
                     ) from None
             if watch.error is not None:
@@ -159,12 +159,12 @@ class _Following(Generic[T]):
     # --- Reader ----------------------------------------------------------------------------
 
     def on_change(self, change: Change) -> None:
-        """Take a change from the watch."""
+        """Queue a change from the watch."""
         self._queue.put(change)
         self._wakeup.set()
 
     def on_ended(self) -> None:
-        """Hear that the watch failed or the client was closed."""
+        """Wake the reader: the watch failed or the client was closed."""
         self._wakeup.set()
 
 
@@ -201,21 +201,21 @@ class Subscription(_Following[ServiceKey]):
 
     @property
     def position(self) -> LogPosition:
-        """Epoch and revision the list stands for."""
+        """The epoch and revision of the list."""
         return (
             LogPosition(0, 0) if self._watch is None else self._watch.views[self._target].position
         )
 
     @property
     def revision(self) -> int:
-        """Revision the list stands for."""
+        """The revision of the list."""
         return self.position.revision
 
     def choose(self, strategy: Strategy | str | None = None) -> Instance:
         """Return the instance for the next call, by the subscription's strategy or this one.
 
-        If no instance is available, one that is merely unhealthy is returned rather than none;
-        raises NotFoundError if there is not even that.
+        If no instance is available, fall back to one that is only unhealthy. Raises NotFoundError
+        if there is none of those either.
         """
         if strategy is not None:
             strategy = arguments.choice("strategy", Strategy, strategy)
@@ -229,11 +229,11 @@ class Subscription(_Following[ServiceKey]):
         return picked
 
     def report_failure(self, instance: Instance) -> None:
-        """Say that a call to an instance failed: `choose` passes it over for a while."""
+        """Report a failed call: `choose` skips the instance for a while."""
         self._balancer.report_failure(instance.id, self._loop.time())
 
     def report_success(self, instance: Instance) -> None:
-        """Say that a call succeeded: its failures are forgotten."""
+        """Report a successful call, which clears the instance's failures."""
         self._balancer.report_success(instance.id)
 
 
@@ -247,7 +247,7 @@ class PrefixSubscription(_Following[Pattern]):
 
     @property
     def pattern(self) -> Pattern:
-        """What is followed."""
+        """The subscribed pattern."""
         return self._target
 
     @property

@@ -1,16 +1,15 @@
-"""What a client knows of one service: its last good list and the position it stands for.
+"""A client's view of one service: its last good list and that list's log position.
 
-Pure: what nodes push comes in, what the caller sees as changed comes out. Invariants: the list
-changes only by what a node said (never to an empty one because nothing was said); the position
-never falls, unless the node is told to be another cluster's; a delta is applied only to a state
-it fits, everything else that is newer is a gap and asks for a snapshot.
+Pure: applies pushes and returns the changes that the caller sees. Invariants: only a node's message
+changes the list, so an outage never empties it; the position never decreases unless the client
+switches clusters; a delta is applied only if it follows the current position, and any other newer
+delta is a gap that requires a snapshot.
 
-Several nodes may tell of one service, some behind others. What they tell is of one log, so
-positions compare as pairs: within an epoch by revision, and a newer epoch is newer even if its
-revision is lower, because then what was above it was cut from the log. Hence: a snapshot, delta
-or `Current` from before the view's position changes nothing, and ends no waiting for currency
-either (`Feed.behind`); each node's deltas follow without a gap on what it told first, so once
-that is known, wherever from, its deltas fit.
+Several nodes, some lagging, may push the same service. They share one log, so positions compare as
+(epoch, revision): a newer epoch wins even with a lower revision, because the entries above it were
+truncated. A snapshot, delta or `Current` older than the view changes nothing and does not make the
+feed current (`Feed.behind`). Each node's deltas follow its first message without gaps, so they
+apply once the view has reached that position from any source.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from ssgovern.model import ORIGIN, Instance, LogPosition, ServiceKey
 
 
 class Gap(Enum):
-    """A push that does not fit: something before it is missing."""
+    """A push cannot be applied because an earlier change is missing."""
 
     GAP = "gap"
 
@@ -34,14 +33,14 @@ GAP = Gap.GAP
 
 
 class ServiceView:
-    """The list of one service. `loaded` tells whether there ever was one."""
+    """The list of one service. `loaded` is False until the first list arrives."""
 
     __slots__ = ("_by_id", "_gap", "_ordered", "key", "loaded", "position")
 
     def __init__(self, key: ServiceKey) -> None:
         self.key = key
         self.position = ORIGIN
-        """What the list stands for; the origin if it fits no log we know."""
+        """The position of the list; ORIGIN if it belongs to no known log."""
         self.loaded = False
         self._by_id: dict[str, Instance] = {}
         self._ordered: tuple[Instance, ...] | None = ()
@@ -57,7 +56,7 @@ class ServiceView:
     def instances(self) -> tuple[Instance, ...]:
         """The list, in the order of ids. The same object until it changes."""
         if self._ordered is None:
-            # Kept in this order, few changes leave it nearly sorted: that is quick to sort again.
+            # Store the dict sorted too: nearly sorted input makes the next sort fast.
             by_id = self._by_id
             self._by_id = {each: by_id[each] for each in sorted(by_id)}
             self._ordered = tuple(self._by_id.values())
@@ -70,7 +69,7 @@ class ServiceView:
 
     @property
     def known(self) -> LogPosition:
-        """The position to resume from; the origin: none, a snapshot is needed."""
+        """The position to resume from; ORIGIN if a snapshot is needed."""
         return ORIGIN if self._gap else self.position
 
     @property
@@ -78,13 +77,13 @@ class ServiceView:
         """Whether the list is behind and waits for a snapshot."""
         return self._gap
 
-    # --- what the node pushes --------------------------------------------------------------
+    # --- pushes ----------------------------------------------------------------------------
 
     def on_snapshot(self, position: LogPosition, instances: Iterable[Instance]) -> Change | None:
-        """Take the whole list; return what is different. What is older than ours is ignored."""
+        """Replace the list and return the difference. An older snapshot is ignored."""
         if self.loaded and position < self.position:
-            # From before what we know: a node that lags. Ours is better; its deltas will tell
-            # us when it has caught up, or that there is a gap again.
+            # The node lags, so keep our list. Its deltas will show that it has caught up, or reveal
+            # the gap again.
             self._gap = False
             return None
         fresh = {instance.id: instance for instance in instances}
@@ -103,7 +102,7 @@ class ServiceView:
         upserted: Iterable[Instance],
         removed_ids: Iterable[str],
     ) -> Change | Gap | None:
-        """Take what changed, if it fits; return what is different, or that it does not fit."""
+        """Apply a delta; return the difference, or GAP if an earlier change is missing."""
         if self._gap or (self.loaded and self.position != ORIGIN and not position > self.position):
             # Already known, or waiting for a snapshot that will hold it.
             return None
@@ -111,7 +110,7 @@ class ServiceView:
             self._gap = True
             return GAP
         if self.loaded and self.position == ORIGIN:
-            # The list is another log's: what it should change is not what we have.
+            # Our list came from another log, so the delta does not apply to it.
             self._gap = True
             return GAP
 
@@ -127,30 +126,30 @@ class ServiceView:
     def on_current(self, position: LogPosition) -> Gap | None:
         """Note that the list is still the same at `position`."""
         if not self.loaded or self.known == ORIGIN:
-            # We did not say that we have it.
+            # The node confirms a position that we did not send.
             self._gap = True
             return GAP
         if position > self.position and position.revision < self.position.revision:
-            # Another node told what was cut from the log, after we said what we have.
+            # Since we subscribed, another node sent entries that were later truncated.
             self._gap = True
             return GAP
         self.position = max(self.position, position)
         return None
 
-    # --- what the client itself decides ----------------------------------------------------
+    # --- local changes ---------------------------------------------------------------------
 
     def restore(self, position: LogPosition, instances: Iterable[Instance]) -> None:
         """Start from a list that was kept on disk."""
-        assert not self.loaded, f"{self!r}: what a node said is newer than what was kept"
+        assert not self.loaded, f"{self!r}: a cached list must not replace a received one"
         self._by_id = {instance.id: instance for instance in instances}
         self._ordered = None
         self.position = position
         self.loaded = True
 
     def complete(self, told: ReceivedDocument, whole: ReceivedDocument) -> bool:
-        """Put a document in place of what was told of it; return whether that was still there.
+        """Replace a partial document by the complete one; False if it was superseded meanwhile.
 
-        That is no change of the list.
+        Readers are not notified.
         """
         if self._by_id.get(told.id) != cast("Instance", told):
             return False
@@ -159,7 +158,7 @@ class ServiceView:
         return True
 
     def forget_position(self) -> None:
-        """Keep the list but trust its position no more: the log it stood for is gone."""
+        """Keep the list but discard its position, which belongs to another log."""
         self.position = ORIGIN
         self._gap = False
 
@@ -185,7 +184,7 @@ class ServiceView:
 
 
 class PositionView(ServiceView):
-    """Where the list of a service is and nothing of what is in it: each change is an empty one."""
+    """A view that tracks only the position, not the instances. Its changes are always empty."""
 
     __slots__ = ("_is_empty",)
 

@@ -1,8 +1,7 @@
-"""One standing question of a client: a service or a pattern, and how far it is answered.
+"""The state of one subscribed service or pattern, and of the feeds that supply it.
 
-Shared by all readers in this process that ask the same. Refuses to know nodes; `watches` decides
-where its shards are subscribed to. Invariant: it is current while each of its shards has a
-current feed.
+All readers of the same target in a client share one watch; `watches` chooses the nodes. Invariant:
+a watch is current while each of its shards has a current feed.
 """
 
 from __future__ import annotations
@@ -28,17 +27,17 @@ Target: TypeAlias = ServiceKey | Pattern
 
 
 class Reader(Protocol):
-    """One who reads the changes of a watch."""
+    """A consumer of the changes of a watch."""
 
     def on_change(self, change: Change) -> None:
-        """Take one change; called in their order."""
+        """Handle one change; changes arrive in order."""
 
     def on_ended(self) -> None:
         """The watch failed or the client was closed."""
 
 
 class Watch:
-    """One standing question, shared by its readers."""
+    """One subscribed target, shared by its readers."""
 
     __slots__ = (
         "coming",
@@ -68,13 +67,13 @@ class Watch:
         """The feed that is to take over when it is current."""
         self.readers: list[Reader] = []
         self.refused_by: dict[NodeId, None] = {}
-        """Nodes that denied the right to it since it was whole."""
+        """Nodes that denied permission since the watch was last fully current."""
         self.stale_since_ms: int | None = now_ms
         self.error: SsGovernError | None = None
         self.was_whole = False
-        """Of a pattern: all its services were there once, in this life or an earlier one."""
+        """For a pattern: all services were once loaded, in this run or (on disk) an earlier one."""
         self.settled = asyncio.Event()
-        """Set while the watch is current, and for good once it failed."""
+        """Set while the watch is current, and permanently once it has failed."""
 
     def __repr__(self) -> str:
         state = "current" if self.is_current else f"stale since {self.stale_since_ms}"
@@ -104,7 +103,7 @@ class Watch:
     def is_loaded(self) -> bool:
         """Whether there is a list to show, current or not.
 
-        Of a pattern: what other watches know of some of its services is not a list of all.
+        For a pattern, services that other watches happened to load do not count as a complete list.
         """
         if isinstance(self.target, Pattern):
             return self.was_whole
@@ -112,7 +111,7 @@ class Watch:
 
     @property
     def may_forget(self) -> bool:
-        """Whether a service without instances is as good as one that was never heard of."""
+        """Whether the views of empty services may be evicted."""
         return isinstance(self.target, Pattern) and self.is_current and not self.coming
 
     def became_current(self) -> None:
@@ -167,17 +166,16 @@ class Feed:
         self.watch = watch
         self.feeder = feeder
         self.shards = dict.fromkeys(shards)
-        """Those for which the watch relies on this feed, or is about to."""
+        """The shards for which the watch uses this feed, or is about to."""
         self.subscription_id: int | None = None
         self.awaited: dict[ServiceKey, None] | None = None
-        """Services the node has yet to tell; None: it is not known which."""
+        """Services that the node has yet to send; None: not known yet."""
         self.told: dict[ServiceKey, None] | None = None
-        """Of a pattern, while it is not known what to wait for: what was told so far."""
+        """For a pattern, the services received while `awaited` is still unknown."""
         self.behind: dict[ShardId, tuple[LogPosition, ServiceKey]] = {}
-        """Shards told from before what was known: how far the node has to come, and a service
-        to ask for."""
+        """Shards in which the node lags: the position it must reach, and a service to poll."""
         self.outdated: dict[ServiceKey, None] = {}
-        """Services told from before a change that this client was acknowledged."""
+        """Services received without one of this client's acknowledged writes."""
         self.is_current = False
         self.wanted = True
 
@@ -188,11 +186,11 @@ class Feed:
 
     @property
     def is_settled(self) -> bool:
-        """Whether the node has told all that it owes."""
+        """Whether the node has sent an up-to-date list of every service."""
         return self.awaited is not None and not (self.awaited or self.behind or self.outdated)
 
     def restart(self) -> None:
-        """Wait for everything again."""
+        """Reset progress for a new subscribe request."""
         self.is_current = False
         self.behind.clear()
         self.outdated.clear()
@@ -202,14 +200,12 @@ class Feed:
             self.awaited = {self.watch.target: None}
 
     def stop(self) -> None:
-        """Wait for nothing: nothing is asked for. What other feeds of the node bring does not
-        make this one current."""
+        """Mark the feed as unsubscribed, so that pushes for other feeds cannot make it current."""
         self.is_current = False
         self.awaited = self.told = None
 
     def narrow(self) -> bool:
-        """Wait no more for shards that are relied on elsewhere by now; return whether the node
-        has told all that is left."""
+        """Stop waiting for shards that moved to other feeds; return whether that settles it."""
         if self.is_current or not (self.awaited or self.behind or self.outdated):
             return False
         shards = self.shards
@@ -227,8 +223,10 @@ class Feed:
         known: LogPosition,
         acknowledged: LogPosition = ORIGIN,
     ) -> None:
-        """Note that the node sent a service as of `at`, when `known` was known already and this
-        client's own last change was committed at `acknowledged`."""
+        """Record that the node sent a service at position `at`.
+
+        `known` is the view's position; `acknowledged` is that of this client's last write.
+        """
         if at < acknowledged:
             self.expect(key)
         else:
@@ -242,22 +240,23 @@ class Feed:
             self.behind[shard] = known, key
             self.feeder.lags(self)
         elif self.is_overtaken(shard, at):
-            # Any list of the shard may have been told what is lost: all are asked for anew.
+            # Any list of the shard may contain truncated entries: resubscribe.
             self.feeder.ask(self)
         elif target is not None and at >= target[0]:
-            # The revision is the shard's: any service tells how far the node has come.
+            # Revisions are per shard, so any service shows how far the node has caught up.
             del self.behind[shard]
 
     def expect(self, key: ServiceKey) -> None:
-        """Be not current before the node has told a change that this client made."""
+        """Mark the feed as stale until the node sends this client's own write to a service."""
         self.is_current = False
         self.outdated[key] = None
         self.feeder.lags(self)
 
     def is_overtaken(self, shard: ShardId, at: LogPosition) -> bool:
-        """Whether the node, which was behind what was known, now tells of a newer epoch.
+        """Whether a node that lagged behind the view now reports a newer epoch.
 
-        Its log may never have had what was known, and its changes would not take that back.
+        Its log may never have had the entries that the view has seen, and deltas would not undo
+        them.
         """
         target = self.behind.get(shard)
         return target is not None and at.epoch > target[0].epoch

@@ -1,13 +1,15 @@
-"""What the client wants to be told, and what it has been told.
+"""All watches of a client, the views they share, and the choice of nodes that feed them.
 
-A view is what is known of one service, shared by all watches that cover it; where a watch's
-shards are subscribed to, its feeds, is decided here. Knows no dialling and no session.
+Each service has one view, shared by all watches that cover it. Dialling and the session are handled
+elsewhere.
 
-Invariants: a view outlives every connection and never goes back (`ServiceView`); a shard's feed
-is replaced only by one that is current, so a move is not seen; a node is left at once if it is
-lost, no longer keeps the shard or is not in sync, and for the sake of balance only after a
-pause drawn by lot; a watch is current while each of its shards has a current feed; a reader that
-begins is not shown a list from before what this client was acknowledged as if it were current.
+Invariants:
+- A view outlives every connection and never goes back (`ServiceView`).
+- A shard's feed is replaced only by a current one, so readers do not notice a move.
+- Feeds leave a node immediately if it is lost, drops the shard or falls out of sync; for load
+  balance they move only after a random delay.
+- A watch is current while each of its shards has a current feed.
+- A new reader never sees a list as current that lacks this client's acknowledged writes.
 """
 
 from __future__ import annotations
@@ -44,16 +46,16 @@ from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 _logger = logging.getLogger("ssgovern.client")
 
 KNOWN_BYTES_MAX = 512 << 10
-"""What is told of known positions in one request; the rest is read one by one."""
+"""Size limit of the resume positions in one request; other services are fetched one by one."""
 EMPTY_KEPT_S = 600.0
-"""A pattern forgets a service that has had no instance for so long: no copy lags as much."""
+"""A pattern evicts a service that has been empty this long, which exceeds any copy's lag."""
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
-"""When a client goes back to a node that returned: not when all others do."""
+"""Range of the random delay before moving back to a recovered node, to avoid a stampede."""
 
 
 class FeederHost(Protocol):
-    """Who knows nodes."""
+    """Provides the shard map and the feeders of nodes; implemented by `Nodes`."""
 
     @property
     def map(self) -> ClientMap:
@@ -64,18 +66,18 @@ class FeederHost(Protocol):
         """Which nodes to read from."""
 
     def feeder_of(self, node: NodeId) -> Feeder:
-        """Return a node's feeder and see to it that there is a connection."""
+        """Return a node's feeder, and start connecting to the node if necessary."""
 
     @property
     def state(self) -> ConnectionState:
-        """Whether there is a node to talk to."""
+        """The current connection state."""
 
     def want_map(self) -> None:
-        """Have the shard map looked at soon."""
+        """Schedule a refresh of the shard map."""
 
 
 class _Entry:
-    """A view with the watches that cover it and the cluster its position is of."""
+    """A view, the watches that cover it, and the cluster that its position belongs to."""
 
     __slots__ = ("cluster_id", "kept", "shard", "view", "watches")
 
@@ -95,13 +97,13 @@ class Watches:
         self._runtime = runtime
         self.cache: Cache | None = None
         self.view_of: Callable[[ServiceKey], ServiceView] = ServiceView
-        """What is kept of a service. Set before anything is watched."""
+        """The factory of views. Set it before the first watch opens."""
         self._host: FeederHost | None = None
         self._watches: dict[Target, Watch] = {}
         self._patterns: dict[Pattern, Watch] = {}
         self._entries: dict[ServiceKey, _Entry] = {}
         self._empty: dict[ServiceKey, float] = {}
-        """Services without instances, and when that was told; the latest last."""
+        """Empty services, with the time each was last reported empty; oldest first."""
         self._acknowledged = Acknowledged()
         self._rebalancing: asyncio.TimerHandle | None = None
         self._cluster_id = b""
@@ -111,18 +113,18 @@ class Watches:
         return f"<Watches {len(self._watches)} services={len(self._entries)}>"
 
     def bind(self, host: FeederHost) -> None:
-        """Name who knows nodes. Once, before anything is watched."""
+        """Set the host. Call once, before the first watch opens."""
         self._host = host
 
     @property
     def obstacle(self) -> str:
-        """Why there is no node to be told by; empty: there is one, or it is not known yet."""
+        """Why no node is connected; empty if one is, or if the reason is not known yet."""
         return "" if self._host is None else self._host.state.reason
 
     # --- readers ---------------------------------------------------------------------------
 
     def open(self, target: Target, reader: Reader) -> Watch:
-        """Return the watch of a target, with one more reader."""
+        """Add a reader to the watch of a target, and return the watch."""
         if self._closed is not None:
             raise ClosedError(self._closed.message)
         watch = self._watches.get(target)
@@ -144,33 +146,33 @@ class Watches:
         return watch
 
     def is_outdated(self, watch: Watch) -> bool:
-        """Tell whether a list is from before a change that this client was acknowledged."""
+        """Return whether any list of a watch lacks one of this client's acknowledged writes."""
         return any(True for _ in self._outdated(watch))
 
     def _outdated(self, watch: Watch) -> Iterator[_Entry]:
         target, acknowledged = watch.target, self._acknowledged
         for key in acknowledged.within(target) if isinstance(target, Pattern) else [target]:
-            # Made if there is none: a node that lags does not name it.
+            # Create the entry if necessary: a lagging node would not list the service.
             entry = self._entry(key)
             if entry.view.position < acknowledged.of(key):
                 yield entry
 
     def _expect_acknowledged(self, watch: Watch) -> None:
-        """Have a watch be not current before nodes have told what this client changed."""
+        """Mark a watch as stale until its lists include this client's acknowledged writes."""
         for entry in self._outdated(watch):
             for feed in watch.feeds_of(entry.shard):
                 feed.expect(entry.view.key)
                 watch.became_stale(self._runtime.wall_ms())
 
     def release(self, watch: Watch, reader: Reader) -> None:
-        """Take a reader away; the last one ends the watch."""
+        """Remove a reader; removing the last one ends the watch."""
         watch.readers.remove(reader)
         if watch.readers or self._closed is not None or watch.error is not None:
             return
         self._drop(watch)
 
     def complete(self, topic: ServiceKey, told: ReceivedDocument, whole: ReceivedDocument) -> None:
-        """Keep a document whole that was told without a part of it, also on disk."""
+        """Replace a partially pushed document by the complete one, in the disk cache too."""
         entry = self._entries.get(topic)
         if entry is not None and entry.view.complete(told, whole) and self.cache is not None:
             self.cache.mark(entry.view, self._cluster_id)
@@ -233,14 +235,14 @@ class Watches:
             entry.kept = True
             watch.stale_since_ms = min(kept.written_at_ms, watch.stale_since_ms or 0)
 
-    # --- where it comes from ---------------------------------------------------------------
+    # --- placing feeds ---------------------------------------------------------------------
 
     def on_acknowledged(self, key: ServiceKey, position: LogPosition) -> None:
         """A node committed a change that this client made."""
         self._acknowledged.note(key, position, asyncio.get_running_loop().time())
 
     def on_cluster(self, cluster_id: bytes) -> None:
-        """A node answered and says whose it is: another cluster's positions mean nothing."""
+        """Record the cluster id that a node reported; discard positions from other clusters."""
         if cluster_id == self._cluster_id:
             return
         self._cluster_id = cluster_id
@@ -251,13 +253,13 @@ class Watches:
             entry.cluster_id = cluster_id
 
     def on_map(self, changed: Container[ShardId] | None) -> None:
-        """The map changed, in these rows or in what nodes are there (None)."""
+        """Move feeds after a map change; `changed` is None if the nodes changed."""
         for watch in self._watches.values():
             if changed is None or any(shard in changed for shard in watch.shards):
                 self._place(watch)
 
     def on_node_lost(self, feeder: Feeder) -> None:
-        """A node is not to be had: its lists are stale, and are to come from elsewhere."""
+        """Mark a lost node's feeds as stale, and move them to other nodes."""
         feeder.on_disconnected()
         for watch in dict.fromkeys(feed.watch for feed in feeder.feeds):
             self._refresh(watch, self._runtime.wall_ms())
@@ -265,7 +267,7 @@ class Watches:
         self.rebalance_later()
 
     def rebalance(self) -> None:
-        """Go where every shard is best read from."""
+        """Move every feed to the preferred node of its shards."""
         self._rebalancing = None
         if self._closed is None:
             for watch in self._watches.values():
@@ -273,7 +275,7 @@ class Watches:
             self.rebalance_later()
 
     def rebalance_later(self) -> None:
-        """Go back some time if a node is left out for now."""
+        """Schedule a rebalance if any node is currently avoided."""
         host = self._host
         if host is None or host.map.is_single or not self._watches:
             return
@@ -281,7 +283,7 @@ class Watches:
             self._schedule()
 
     def _place(self, watch: Watch, *, at_will: bool = False) -> None:
-        """Subscribe to each shard where it should be; keep what serves until then."""
+        """Subscribe to each shard on its best node; old feeds serve until new ones are current."""
         host = self._host
         if host is None or not host.map or watch.error is not None:
             return
@@ -316,14 +318,14 @@ class Watches:
         self._narrow(watch)
 
     def _relieve(self, feed: Feed | None, shard: ShardId) -> None:
-        """Rely on a feed for a shard no more; one that is relied on for none ends."""
+        """Remove a shard from a feed, and end the feed if it has no shards left."""
         if feed is not None:
             feed.shards.pop(shard, None)
             if not feed.shards:
                 feed.feeder.remove(feed)
 
     def _narrow(self, watch: Watch) -> None:
-        """See whether feeds that are relied on for less than before owe anything still."""
+        """Settle feeds that were waiting only for shards they no longer cover."""
         for feed in watch.feeds():
             if feed.narrow():
                 self.on_settled(feed)
@@ -346,11 +348,11 @@ class Watches:
 
     @property
     def is_single(self) -> bool:
-        """Whether there is one node, which needs no mask."""
+        """Whether there is only one node, so that requests need no shard mask."""
         return self._host is None or self._host.map.is_single
 
     def on_settled(self, feed: Feed) -> None:
-        """Rely on a feed: the node has told all of it."""
+        """Mark a feed as current, and let it replace the previous feeds of its shards."""
         feed.is_current = True
         watch = feed.watch
         for shard in feed.shards:
@@ -364,25 +366,25 @@ class Watches:
         self._refresh(watch, self._runtime.wall_ms())
 
     def on_moved(self, feed: Feed) -> None:
-        """Look at the map: a node does not keep what we thought it does."""
+        """Refresh the map: the node does not hold all shards of the feed."""
         self._refresh(feed.watch, self._runtime.wall_ms())
         if self._host is not None:
             self._host.want_map()
 
     def on_refused(self, feed: Feed, error: SsGovernError) -> None:
-        """End a watch that is refused for good: a right is denied only if no node knows of it."""
+        """Fail a rejected watch. If permission was denied, try the other copies first."""
         watch = feed.watch
         if error.code is ErrorCode.PERMISSION_DENIED and self._ask_others(feed):
             self._refresh(watch, self._runtime.wall_ms())
             return
         _logger.warning("subscription to %s was refused: %s", watch.target, error)
         self._drop(watch)
-        # Another node may have told it until now.
+        # The watch may have been current through another node until now.
         watch.became_stale(self._runtime.wall_ms())
         watch.fail(error)
 
     def _ask_others(self, feed: Feed) -> bool:
-        """Subscribe elsewhere to what a node refused; return False if nobody is left to ask."""
+        """Move a rejected feed's shards to other copies; return False if a shard has none left."""
         host = self._host
         if host is None or host.map.is_single:
             return False
@@ -416,7 +418,7 @@ class Watches:
             watch.fail(error)
 
     def on_read(self, feeder: Feeder, key: ServiceKey, answer: raw_pb2.RawGetResponse) -> None:
-        """Take a list that was asked for."""
+        """Apply a list that was fetched with a GET request."""
         position = LogPosition(answer.epoch, answer.revision)
         entry = self._entries.get(key)
         if entry is not None:
@@ -424,7 +426,7 @@ class Watches:
             self._tell(feeder, entry, entry.view.on_snapshot(position, instances), position)
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
-        """Return the services of a feed of which there is a list, or has to be one."""
+        """Return the feed's services that have a list or an acknowledged write."""
         return [
             key
             for key, view in feed.watch.views.items()
@@ -433,10 +435,10 @@ class Watches:
         ]
 
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
-        """Return the positions to name in a subscription, and the services that do not fit.
+        """Return the positions to resume from, and the services that exceed the request size.
 
-        For a pattern a service without a position is named too: the node then tells its list
-        even if it is empty by now, which a pattern alone would not.
+        For a pattern, services without a position are included too. That makes the node send their
+        lists even if they have become empty.
         """
         named: list[native_pb2.KnownService] = []
         left_out: list[ServiceKey] = []
@@ -458,7 +460,7 @@ class Watches:
     # --- pushes ----------------------------------------------------------------------------
 
     def on_push(self, feeder: Feeder, type_: int, body: bytes) -> None:
-        """Take what a node pushed. A type this version does not know is skipped."""
+        """Apply a push from a node. Unknown message types are ignored."""
         if type_ == MessageType.DELTA:
             self._on_delta(feeder, decode(raw_pb2.RawDelta, body))
         elif type_ == MessageType.SNAPSHOT:
@@ -499,7 +501,7 @@ class Watches:
         entry = self._entries.get(key)
         if entry is None and any(pattern.matches(key) for pattern in self._patterns):
             entry = self._entry(key)
-        # None: told before the node learnt that we no longer listen.
+        # None: the push was sent before the node processed our unsubscribe.
         return entry
 
     def _tell(
@@ -531,7 +533,7 @@ class Watches:
             self._on_empty(view.key)
 
     def _on_empty(self, key: ServiceKey) -> None:
-        """Note that there is nothing of a service, and forget those of which that was long ago."""
+        """Record that a service is empty, and evict services that have long been empty."""
         now_s = asyncio.get_running_loop().time()
         empty = self._empty
         empty.pop(key, None)
@@ -551,7 +553,7 @@ class Watches:
                 self.cache.forget(oldest)
 
     def _repair(self, entry: _Entry) -> None:
-        """Ask anew wherever a list comes from of which something is missing."""
+        """Resubscribe all feeds of a service whose view has a gap."""
         _logger.info("%s: a change is missing, asking for the whole list", entry.view.key)
         now_ms = self._runtime.wall_ms()
         for watch in entry.watches:
@@ -562,7 +564,7 @@ class Watches:
 
 
 def _waiting_for(feeder: Feeder, entry: _Entry) -> list[Feed]:
-    """Return the feeds of a service that are not current until a node has told them."""
+    """Return the service's feeds on this node that are not current yet."""
     return [
         feed
         for watch in entry.watches

@@ -1,7 +1,7 @@
-"""What an admin asks and changes of users, tokens and roles.
+"""Administration of users, tokens and roles.
 
-Knows how such requests are worded. Any node takes them. Invariant: nothing that makes something
-new is repeated after a lost answer.
+Any node accepts these requests. Invariant: a request that creates something is never retried after
+a lost response.
 """
 
 from __future__ import annotations
@@ -19,23 +19,23 @@ _TIMEOUT_S = 15.0
 
 
 class TokenUse(NamedTuple):
-    """What is known of a token."""
+    """The recent use of one token."""
 
     minutes_ago: int
     sessions: int
-    """Connected with it now. It is used over HTTP, too, which takes none."""
+    """Sessions currently connected with the token. HTTP requests have no session."""
 
 
 class TokenUses(NamedTuple):
-    """What nodes remember of the use of tokens."""
+    """Token usage as recorded by the nodes."""
 
     by_token: dict[str, TokenUse]
     minutes: int
-    """For so long all nodes remember: what is not named was not used since. 0: some do not."""
+    """The period that all nodes cover; unlisted tokens were not used in it. 0: unknown."""
 
 
 def merged_uses(answers: Iterable[native_pb2.AccessResponse], *, is_whole: bool) -> TokenUses:
-    """Return what several nodes remember, together. `is_whole`: these are all there are."""
+    """Merge the token usage of several nodes. `is_whole`: every node responded."""
     found: dict[str, TokenUse] = {}
     ids: dict[str, dict[bytes, None]] = {}
     known = []
@@ -47,26 +47,29 @@ def merged_uses(answers: Iterable[native_pb2.AccessResponse], *, is_whole: bool)
             named.update(dict.fromkeys(use.session_ids))
             found[use.token_id] = TokenUse(
                 min(before.minutes_ago, use.minutes_ago),
-                # One session may be connected to several nodes; of many no ids are told.
+                # A session may be connected to several nodes, and nodes omit the ids if there are
+                # many.
                 max(before.sessions, use.sessions, len(named)),
             )
     return TokenUses(found, min(known, default=0) if is_whole else 0)
 
 
 class AccessAdministration:
-    """Access control, as a client that is open sees it. Every method may raise
-    UnauthenticatedError and PermissionDeniedError."""
+    """Access control calls over an open client.
+
+    Every method may raise UnauthenticatedError and PermissionDeniedError.
+    """
 
     def __init__(self, registry: RegistryBase) -> None:
         self._session = registry._session
 
     async def show(self) -> native_pb2.AccessResponse:
-        """Return all users, tokens and roles, who asks, and whether access is controlled."""
+        """Return all users, tokens and roles, the caller, and whether access control is on."""
         request = native_pb2.AccessRequest(question=native_pb2.AccessQuestion())
         return await self._ask(request, repeatable=True)
 
     async def for_backup(self) -> native_pb2.AccessResponse:
-        """Return the same with the hashes of passwords and tokens.
+        """Like `show`, but include the hashes of passwords and tokens.
 
         Nodes of an older version leave them out: then `for_backup` is not set in the answer.
         """
@@ -83,8 +86,7 @@ class AccessAdministration:
         return merged_uses(answers, is_whole=not failed)
 
     async def secrets(self) -> dict[int, native_pb2.AcceptedSecrets]:
-        """Return which cluster secrets nodes accept, by node. Those that do not answer, or do not
-        know the question, are not in it."""
+        """Return the cluster secrets that each node accepts; omit failed and older nodes."""
         deadline = asyncio.get_running_loop().time() + _TIMEOUT_S
         request = native_pb2.AccessRequest(question=native_pb2.AccessQuestion(secrets=True))
         answers, _ = await ask_all(
@@ -103,9 +105,9 @@ class AccessAdministration:
         disabled: bool | None = None,
         if_password_hash: str | None = None,
     ) -> str:
-        """Make a user or change one; None: what it was. Return a sentence.
+        """Create or change a user; None leaves a field unchanged. Return a summary message.
 
-        With `if_password_hash` only while that is the hash of the user's password.
+        With `if_password_hash`, the change applies only if the user's password still has that hash.
         """
         change = native_pb2.AccessUserChange(
             name=name,
@@ -130,19 +132,19 @@ class AccessAdministration:
         note: str = "",
         expires_at_ms: int = 0,
     ) -> native_pb2.AccessResponse:
-        """Make a token; the answer has its text, which is kept nowhere."""
+        """Create a token. The response contains its secret, which is not stored anywhere."""
         token = access_pb2.AccessToken(
             owner=owner, roles=roles, note=note, expires_at_ms=expires_at_ms
         )
         return await self._ask(native_pb2.AccessRequest(token=token))
 
     async def revoke_token(self, id_: str) -> str:
-        """Let a token be good for nothing, from now on."""
+        """Revoke a token."""
         request = native_pb2.AccessRequest(revoke_token=id_)
         return (await self._ask(request, repeatable=True)).sentence
 
     async def set_role(self, name: str, grants: Iterable[tuple[str, str, Iterable[str]]]) -> str:
-        """Make a role of namespace pattern, service pattern and actions, or replace it."""
+        """Create or replace a role. A grant is (namespace pattern, service pattern, actions)."""
         role = access_pb2.AccessRole(
             name=name,
             grants=[
@@ -154,7 +156,7 @@ class AccessAdministration:
         return (await self._ask(request, repeatable=True)).sentence
 
     async def remove_role(self, name: str) -> str:
-        """Remove a role that nobody has."""
+        """Remove a role that is not assigned."""
         return (await self._ask(native_pb2.AccessRequest(remove_role=name))).sentence
 
     async def _ask(

@@ -1,8 +1,7 @@
-"""What an operator asks of the cluster: how it is, and that it changes.
+"""Cluster status and cluster commands for operators.
 
-Knows how such requests are worded; any node passes them on to the controller, so they go to
-whichever node the client is connected to. Invariant: what might do more when it is done twice
-is not repeated after a lost answer.
+Any node forwards commands to the controller, so they go to whichever node is connected. Invariant:
+a command that is not idempotent is not retried after a lost response.
 """
 
 from __future__ import annotations
@@ -19,15 +18,15 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 COMMAND_TIMEOUT_S = 15.0
-"""A command waits for a controller to be elected, if need be, and for the log."""
+"""Long enough for a controller election and a commit to the metadata log."""
 _SETTINGS = frozenset(native_pb2.ChangeSettings.DESCRIPTOR.fields_by_name)
 
 
 class Administration(RegistryBase):
-    """The part of `Registry` that is about the cluster itself."""
+    """The cluster administration calls of `Registry`."""
 
     async def status(self, *, timeout: float | None = None) -> NodeStatus:
-        """Ask the node about itself."""
+        """Return the status of the connected node."""
         response = await self._session.call(
             MessageType.STATUS,
             native_pb2.StatusRequest(),
@@ -42,7 +41,7 @@ class Administration(RegistryBase):
     async def cluster_status(
         self, shards: bool = False, *, timeout: float | None = None
     ) -> ClusterStatus:
-        """Ask a node about the cluster; with `shards` also who keeps each of them."""
+        """Return the cluster's status as one node sees it; `shards` adds the shard map."""
         answer = await self._session.call(
             MessageType.CLUSTER_STATUS,
             native_pb2.ClusterStatusRequest(shards=shards),
@@ -53,16 +52,16 @@ class Administration(RegistryBase):
         return _status(answer)
 
     async def cluster_leave(self, node_id: int, *, timeout: float | None = None) -> str:
-        """Have everything moved away from a node, which is then removed for good.
+        """Move all shards off a node, then remove it permanently.
 
-        This and the other commands return what was decided, as a sentence; doing it may take
-        longer. Raises InvalidArgumentError if it cannot be.
+        Like the other commands, it returns a message that describes the decision; execution may
+        take longer. Raises InvalidArgumentError if the command is not possible.
         """
         node_id = arguments.unsigned("node_id", node_id)
         return await self._command(native_pb2.ClusterCommandRequest(leave=node_id), timeout)
 
     async def cluster_stay(self, node_id: int, *, timeout: float | None = None) -> str:
-        """Take back that a node shall leave."""
+        """Cancel a node's pending leave."""
         node_id = arguments.unsigned("node_id", node_id)
         return await self._command(native_pb2.ClusterCommandRequest(stay=node_id), timeout)
 
@@ -74,15 +73,16 @@ class Administration(RegistryBase):
         return await self._command(native_pb2.ClusterCommandRequest(transfer=transfer), timeout)
 
     async def cluster_transfer_controller(self, to: int, *, timeout: float | None = None) -> str:
-        """Hand the controller's duty to another candidate."""
+        """Transfer the controller role to another candidate."""
         to = arguments.unsigned("to", to)
         return await self._command(
             native_pb2.ClusterCommandRequest(transfer_controller=to), timeout
         )
 
     async def cluster_settings(self, /, *, timeout: float | None = None, **changes: int) -> str:
-        """Change settings by name: `copies`, `min_in_sync`, `moves_max`, `fence_after_ms`,
-        `lost_after_ms`. What is not named stays.
+        """Change the given settings and leave the others unchanged.
+
+        The names are `copies`, `min_in_sync`, `moves_max`, `fence_after_ms` and `lost_after_ms`.
         """
         unknown = sorted(changes.keys() - _SETTINGS)
         if unknown or not changes:
@@ -99,7 +99,7 @@ class Administration(RegistryBase):
     async def cluster_candidates(
         self, *, add: int = 0, remove: int = 0, timeout: float | None = None
     ) -> str:
-        """Make a node a candidate, or one that is no longer; 0: none."""
+        """Add a node to the candidates, or remove one; 0: none."""
         change = native_pb2.CandidateChange(
             add=arguments.unsigned("add", add), remove=arguments.unsigned("remove", remove)
         )
@@ -108,9 +108,9 @@ class Administration(RegistryBase):
     async def cluster_unclean(
         self, shard: int, node_id: int, *, timeout: float | None = None
     ) -> str:
-        """Promote a node that may lack what was acknowledged. The last resort.
+        """Promote a node that may lack acknowledged writes. A last resort.
 
-        Not repeated when its answer is lost: look at `cluster_status` then.
+        Not retried after a lost response: check `cluster_status` in that case.
         """
         unclean = native_pb2.UncleanElection(
             shard=arguments.unsigned("shard", shard, 32),
@@ -123,9 +123,9 @@ class Administration(RegistryBase):
     async def read_shard(
         self, shard: int, *, timeout: float | None = None
     ) -> AsyncIterator[ShardPiece]:
-        """Read all that a shard holds, as it is when this begins, piece by piece; for a backup.
+        """Stream a point-in-time snapshot of a shard in chunks, for a backup.
 
-        `timeout` is for each piece. Nothing is repeated: whoever it fails for begins anew.
+        `timeout` applies to each chunk. Nothing is retried: after a failure, start again.
         """
         await self._session.connected(self._deadline(timeout))
         node = self._session.primary_of_shard(ShardId(shard))

@@ -46,7 +46,7 @@ def split_errors(
 
 
 async def live_nodes(session: ClientSession, deadline: float) -> list[NodeId]:
-    """Return the nodes that the shard map calls live; of one that stands alone, that one."""
+    """Wait for the shard map and return its live nodes. A single node always counts as live."""
     await session.connected(deadline)
     return known_live_nodes(session)
 
@@ -65,7 +65,7 @@ async def ask_node(
     answer: type[M],
     deadline: float,
 ) -> M:
-    """Ask one node, once; one that stands alone as often as it takes."""
+    """Send a request to one node; retry only if it is the only node."""
     if session.map.is_single:
         return await session.call(type_, request, answer, deadline, repeatable=True)
     return await session.ask(node, type_, request, answer, deadline)
@@ -74,9 +74,9 @@ async def ask_node(
 async def ask_each(
     session: ClientSession, ask: Callable[[NodeId], Awaitable[T]], deadline: float
 ) -> tuple[dict[NodeId, T], tuple[tuple[int, str], ...]]:
-    """Ask every live node; return what they said, and of those that failed why.
+    """Query every live node; return the responses, and the error messages of failed nodes.
 
-    Raises the error of the last if all failed.
+    Raises the last node's error if all fail.
     """
     nodes = await live_nodes(session, deadline)
     answers, errors = split_errors(await ask_nodes(nodes, ask))
@@ -88,7 +88,7 @@ async def ask_each(
 async def ask_all(
     session: ClientSession, type_: int, request: Message, answer: type[M], deadline: float
 ) -> tuple[list[M], tuple[tuple[int, str], ...]]:
-    """As `ask_each`, the same question."""
+    """Like `ask_each`, with the same request for every node."""
     answers, failed = await ask_each(
         session, lambda node: ask_node(session, node, type_, request, answer, deadline), deadline
     )

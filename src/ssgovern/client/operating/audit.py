@@ -1,9 +1,8 @@
-"""The audit of a cluster: what its nodes wrote down, put together, in pages from the newest on.
+"""Merges the audit logs of all nodes into pages, newest first.
 
-Every node answers for itself, and numbers its own entries. Invariants: by the pages of one walk
-each entry that was there at its beginning is told once, whatever the clocks of nodes say and
-whatever is written down meanwhile; a node that does not answer is named, and what it has is told
-by a later page if it does then.
+Each node numbers its own entries. Invariants: paging returns each entry that existed at the first
+page exactly once, regardless of clock skew and concurrent writes; a node that does not respond is
+reported, and its entries appear on a later page if it recovers.
 """
 
 from __future__ import annotations
@@ -34,12 +33,12 @@ from ssgovern.wire.pb import native_pb2
 _PLACE = re.compile(r"([0-9]{1,10})\.([0-9]{1,19})")
 
 Places = Mapping[int, int]
-"""Of each node, the number below which its entries have not been told yet."""
+"""A cursor per node: entries below this number have not been returned yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class AuditPage:
-    """Entries, the newest first; `next_after` empty: these were the last."""
+    """Entries, newest first. `next_after` is empty on the last page."""
 
     entries: tuple[native_pb2.AuditEntry, ...]
     next_after: str = ""
@@ -49,10 +48,10 @@ class AuditPage:
 async def audit_page(
     session: ClientSession, *, who: str = "", after: str = "", limit: int, deadline: float
 ) -> AuditPage:
-    """Return a page of what all nodes wrote down, or of what somebody did.
+    """Return a page of the audit entries of all nodes, optionally of one principal only.
 
-    `after`: the `next_after` of the page before. Raises the error of the last node if all failed,
-    InvalidArgumentError for an `after` that no page had.
+    `after` is the previous page's `next_after`. Raises InvalidArgumentError if it is malformed, or
+    the last node's error if all nodes fail.
     """
     if not 1 <= limit <= limits.AUDIT_PAGE_MAX:
         raise InvalidArgumentError(
@@ -75,10 +74,10 @@ async def audit_page(
 def merged(
     said: Mapping[NodeId, Sequence[native_pb2.AuditEntry]], places: Places, limit: int
 ) -> tuple[list[native_pb2.AuditEntry], dict[int, int], bool]:
-    """Return the newest of what nodes said, where each goes on, and whether any may.
+    """Return the newest entries, the new cursor of each node, and whether more may follow.
 
-    Each said at most `limit` entries, by falling number. Entries of one node stay in the order of
-    their numbers, though its clock may have been set back.
+    Each node supplied at most `limit` entries, in descending number. That order is preserved even
+    if the node's clock was set back.
     """
     in_time = heapq.merge(
         *([(each.time_ms, node, each) for each in entries] for node, entries in said.items()),
@@ -86,7 +85,7 @@ def merged(
         reverse=True,
     )
     taken = [(node, entry) for _, node, entry in in_time][:limit]
-    # A node of which nothing is told yet begins below what it writes down from now on.
+    # Pin the cursor of a node with no entry on this page, to exclude its later writes.
     places = {
         **{node: entries[0].number + 1 if entries else 1 for node, entries in said.items()},
         **places,
@@ -98,9 +97,9 @@ def merged(
 
 
 class AuditNews:
-    """What is written down from now on, by any node: each entry once.
+    """Tails the audit logs of all nodes, returning each new entry once.
 
-    A node that does not answer is asked again with the next call, for all that came meanwhile.
+    If a node does not respond, a later call fetches the entries that were missed.
     """
 
     def __init__(self, session: ClientSession, who: str = "") -> None:
@@ -110,11 +109,11 @@ class AuditNews:
         self._began_ms = 0
 
     async def read(self, deadline: float, newest: int = 0) -> list[native_pb2.AuditEntry]:
-        """Return what is new since the last call, the oldest first; at first the `newest` so many.
+        """Return new entries, oldest first. The first call returns the last `newest` entries.
 
-        Raises what will not get better by asking again.
+        Raises only errors that a retry cannot fix.
         """
-        # Until a node answered, nothing was told.
+        # Every call counts as the first until a node has responded.
         is_first = not self._told
         if not self._began_ms:
             self._began_ms = self._session.runtime.wall_ms()
@@ -160,5 +159,5 @@ def _places(text: str) -> dict[int, int]:
     found = [_PLACE.fullmatch(part) for part in text.split("-")]
     places = {int(each[1]): int(each[2]) for each in found if each is not None}
     if len(places) != len(found) or 0 in places.values():
-        raise InvalidArgumentError(f"{text[:100]!r} is where no page ended", field="after")
+        raise InvalidArgumentError(f"{text[:100]!r} is not a valid page token", field="after")
     return places

@@ -42,14 +42,16 @@ from ssgovern.wire.pb import applied_pb2
 OnDelivery = Callable[[Delivery], None]
 
 CONFIRM_S = 1.0
-"""All nodes have to say yes within so long. No longer than a node remembers who left it, which
-is the grace of closed connections."""
+"""All nodes must confirm within this time.
+
+It must not exceed the close grace, for which a node remembers a subscriber that has left.
+"""
 ROUND_S = 0.8
-"""How long nodes are let wait before they say how far it is."""
+"""How long a node waits for its subscribers before it reports progress."""
 ANSWER_S = 2.0
-"""Beyond that a node is given so long to answer."""
+"""Time for a node to respond, in addition to that wait."""
 MARGIN_S = 0.3
-"""Nodes are asked to answer so long before the caller's time is up."""
+"""Nodes are asked to respond this long before the caller's deadline."""
 PAUSE_S = 0.1
 
 
@@ -94,7 +96,7 @@ async def subscribers_of(
 
 @dataclass(slots=True)
 class _Answers:
-    """What all nodes said."""
+    """The responses and errors of one round."""
 
     said: dict[NodeId, applied_pb2.AwaitAppliedResponse] = field(default_factory=dict)
     failed: dict[NodeId, SsGovernError] = field(default_factory=dict)
@@ -115,7 +117,7 @@ async def wait_for_delivery(
         try:
             answers, nodes = await _poll(session, key, position, max(0.0, wait_s), deadline)
         except SsGovernError as error:
-            # What was to be waited for is done; that nobody can be asked is no failure of it.
+            # The change is already committed: report an incomplete delivery instead of failing.
             _raise_if_refused(error)
             answers, nodes = _Answers(), []
         ended_s = loop.time()
@@ -168,7 +170,7 @@ def _delivery(
         and all(each.applied for each in said.values()),
         subscribers=sum(each.subscribers_total for each in said.values()),
         lacking=merged(lacking),
-        # One that is on two nodes is counted once, as far as it is named.
+        # Count a subscriber on two nodes once, as far as the samples reveal it.
         lacking_total=sum(each.lacking_total for each in said.values())
         - (len(lacking) - len(named)),
         silent=merged(silent),
@@ -184,7 +186,7 @@ def _is_older(error: SsGovernError) -> bool:
 
 
 def _raise_if_refused(error: SsGovernError) -> None:
-    """Raise what is the same at every node, and at any time."""
+    """Raise an error that neither a retry nor another node would avoid."""
     if (
         error.retry is Retry.NEVER
         and not _is_older(error)

@@ -1,10 +1,11 @@
-"""Following what happens in the whole cluster, across failovers, each event once.
+"""Streams the events of the whole cluster, across failovers and without duplicates.
 
-One task for each live node asks it for what is behind what it told, and waits there. Nodes come
-and go; what a node remembers of the time before this began is not told. Invariants: what waits
-for a reader is bounded, and nodes are not asked for more until there is room; where something is
-forgotten by all nodes before it was read, the reader is told that something is missing; it ends
-with an error once all nodes refuse to tell, and not because of one that has yet to hear of a right.
+One task per live node long-polls it from a cursor. Events from before the feed opened are skipped,
+even when a node joins later.
+
+Invariants: the queue is bounded, and polling pauses while it is full; if events are evicted before
+they are read, the reader gets a MISSED event; the feed fails only when all nodes reject it, because
+one node may not have received a new permission yet.
 """
 
 from __future__ import annotations
@@ -39,12 +40,12 @@ ANSWER_MARGIN_S = 5.0
 OPEN_TIMEOUT_S = 10.0
 UNSUPPORTED_PAUSE_S = 60.0
 LOOK_S = 1.0
-"""How often it is looked whether there are other nodes, and the pause after a failure."""
+"""The interval between checks for new nodes, and the pause after a failure."""
 REFUSED = (InvalidArgumentError, PermissionDeniedError, UnauthenticatedError)
 
 
 class _Cursor:
-    """Up to where one node was heard."""
+    """The read position in one node's events."""
 
     __slots__ = ("after", "after_index", "life", "refuses")
 
@@ -60,7 +61,7 @@ class _Cursor:
 
 
 class EventFeed:
-    """What happens from now on. Use with `async with`; iterate, or call `next_event`."""
+    """A stream of new events. Use with `async with`; iterate, or call `next_event`."""
 
     def __init__(
         self, session: ClientSession, request: native_pb2.EventsRequest, newest: int
@@ -83,10 +84,10 @@ class EventFeed:
     def __repr__(self) -> str:
         return f"<EventFeed nodes={len(self._polled)} waiting={len(self._queue)}>"
 
-    # --- its life --------------------------------------------------------------------------
+    # --- lifecycle -------------------------------------------------------------------------
 
     async def open(self) -> None:
-        """Read what there is and start to follow. Raises if no node answers."""
+        """Fetch the newest events and start polling. Raises if no node responds."""
         assert self._task is None, "a feed is opened once"
         loop = asyncio.get_running_loop()
         request = self._asked(_Cursor())
@@ -124,7 +125,7 @@ class EventFeed:
         self._closed = True
         self._came.set()
         if not task.cancelled() and (failure := task.exception()) is not None:
-            _logger.critical("following events ended", exc_info=failure)
+            _logger.critical("the event feed failed", exc_info=failure)
 
     async def __aenter__(self) -> Self:
         await self.open()
@@ -141,12 +142,12 @@ class EventFeed:
     # --- reading ---------------------------------------------------------------------------
 
     async def next_event(self) -> Event:
-        """Wait for the next event. Raises ClosedError, or why nodes tell no more."""
+        """Wait for the next event. Raises ClosedError, or the error if all nodes reject it."""
         while not self._queue:
             if self._refusal is not None:
                 raise self._refusal
             if self._closed:
-                raise ClosedError("the events are followed no longer")
+                raise ClosedError("the event feed is closed")
             self._came.clear()
             await self._came.wait()
         event = self._queue.popleft()
@@ -172,8 +173,8 @@ class EventFeed:
                     await self._poll_new_nodes(group)
                     await asyncio.sleep(LOOK_S)
         except* (ClosedError, *REFUSED) as errors:
-            # Whoever reads is told by the end of it.
-            _logger.debug("events are followed no longer: %s", errors)
+            # `next_event` raises the error to the reader.
+            _logger.debug("the event feed stopped: %s", errors)
 
     async def _poll_new_nodes(self, group: TaskGroup) -> None:
         deadline = asyncio.get_running_loop().time() + OPEN_TIMEOUT_S
@@ -182,7 +183,7 @@ class EventFeed:
         except ClosedError:
             raise
         except SsGovernError as error:
-            _logger.debug("no node to follow events at: %s", error)
+            _logger.debug("no node to poll for events: %s", error)
             return
         for node in nodes:
             if node not in self._polled:
@@ -190,7 +191,7 @@ class EventFeed:
                 group.create_task(self._poll(node), name=f"ssgovern events of {node}")
 
     async def _poll(self, node: NodeId) -> None:
-        """Ask one node for as long as the map calls it live."""
+        """Poll one node for as long as the map lists it as live."""
         cursor = self._cursors.setdefault(node, _Cursor())
         loop = asyncio.get_running_loop()
         try:
@@ -208,10 +209,10 @@ class EventFeed:
                 except ClosedError:
                     raise
                 except UnsupportedTypeError:
-                    _logger.info("node %d does not know of events", node)
+                    _logger.info("node %d does not support events", node)
                     await asyncio.sleep(UNSUPPORTED_PAUSE_S)
                 except SsGovernError as error:
-                    _logger.debug("no events of node %d: %s", node, error)
+                    _logger.debug("polling node %d for events failed: %s", node, error)
                     if isinstance(error, REFUSED):
                         cursor.refuses = True
                         if self._is_refused():
@@ -224,7 +225,7 @@ class EventFeed:
             del self._polled[node]
 
     def _is_refused(self) -> bool:
-        """Whether no node that ever answered, and is live, tells anything any more."""
+        """Whether every live node that has ever responded now rejects the request."""
         cursors = [self._cursors[node] for node in self._polled if node in self._cursors]
         return all(cursor.refuses for cursor in cursors if cursor.life)
 
@@ -243,7 +244,7 @@ class EventFeed:
     def _take(self, cursor: _Cursor, answer: native_pb2.EventsResponse) -> None:
         same_life = answer.life == cursor.life
         cursor.take(answer)
-        # A node that came, or came back, tells all that it remembers.
+        # A new or restarted node sends its whole history: skip events older than the feed.
         since_ms = 0 if same_life else self._began_ms
         events = [event_of(said) for said in answer.events if said.time_ms >= since_ms]
         news = in_order(event for event in events if self._heard.take(event))

@@ -1,7 +1,7 @@
-"""Listing what all shards have: of one node its pages, of a cluster those of all primaries.
+"""Lists the rows of all shards, page by page, from the only node or from all primaries.
 
-Knows pages and shards. Invariant: every shard is listed by a node that was its primary, or the
-listing fails; what one node could not list is asked of whoever has it then.
+Invariant: every shard is listed by a node that was its primary, or the listing fails. The shards of
+a failed node are retried on their current primary.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ L = TypeVar("L")
 
 
 class _Page(Protocol):
-    """What all answers that list something have."""
+    """The field that all listing responses share."""
 
     next_page_token: str
 
 
 @dataclass(frozen=True, slots=True)
 class Listed(Generic[P, L]):
-    """What is listed, and how that is worded."""
+    """Describes a listing: how to build its requests and read its responses."""
 
     kind: MessageType
     answer: type[P]

@@ -1,8 +1,8 @@
-"""Merges what nodes report of sessions and events, for people.
+"""Merges the sessions and events that nodes report, for display.
 
-Pure. Every node that holds a shard tells what it applied there, so most is heard several times;
-what was heard before is known by its position. Invariants: nothing is told twice, and what
-happened in one shard is told in its order; a session is one, however many nodes know it.
+Pure. Every copy of a shard reports the same events, so duplicates are detected by position.
+Invariants: no event is returned twice; the events of a shard keep their log order; a session
+appears once, however many nodes know it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class EventKind(StrEnum):
-    """What happened."""
+    """The type of an event."""
 
     REGISTERED = "registered"
     REPLACED = "replaced"
@@ -32,7 +32,7 @@ class EventKind(StrEnum):
     IN_SERVICE = "in_service"
     CLUSTER = "cluster"
     MISSED = "missed"
-    """An event that no node remembers any more, or of a kind that is not known here."""
+    """Stands for evicted events, or for a kind that this version does not know."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class FieldChange:
 
 @dataclass(frozen=True, slots=True)
 class ClusterFact:
-    """The change that a decision about the cluster made, for programs and other languages.
+    """A controller decision in structured form, for programs and for translation.
 
     `kind` is a name of `ClusterFactKind` in the protocol, in lower case and without `FACT_`.
     """
@@ -62,8 +62,9 @@ class ClusterFact:
 class Event:
     """An event. `time_ms`: since 1970, by the clock of the node that decided it; 0: unknown.
 
-    Of an instance: `key`, `instance_id`, where it is and who asked for it (`session_id`). Of the
-    cluster: `reason`, one sentence; `position.revision` is then the index of the metadata log.
+    An instance event has `key`, `instance_id`, `address` and the `session_id` that caused it. A
+    cluster event has a one-sentence `reason`, and its `position.revision` is the metadata log
+    index.
     """
 
     kind: EventKind
@@ -86,7 +87,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True)
 class EventPage:
-    """The newest events, oldest first, and which nodes did not answer, and why."""
+    """The newest events, oldest first, and the errors of nodes that did not respond."""
 
     events: tuple[Event, ...]
     failed: tuple[tuple[int, str], ...] = ()
@@ -94,7 +95,7 @@ class EventPage:
 
 @dataclass(frozen=True, slots=True)
 class SessionAtNode:
-    """What one node knows of a session. Times are ages; `closed_ms` 0: not closed."""
+    """One node's view of a session. Times are ages; `closed_ms` 0: not closed."""
 
     node_id: int
     client_name: str
@@ -111,7 +112,7 @@ class SessionAtNode:
 
 @dataclass(frozen=True, slots=True)
 class SessionStatus:
-    """A session, as all nodes together know it."""
+    """A session, merged from all nodes."""
 
     session_id: str
     lease: bool
@@ -120,12 +121,12 @@ class SessionStatus:
 
     @property
     def client_name(self) -> str:
-        """What the client calls itself; empty while it is connected nowhere."""
+        """The name that the client reported; empty while it is disconnected."""
         return next((each.client_name for each in self.nodes if each.client_name), "")
 
     @property
     def address(self) -> str:
-        """Where it connects from."""
+        """The client's remote address."""
         return next((each.address for each in self.nodes if each.address), "")
 
     @property
@@ -135,12 +136,12 @@ class SessionStatus:
 
     @property
     def connected_ms(self) -> int:
-        """For how long it has been."""
+        """The age of its oldest connection."""
         return max(each.connected_ms for each in self.nodes)
 
     @property
     def heard_ms(self) -> int:
-        """How long ago any node heard it last."""
+        """The time since any node last received a message from it."""
         return min(each.heard_ms for each in self.nodes)
 
     @property
@@ -155,15 +156,15 @@ class SessionStatus:
 
     @property
     def is_protected(self) -> bool:
-        """Whether it would have expired and is held back."""
+        """Whether protection is delaying its expiry."""
         return any(each.is_protected for each in self.nodes)
 
 
 @dataclass(frozen=True, slots=True)
 class SessionPage:
-    """Sessions in the order of their ids; `next_after` empty: these were the last.
+    """Sessions in id order. `next_after` is empty on the last page.
 
-    `total` counts what nodes know, so a session that several know counts several times.
+    `total` is the sum over nodes, so a session on several nodes counts several times.
     """
 
     sessions: tuple[SessionStatus, ...]
@@ -183,7 +184,7 @@ _KINDS = {
 
 
 def event_of(said: native_pb2.Event) -> Event:
-    """Return an event as it came."""
+    """Convert an event from its wire form."""
     return Event(
         _KINDS.get(said.kind, EventKind.MISSED),
         said.time_ms,
@@ -219,7 +220,7 @@ def _fact_of(said: native_pb2.ClusterFact) -> ClusterFact:
 class EventFilter:
     """A filter of events; an empty field, or 0, filters nothing.
 
-    `text` is in the name of the service or the id of the instance, whatever the case.
+    `text` is a case-insensitive substring of the service name or the instance id.
     """
 
     kinds: tuple[EventKind, ...] = ()
@@ -228,7 +229,7 @@ class EventFilter:
     before_ms: int = 0
 
     def request(self) -> native_pb2.EventsRequest:
-        """Return it as nodes are asked."""
+        """Return the filter as a request."""
         return native_pb2.EventsRequest(
             kinds=[f"EVENT_{kind.upper()}" for kind in self.kinds],
             text=self.text,
@@ -237,7 +238,7 @@ class EventFilter:
         )
 
     def matches(self, event: Event) -> bool:
-        """Tell whether an event is wanted. Nodes of an older version tell of all."""
+        """Return whether an event passes. Needed because older nodes ignore the filter."""
         text = self.text.casefold()
         service = event.key.service.casefold() if event.key is not None else ""
         return (
@@ -257,15 +258,15 @@ class Heard:
         self._places: dict[int, tuple[LogPosition, dict[tuple[object, ...], None]]] = {}
 
     def take(self, event: Event) -> bool:
-        """Return whether an event is news. One node's events come in the order of each shard."""
+        """Record an event; return whether it is new. Nodes send a shard's events in log order."""
         place = -1 if event.is_cluster else event.shard
-        # An entry may be several events: the end of a session, a decision about many shards.
+        # One log entry may yield several events, such as the end of a session with many instances.
         which = (event.reason,) if event.is_cluster else (event.key, event.instance_id)
         position, told = self._places.get(place, (ORIGIN, {}))
         if event.position < position:
             return False
         if event.position > position:
-            # Also with a lower revision, of a newer epoch: what was above it is lost.
+            # Includes a lower revision in a newer epoch, after the log was truncated.
             self._places[place] = event.position, {which: None}
             return True
         if which in told:
@@ -275,7 +276,7 @@ class Heard:
 
 
 def merged(answers: Iterable[Sequence[Event]]) -> list[Event]:
-    """Return what several nodes told of one past, each event once, by time."""
+    """Merge the event histories of several nodes by time, without duplicates."""
     found: dict[tuple[object, ...], Event] = {}
     for events in answers:
         for event in events:
@@ -286,7 +287,7 @@ def merged(answers: Iterable[Sequence[Event]]) -> list[Event]:
 
 
 def in_order(events: Iterable[Event]) -> list[Event]:
-    """Return events by time, those of one shard in its order whatever its primaries' clocks."""
+    """Sort events by time, but keep each shard's log order despite clock skew."""
     by_place = sorted(events, key=attrgetter("is_cluster", "shard", "position.revision"))
     latest: dict[tuple[bool, int], int] = {}
     placed: list[tuple[int, Event]] = []
@@ -302,9 +303,9 @@ def in_order(events: Iterable[Event]) -> list[Event]:
 
 
 def merged_sessions(answers: Sequence[native_pb2.SessionsResponse], limit: int) -> SessionPage:
-    """Return a page from the pages of several nodes that begin at the same place.
+    """Merge the session pages of several nodes that start at the same id.
 
-    It ends where the first of them that goes on ends: behind it something may be missing.
+    The entries of one session on several nodes are combined into one.
     """
     ends = [answer.next_after for answer in answers if answer.next_after]
     found: dict[bytes, SessionStatus] = {}

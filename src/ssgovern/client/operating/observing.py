@@ -1,8 +1,7 @@
-"""What a client asks for people who look on: sessions, and what happened lately.
+"""Lists sessions and recent events, for operators.
 
-Every node answers for itself, so all are asked; what each said is put together by `observed`.
-Invariant: a node that does not answer is named with what the others said; only if none answers
-is it an error.
+Each node reports only its own, so all are queried and `observed` merges the responses. Invariant:
+failed nodes are listed in the result; the call raises only if all nodes fail.
 """
 
 from __future__ import annotations
@@ -31,12 +30,12 @@ from ssgovern.wire.pb import native_pb2
 
 
 class Observing(RegistryBase):
-    """The part of `Registry` that is for looking on."""
+    """The session and event calls of `Registry`."""
 
     _reach: Reach | None = None
-    """Of a node that asks for somebody who may not read everything."""
+    """Limits events to these services, when a node queries on behalf of a restricted user."""
     _only: EventFilter | None = None
-    """Of a node that asks for a page of its console."""
+    """Filters `events`, when a node queries for its console."""
 
     def _scoped(self, namespace: str, reach: Reach | None) -> Self:
         """Return a view for another namespace and reach that shares this client's session."""
@@ -59,11 +58,10 @@ class Observing(RegistryBase):
         limit: int = limits.SESSIONS_PAGE_MAX,
         timeout: float | None = None,
     ) -> SessionPage:
-        """Return a page of the sessions that nodes know, of clients and of leases.
+        """Return a page of the client sessions and leases on all nodes.
 
-        `client_name`: of clients whose name has this in it. `after`: the `next_after` of the
-        page before. Ids are in hexadecimal. A page may have fewer than `limit` and not be the
-        last.
+        `client_name` filters by substring. `after` is the previous page's `next_after`. Ids are
+        hexadecimal. A page with fewer than `limit` sessions is not necessarily the last.
         """
         client_name = arguments.text("client_name", client_name)
         check_text("client_name", client_name, limits.CLIENT_NAME_BYTES_MAX)
@@ -100,8 +98,8 @@ class Observing(RegistryBase):
     ) -> EventPage:
         """Return the newest events that nodes remember, oldest first.
 
-        Of a service, a group, or the namespace; with `cluster` also what was decided about
-        nodes and shards. Nodes remember the last 10,000 changes or so, since their start.
+        They cover a service, a group or the namespace; `cluster` adds the controller's decisions.
+        Nodes keep about the last 10,000 changes since they started.
         """
         request = self._events_request(service, group, all_namespaces, cluster)
         limit = arguments.whole("limit", limit)
@@ -135,7 +133,7 @@ class Observing(RegistryBase):
         cluster: bool = False,
         limit: int = 0,
     ) -> EventFeed:
-        """Follow what happens: `async with` it and iterate. Begins with the newest `limit`."""
+        """Stream events, starting with the newest `limit`. Use with `async with`, and iterate."""
         request = self._events_request(service, group, all_namespaces, cluster)
         limit = arguments.whole("limit", limit)
         if not 0 <= limit <= limits.EVENTS_PAGE_MAX:
@@ -152,7 +150,10 @@ class Observing(RegistryBase):
             if arguments.text(field, name):
                 check_name(field, name)
         if all_namespaces and (service or group):
-            raise InvalidArgumentError("a service is in one namespace", field="all_namespaces")
+            raise InvalidArgumentError(
+                "all_namespaces cannot be combined with a service or a group",
+                field="all_namespaces",
+            )
         return native_pb2.EventsRequest(
             namespace="" if all_namespaces else self.namespace,
             group=group,

@@ -1,4 +1,4 @@
-"""Who follows a service, and how far a change of it has got. Values; pure."""
+"""Value types for the subscribers of a service and the delivery of a change to them."""
 
 from __future__ import annotations
 
@@ -19,28 +19,28 @@ class Subscriber:
     node_id: int
     """The node it is connected to."""
     says: bool
-    """It says what it has applied; clients of older versions do not."""
+    """Whether it reports applied positions; older clients do not."""
     position: LogPosition | None
-    """What it said last that it has applied of the service; None: nothing yet."""
+    """The last position that it reported as applied; None: none yet."""
     behind_s: float
-    """For how long it has lacked a change; 0: it lacks none that its node knows."""
+    """How long it has been missing a change; 0: it is up to date with its node."""
     connected: bool = True
     """False: its connection was lost a moment ago."""
 
 
 @dataclass(frozen=True, slots=True)
 class ServiceSubscribers:
-    """Who follows a service, on all nodes, in the order of session ids."""
+    """The subscribers of a service on all nodes, ordered by session id."""
 
     key: ServiceKey
     position: LogPosition | None
-    """Of the last change of the service; None: it is not known."""
+    """The position of the service's last change; None: unknown."""
     subscribers: tuple[Subscriber, ...]
     unanswered: tuple[int, ...]
-    """Nodes that did not answer: who is connected to them is missing."""
+    """Nodes that did not respond; their subscribers are missing."""
 
     def lacking(self, position: LogPosition) -> tuple[Subscriber, ...]:
-        """Return those who have not said that they have applied a position."""
+        """Return the subscribers that have not reported a position as applied."""
         return tuple(
             each for each in self.subscribers if each.position is None or each.position < position
         )
@@ -48,18 +48,18 @@ class ServiceSubscribers:
 
 @dataclass(frozen=True, slots=True)
 class Delivery:
-    """How far a change of a service has got when waiting for it ended."""
+    """How far a change had been delivered to subscribers when the wait ended."""
 
     key: ServiceKey
     position: LogPosition
     complete: bool
-    """Every live subscriber that says what it has applied has applied it, on every node."""
+    """On every node, all live subscribers that report positions have applied the change."""
     subscribers: int
     lacking: tuple[Subscriber, ...]
-    """Some of those who have not."""
+    """A sample of the subscribers that have not applied it."""
     lacking_total: int
     silent: tuple[Subscriber, ...]
-    """Some of those who do not say, being older; they are not waited for."""
+    """A sample of the subscribers that are too old to report; they are not waited for."""
     silent_total: int
     unanswered: tuple[int, ...]
     """Nodes that did not answer."""
@@ -70,21 +70,23 @@ class Delivery:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """What became of taking an instance away without losing requests to it."""
+    """The result of draining or releasing an instance."""
 
     key: ServiceKey
     instance_id: str
     drained: Delivery | None
-    """Of its being out of service; None: that was not asked for."""
+    """Delivery of the out-of-service change; None: no drain was requested."""
     removed: bool
-    """It was registered and is not any more."""
+    """Whether this call deregistered the instance."""
     gone: Delivery | None
-    """Of its removal; None: it was not removed, or not asked for. Not removed is also who
-    registered under its id while it was drained."""
+    """Delivery of the removal; None: no removal was requested or made.
+
+    An instance that was registered under the same id during the drain is not removed.
+    """
 
     @property
     def complete(self) -> bool:
-        """Whether all that was asked for is done, and known to every live subscriber."""
+        """Whether every step that was made has reached all live subscribers."""
         return all(part is None or part.complete for part in (self.drained, self.gone)) and not (
             self.drained is None and self.gone is None
         )
@@ -94,7 +96,7 @@ class Release:
 
 
 def subscriber_from_wire(row: applied_pb2.ServiceSubscriber, node_id: int) -> Subscriber:
-    """Return a subscriber as a node describes it."""
+    """Convert a subscriber from its wire form."""
     return Subscriber(
         session_id=row.session_id.hex(),
         client_name=row.client_name,
@@ -108,9 +110,9 @@ def subscriber_from_wire(row: applied_pb2.ServiceSubscriber, node_id: int) -> Su
 
 
 def merged(rows: list[Subscriber]) -> tuple[Subscriber, ...]:
-    """Return each session once, as the node has it that knows most of it, in order.
+    """Deduplicate subscribers by session id, keeping the most advanced report; sort by id.
 
-    One that moves between nodes, or whose client is served through another node, is on two.
+    A subscriber that is moving between nodes is reported by both.
     """
     best: dict[str, Subscriber] = {}
     for row in rows:

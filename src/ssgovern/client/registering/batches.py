@@ -1,8 +1,7 @@
-"""Registering many instances: cut into requests, each to the node that takes it.
+"""Registers many instances in batches, each sent to the primary of its shards.
 
-Knows batches and outcomes; what an instance has to look like was checked before. Invariants:
-every instance has one outcome, in the order of the caller's; one that is refused does not affect
-the others; what was acknowledged is held from then on.
+The instances are already validated. Invariants: each gets one outcome, in the caller's order; a
+rejected instance does not affect the others; acknowledged instances are added to the holdings.
 """
 
 from __future__ import annotations
@@ -36,11 +35,10 @@ class Registering:
         self._session = session
         self._holdings = holdings
         self._by_shard = False
-        """A node takes all of a request or none: a shard that takes nothing must not hold up
-        others."""
+        """Batch per shard, because one unavailable shard makes a node reject a whole request."""
 
     async def register(self, wanted: Sequence[Wanted], deadline: float) -> list[Outcome]:
-        """Register instances; those that may yet be taken are tried until the deadline."""
+        """Register instances, retrying temporary failures until the deadline."""
         session = self._session
         outcomes: list[Outcome] = [0] * len(wanted)
         left = list(range(len(wanted)))
@@ -51,7 +49,7 @@ class Registering:
             if not left:
                 return outcomes
             last = outcomes[left[0]]
-            assert isinstance(last, SsGovernError), "only those are left"
+            assert isinstance(last, SsGovernError), "only failed instances are left"
             if not await tries.pause(last):
                 return outcomes
             self._by_shard = last.retry is Retry.AFTER_REFRESH
@@ -63,11 +61,11 @@ class Registering:
         outcomes: list[Outcome],
         deadline: float,
     ) -> None:
-        """Try all that are left once, those of different nodes at the same time."""
+        """Make one attempt for the remaining instances, on all their nodes concurrently."""
         session = self._session
         if not session.is_connected:
             try:
-                # Before there is a connection there is no map to go by.
+                # Routing needs the shard map, which arrives with the first connection.
                 await session.connected(deadline)
             except SsGovernError as error:
                 for index in left:
@@ -98,8 +96,8 @@ class Registering:
         outcomes: list[Outcome],
         deadline: float,
     ) -> None:
-        """Try those of one node; 0: nobody takes them at present."""
-        # Made batch by batch: with many, heartbeats would wait for the last.
+        """Send the instances of one node; node 0 means that their shards have no primary."""
+        # Encode lazily, batch by batch, so that many instances do not delay heartbeats.
         items = (registration(*wanted[index]) for index in indices)
         answered = 0
         for batch in in_batches(items):
@@ -125,7 +123,7 @@ class Registering:
         except SsGovernError as error:
             refused = isinstance(error, PermissionDeniedError | InvalidArgumentError)
             if refused and len(batch) > 1:
-                # All of it was refused for what may be one of them, or one that is there twice.
+                # One invalid or duplicate instance fails the whole batch: bisect to isolate it.
                 half = len(batch) // 2
                 outcomes = await self._batch(node, batch[:half], deadline)
                 return outcomes + await self._batch(node, batch[half:], deadline)

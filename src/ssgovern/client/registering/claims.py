@@ -1,13 +1,12 @@
-"""What this client registered, and whether the nodes still have it.
+"""Restores this client's registrations after a lost session or a failover.
 
-Two ways to be sure. A node that opened the session anew may know nothing of it: what it lacks of
-its shards is registered again before the node is asked anything else, unless its disk is full. A
-shard that changed its primary is claimed there: the node names what is missing, and only that is
-registered.
+There are two paths. If a node opened a new session, the instances it lacks are registered again
+before any other request, unless its disk is full. If a shard has a new primary, the client sends a
+claim: the node lists the missing instances, and only those are registered.
 
-Knows no dialling. Invariants: a shard stays due until its present primary answered for it;
-what the caller asked to remove is never registered again, nor what somebody else registered
-since; many clients of one failed node do not claim in the same moment.
+Invariants: a shard stays due until its current primary has responded; an instance that the caller
+removed, or that another client has since replaced, is never registered again; claims are jittered
+across the clients of a failed node.
 """
 
 from __future__ import annotations
@@ -37,27 +36,26 @@ Held: TypeAlias = tuple[ServiceKey, str]
 
 ANSWER_TIMEOUT_S = 10.0
 SPREAD_S = 1.0
-"""Claims of a shard that failed over are made within so long: not all clients at once, and well
-within a session's time to live."""
+"""Maximum jitter before claiming a shard after a failover; well below a session's time to live."""
 RETRY_FIRST_S = 0.05
 RETRY_MOST_S = 1.0
 RESTORE_PATIENCE_S = 2.0
-"""How long a node that takes no registrations is not asked anything else either."""
+"""How long other requests wait while a node rejects the restoring registrations."""
 TAKEN_PATIENCE_S = 30.0
-"""How long an instance is claimed that somebody else has: who is gone does not have it longer."""
+"""How long to keep claiming an instance that another session owns; a dead one expires by then."""
 MOVED = (
     ErrorCode.SHARD_MOVED,
     ErrorCode.SHARD_UNAVAILABLE,
     ErrorCode.OUTCOME_UNKNOWN,
     ErrorCode.FENCED,
 )
-"""The node, or the shard, is not what we took it for: the map knows better, soon."""
+"""Errors that mean that our shard map is out of date."""
 REFUSED = (ErrorCode.PERMISSION_DENIED, ErrorCode.INVALID_ARGUMENT, ErrorCode.LIMIT_EXCEEDED)
-"""Something in the request is never taken there, and so nothing of it was."""
+"""Errors with which one unacceptable item fails the whole request."""
 
 
 class Claims:
-    """The shards that are due, and what is done about it on a node's connection."""
+    """Tracks the shards that are due for a claim, and claims them on their primaries."""
 
     def __init__(
         self,
@@ -71,11 +69,11 @@ class Claims:
         self._runtime = runtime
         self._want_map = want_map
         self._due: dict[ShardId, object] = {}
-        """With what made each due: it may become so once more while it is claimed."""
+        """Each due shard has a marker, to detect that it became due again during a claim."""
         self._taken: dict[ShardId, float] = {}
-        """Shards in which somebody else has what is due, and until when it is claimed."""
+        """Shards in which another session owns one of our instances, and when to stop claiming."""
         self._known_to = b""
-        """The cluster that had all of it last."""
+        """The id of the cluster in which the registrations were last restored."""
 
     def __repr__(self) -> str:
         return f"<Claims due={list(self._due)}>"
@@ -92,14 +90,14 @@ class Claims:
         return bool(self._due)
 
     def due_at(self, link: Link) -> list[ShardId]:
-        """Return the shards that a node is to be asked for."""
+        """Return the due shards of which a node is primary."""
         return [shard for shard in self._due if self._map.primary_of(shard) == link.node_id]
 
     def _make_due(self, shards: Iterable[ShardId]) -> None:
         self._due.update(dict.fromkeys(shards, object()))
 
     def holds_at(self, link: Link) -> bool:
-        """Tell whether anything is held in shards of which a node is primary."""
+        """Return whether this client has instances in any shard of which a node is primary."""
         shards = self._holdings.shards()
         if self._map.is_single:
             return bool(shards) and (link.node_id in self._map.nodes or not self._map.nodes)
@@ -108,14 +106,14 @@ class Claims:
     # --- on a connection -------------------------------------------------------------------
 
     async def restore(self, link: Link, channel: Channel, *, resumed: bool) -> None:
-        """Make a node know the session's instances, before it is asked anything else."""
+        """Restore the session's instances on a node, before other requests are sent to it."""
         shards = [
             shard
             for shard in self._holdings.shards()
             if self._map.is_single or self._map.primary_of(shard) == link.node_id
         ]
         if resumed and not self._map.is_single:
-            # It has a session of ours, perhaps an empty one. It may be asked which.
+            # The resumed session may be incomplete; a claim finds the missing instances.
             self._make_due(shards)
             return
         held = self._holdings.ids_in(shards)
@@ -124,24 +122,25 @@ class Claims:
             for shard in shards:
                 self._due.pop(shard, None)
                 self._taken.pop(shard, None)
-            # A full disk may last, and what such a node has can be read all the while.
+            # Bound the wait: a disk may stay full for long, and the node can still serve reads.
             until_s = asyncio.get_running_loop().time() + RESTORE_PATIENCE_S
             if self._map.is_single and self._map.cluster_id == self._known_to:
-                # It may have lost only a part, and others may have changed the rest since.
+                # Claim first: the node may have lost only some, and the rest may have been updated
+                # since.
                 for claimed in _in_claims(held):
                     try:
                         await self._claim_batch(channel, claimed, until_s)
                     except ConnectionLostError:
                         raise
                     except SsGovernError:
-                        # It cannot tell now; it takes registrations as soon as it can.
+                        # The node cannot answer a claim now: register all of them instead.
                         await self._register(channel, claimed, until_s)
             else:
                 await self._register(channel, held, until_s)
         self._known_to = self._map.cluster_id
 
     async def run(self, link: Link, channel: Channel) -> None:
-        """Claim what is due at a node, as long as there is a connection."""
+        """Claim a node's due shards for the lifetime of the connection."""
         rng = self._runtime.rng
         backoff = Backoff(rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
         while True:
@@ -156,9 +155,9 @@ class Claims:
                 await channel.wait_lost(backoff.next_pause_s())
 
     async def _claim(self, channel: Channel, shards: list[ShardId]) -> bool:
-        """Claim shards; one by one if the node does not take them together.
+        """Claim shards together, or one by one if the node rejects the combined request.
 
-        Returns whether none of them is due any more.
+        Return True if none of them is still due.
         """
         due = {shard: self._due.get(shard) for shard in shards}
         try:
@@ -167,7 +166,7 @@ class Claims:
         except ConnectionLostError:
             raise
         except DeadlineExceededError as error:
-            # What else the connection is for goes on: whether it is dead, heartbeats find out.
+            # Keep the connection: heartbeats detect whether it is dead.
             _logger.warning("%s did not answer a claim: %s", channel.peer, error)
             return False
         except SsGovernError as error:
@@ -178,7 +177,7 @@ class Claims:
             settled = [await self._claim(channel, [shard]) for shard in shards]
             return all(settled)
         for shard, cause in due.items():
-            # Else it has another primary, or this one could not take what it misses.
+            # Otherwise it became due again: its primary changed, or a registration failed.
             if self._due.get(shard) is cause:
                 self._due.pop(shard, None)
                 self._taken.pop(shard, None)
@@ -198,8 +197,9 @@ class Claims:
             body = await channel.request(MessageType.CLAIM, encode(request), deadline)
         except SsGovernError as error:
             if error.code is ErrorCode.PERMISSION_DENIED:
-                # What is there stays; what is not could not be registered either.
-                _logger.error("cannot claim what was registered: %s", error)
+                # No retry: existing instances stay, and registering missing ones would be denied
+                # too.
+                _logger.error("cannot claim the registered instances: %s", error)
                 return
             if error.code is not ErrorCode.UNSUPPORTED_TYPE:
                 raise
@@ -212,36 +212,40 @@ class Claims:
                 for instance_id in item.instance_ids
             ]
         if missing:
-            _logger.info("%s misses %d of ours: registering them again", channel.peer, len(missing))
+            _logger.info(
+                "%s is missing %d of this client's instances: registering them again",
+                channel.peer,
+                len(missing),
+            )
             await self._register(channel, missing, until_s)
 
     async def _register(
         self, channel: Channel, held: list[Held], until_s: float = math.inf
     ) -> None:
-        """Register again; what the node cannot take because it is not its own is due, and what
-        it does not take for any other reason until then."""
+        """Register instances again until `until_s`; mark the shards of the rest as due."""
         loop = asyncio.get_running_loop()
         backoff = Backoff(self._runtime.rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
         try:
             while (held := await self._register_once(channel, held)) and loop.time() < until_s:
                 await channel.wait_lost(backoff.next_pause_s())
         except DeadlineExceededError as error:
-            # Writes hang there, as while a disk does. What else the node is for goes on.
-            _logger.warning("%d were not registered again yet: %s", len(held), error)
+            # Writes hang on the node, for example on a stalled disk. Keep the connection for other
+            # requests.
+            _logger.warning("%d instances were not registered again yet: %s", len(held), error)
         self._make_due(shard_of(*key) for key, _ in held)
 
     async def _register_once(self, channel: Channel, held: list[Held]) -> list[Held]:
-        """Register some as they are held now; return those to be tried again here."""
+        """Register instances with their current values; return those to retry on this node."""
         again: dict[Held, None] = {}
         sent: dict[Held, Instance] = {}
-        # Made batch by batch: with many, heartbeats would wait for the last.
+        # Encode lazily, batch by batch, so that many instances do not delay heartbeats.
         for batch in in_batches(self._holdings.registrations(held, sent)):
-            # What was asked to go since must not come back.
+            # Skip instances that the caller has deregistered in the meantime.
             wanted = [item for item in batch if self._holdings.held(*_held(item)) is not None]
             if wanted:
                 again.update(dict.fromkeys(await self._register_batch(channel, wanted)))
             for each in map(_held, wanted):
-                # A change that was on its way already was undone by this.
+                # This registration may have overwritten a concurrent update: send it again.
                 if self._holdings.held(*each) not in (None, sent[each]):
                     again[each] = None
         return list(again)
@@ -250,8 +254,8 @@ class Claims:
         self, channel: Channel, batch: list[native_pb2.Registration]
     ) -> list[Held]:
         for item in batch if self._known_to == self._map.cluster_id else ():
-            # Who registered it since decides what it is: this process may be on its way out. One
-            # that is persistent is there in any case.
+            # Do not overwrite a later registration: it may be this process's successor. A
+            # persistent instance always exists, so it gets no condition.
             if not item.instance.persistent:
                 item.condition.none = item.condition.or_joins = True
         request = native_pb2.RegisterRequest(registrations=batch)
@@ -287,7 +291,7 @@ class Claims:
     async def _register_apart(
         self, channel: Channel, held: list[Held], refusal: SsGovernError
     ) -> list[Held]:
-        """Register what a node takes of a batch that it refused; return what to try again."""
+        """Bisect a rejected batch to register its valid part; return the instances to retry."""
         if len(held) == 1:
             _logger.error("cannot register %s again: %s", held[0][1], refusal)
             return []
@@ -296,8 +300,7 @@ class Claims:
         return again + await self._register_once(channel, held[half:])
 
     def _on_taken(self, shard: ShardId) -> None:
-        """Claim again what is there already: it is ours by now, or of a process that is gone, or
-        of one that registered it later."""
+        """Claim again after a conflict: the owner may be us, a dead process or a successor."""
         now_s = asyncio.get_running_loop().time()
         if now_s < self._taken.setdefault(shard, now_s + TAKEN_PATIENCE_S):
             self._make_due([shard])
@@ -315,7 +318,7 @@ def _held(item: native_pb2.Registration) -> Held:
 
 
 def _in_claims(held: list[Held]) -> Iterator[list[Held]]:
-    """Cut what is claimed into requests that keep to the limits of count and size."""
+    """Split claimed instances into requests within the count and size limits."""
     batch: list[Held] = []
     chars = 0
     for key, instance_id in held:

@@ -1,6 +1,6 @@
-"""What this client has registered, to be registered again if its session is lost.
+"""The instances that this client has registered, kept to restore them after a lost session.
 
-Pure. Holds only what a node acknowledged and what the caller has not asked to remove since.
+Pure. Holds only acknowledged instances that the caller has not asked to remove.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ssgovern.wire.codec import instance_to_wire, key_to_wire
 from ssgovern.wire.pb import native_pb2
 
 _BATCH_BYTES_MAX = limits.FRAME_CHUNK_BYTES
-"""Heartbeats wait for the request before them, and over a slow line that may be seconds."""
+"""Keeps requests small, because heartbeats queue behind them on a slow link."""
 _ITEM_OVERHEAD_BYTES = 8
 """Tag and length of one item of a repeated field."""
 
@@ -53,22 +53,21 @@ class Holdings:
         return self._held.get((key, instance_id))
 
     def shards(self) -> list[ShardId]:
-        """Return the shards in which anything is held."""
+        """Return the shards that have at least one held instance."""
         return list(self._shards)
 
     def has_shard(self, shard: ShardId) -> bool:
-        """Tell whether anything is held in a shard."""
+        """Return whether a shard has a held instance."""
         return shard in self._shards
 
     def ids_in(self, shards: Iterable[ShardId]) -> list[tuple[ServiceKey, str]]:
-        """Return what is held in some shards."""
+        """Return the keys and ids of the instances held in the given shards."""
         return [each for shard in shards for each in self._shards.get(shard, ())]
 
     def registrations(
         self, held: Iterable[tuple[ServiceKey, str]], made: dict[tuple[ServiceKey, str], Instance]
     ) -> Iterator[native_pb2.Registration]:
-        """Yield those that are held of some when it comes to them, as messages; note in `made` of
-        what they were made."""
+        """Lazily yield messages for the instances still held; record the values used in `made`."""
         for each in held:
             if (instance := self._held.get(each)) is not None:
                 made[each] = instance
@@ -76,7 +75,7 @@ class Holdings:
 
 
 def registration(key: ServiceKey, instance: Instance) -> native_pb2.Registration:
-    """Return the message that registers an instance. What the node sets is left out."""
+    """Return the message that registers an instance, without the fields that nodes set."""
     message = instance_to_wire(instance)
     for field in (
         "unhealthy",
@@ -92,7 +91,7 @@ def registration(key: ServiceKey, instance: Instance) -> native_pb2.Registration
 def in_batches(
     registrations: Iterable[native_pb2.Registration],
 ) -> Iterator[list[native_pb2.Registration]]:
-    """Cut registrations into requests that keep to the limits of count and size."""
+    """Split registrations into requests within the count and size limits."""
     batch: list[native_pb2.Registration] = []
     batch_bytes = 0
     for item in registrations:

@@ -1,8 +1,8 @@
-"""Instances whose host this client chose: they follow the machine to its new address.
+"""Moves instances with an auto-detected host when the machine's address changes.
 
-The host is the address from which this client reaches a node. When the same node is reached from
-another one (DHCP, a VPN, a laptop that woke up elsewhere), each instance is registered there, and
-then what was left at the old address is removed. A host that the caller named never changes.
+The host is the local address of the connection to a node. When that changes (DHCP, a VPN, a laptop
+that woke up elsewhere), each instance is registered at the new address and then removed from the
+old one. A host that the caller specified never changes.
 """
 
 from __future__ import annotations
@@ -47,17 +47,17 @@ class OwnHost:
         self._left: dict[tuple[ServiceKey, str], None] = {}
         """Instances to remove at an old address: they are registered at the new one."""
         self._tried: dict[tuple[ServiceKey, str], str] = {}
-        """Instances that may be registered anew, and their new ids: no answer has said so yet."""
+        """Instances whose move is unacknowledged but may have succeeded, with their new ids."""
         self.task: asyncio.Task[None] | None = None
 
     def __repr__(self) -> str:
         return f"<OwnHost following={len(self._following)} moves={self._moves}>"
 
     def follow(self, registration: Registration) -> None:
-        """Note that the host of a registration was chosen here."""
+        """Track a registration whose host was auto-detected."""
         what = registration.key, registration.instance.id
         self._following[what] = registration
-        # The machine is back where it left an instance that has yet to be removed.
+        # Cancel a pending removal: the machine has returned to this address.
         self._left.pop(what, None)
 
     def forget(self, key: ServiceKey, name: str) -> None:
@@ -66,14 +66,14 @@ class OwnHost:
         self._leave_tried(key, name, name)
 
     def on_moved(self, old: str, new: str) -> None:
-        """Register at the new address: a node is reached from there, and not from the old one."""
+        """Start moving instances from the old local address to the new one."""
         is_running = self.task is not None and not self.task.done()
-        # What is under way may end at the old address, or go there from an older one.
+        # A move in progress may still put an instance at the old address.
         if not is_running and all(each.instance.host != old for each in self._following.values()):
             return
         if self._moves.get(old) == new:
             return
-        _logger.warning("this machine is at %s now, and was at %s: registering there", new, old)
+        _logger.warning("this machine is now at %s instead of %s: moving its instances", new, old)
         self._moves = {was: new if at == old else at for was, at in self._moves.items()}
         self._moves.pop(new, None)
         self._moves[old] = new
@@ -118,7 +118,7 @@ class OwnHost:
             # Meanwhile it was removed or registered anew, by this client or another.
             self.forget(key, name)
             return
-        # Its own host if the machine is back there: an earlier try may have moved it away.
+        # Register even if the host is unchanged: an earlier attempt may have moved the instance.
         host = self._moves.get(held.host, held.host)
         is_named = name != instance_id(held.host, held.port)
         moved = replace(held, host=host, id=name if is_named else instance_id(host, held.port))
@@ -137,7 +137,7 @@ class OwnHost:
             self._left[key, name] = None
 
     def _leave_tried(self, key: ServiceKey, name: str, id_: str) -> None:
-        """Have removed what an earlier try may have registered under neither of these ids."""
+        """Schedule the removal of an earlier attempt's instance, unless it has one of these ids."""
         tried = self._tried.pop((key, name), name)
         if tried not in (name, id_):
             self._left[key, tried] = None
@@ -148,7 +148,7 @@ class OwnHost:
 
 
 def why_unreachable(host: str, shard_map: ClientMap) -> str:
-    """Return why callers elsewhere cannot reach an instance, and what to set; empty: they can."""
+    """Return a warning if other machines cannot reach the host; otherwise an empty string."""
     elsewhere = [node for node in shard_map.nodes.values() if not is_loopback(node.address.host)]
     if shard_map.is_single or not elsewhere or not is_loopback(host):
         return ""

@@ -1,8 +1,8 @@
-"""Keeps a program's instance: in traffic while the program takes calls, drained before it ends.
+"""Keeps a program's instance registered while it serves, and drains it before it exits.
 
-The owner of the program says when it is ready and when it ends; this module makes the registry
-agree. Invariants: if the registry is away, changes are late, and the program never fails; after
-`drain` the instance is not registered again.
+The caller reports when the program is ready or stopping; this module updates the registry.
+Invariants: a registry outage delays updates but never fails the program; after `drain` the instance
+is not registered again.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ from ssgovern.runtime.tasks import cancelled
 DRAIN_S = 5.0
 """Time for slow subscribers. Docker kills a container 10 s after it asked it to stop."""
 GRACE_S = 1.0
-"""Time for calls that were on their way when the last subscriber knew."""
+"""Time for calls that were in flight when the last subscriber applied the change."""
 _PAUSE_S = 2.0
 _AWAY_S = 2.0
-"""A node that restarts is back by then; the program does not wait longer for it to end."""
+"""How long shutdown waits for a connection; enough for a node to restart."""
 
 
 class Place(TypedDict, total=False):
@@ -44,11 +44,11 @@ class Place(TypedDict, total=False):
 
 
 class Presence:
-    """One instance of a program. `async with` it; leaving it removes the instance.
+    """One instance of a program. Use with `async with`; leaving the block removes the instance.
 
-    `tell` is called with a level of `logging` and a sentence for operators. `listens_at` finds out
-    whether the program can be called at a host of its own machine. Raises the errors that
-    `register` would raise for these values.
+    `tell` receives a `logging` level and a message for operators. `listens_at` checks whether the
+    program is reachable at a local address. Raises the errors that `register` would raise for these
+    values.
     """
 
     def __init__(
@@ -81,7 +81,7 @@ class Presence:
         self._listens_at = listens_at
         self._changed = asyncio.Event()
         self._asking = asyncio.Lock()
-        """Held while a node is asked for something."""
+        """Held while a request is in flight."""
         self._registration: Registration | None = None
         self._keeping: asyncio.Task[None] | None = None
 
@@ -110,17 +110,17 @@ class Presence:
             await self._registry.close()
 
     def want(self, status: Status) -> None:
-        """Have the instance registered with this status, as soon as a node answers."""
+        """Set the desired status; it is registered as soon as a node is reachable."""
         self._wanted = status
         self._changed.set()
 
     async def drain(self, *, timeout: float = DRAIN_S, grace: float = GRACE_S) -> None:
         """Take the instance out of traffic; return when no subscriber sends calls to it any more.
 
-        Never raises an error of the registry; `tell` gets what could not be done.
+        Registry errors are reported through `tell`, never raised.
         """
         if self._registry.connection.connected:
-            # A node may have registered the instance already, and only its answer says so.
+            # Wait for a request in flight: it may already have registered the instance.
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(timeout, _AWAY_S)), self._asking:
                     pass
@@ -132,7 +132,9 @@ class Presence:
         try:
             await self._registry.wait_connected(timeout=min(timeout, _AWAY_S))
         except SsGovernError:
-            self._tell(WARNING, f"the registry is away: subscribers do not know that {name} stops")
+            self._tell(
+                WARNING, f"the registry is unreachable: subscribers do not know that {name} stops"
+            )
             return
         try:
             release = await held.drain(deregister=False, timeout=timeout)
@@ -165,7 +167,7 @@ class Presence:
                 if not has_failed:
                     self._tell(
                         WARNING,
-                        f"{self._service} is not registered yet, it is tried again: {error}",
+                        f"{self._service} is not registered yet, retrying: {error}",
                     )
                 has_failed = True
                 self._changed.set()
@@ -186,8 +188,8 @@ class Presence:
             if not await self._listens_at(held.instance.host):
                 self._tell(
                     WARNING,
-                    f"callers are sent to {held.instance.address}, and {self._service} does not"
-                    " listen there: let it listen at 0.0.0.0, or say another host",
+                    f"callers are sent to {held.instance.address}, and {self._service} does not "
+                    "listen there: let it listen at 0.0.0.0, or specify another host",
                 )
         taking = "takes calls" if status is Status.UP else "is out of traffic"
         self._tell(INFO, f"{self._service} {held.instance.id} is registered and {taking}")
@@ -195,7 +197,7 @@ class Presence:
 
 def _lacking(delivery: Delivery) -> str:
     if not delivery.lacking_total:
-        return "not every node has said that its subscribers know"
+        return "not every node has confirmed that its subscribers know"
     names = ", ".join(f"{each.client_name} at {each.address}" for each in delivery.lacking[:3])
     count = delivery.lacking_total
     return f"{count} subscriber{'' if count == 1 else 's'} ({names}) did not know"

@@ -61,9 +61,9 @@ class PrimaryCaller(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """Who has the secret is the owner. A lease keeps instances of one shard.
+    """A lease on instances of one shard. Knowing the secret proves ownership.
 
-    `ttl_ms` matters when something is registered: so long it lives without a renewal.
+    `ttl_ms`, the lifetime without a renewal, is used only when registering.
     """
 
     secret: bytes = field(repr=False)
@@ -77,11 +77,11 @@ class Lease:
 
     @property
     def id(self) -> SessionId:
-        """Return what nodes know it by; may be shown to anyone."""
+        """The lease's session id. Not a secret."""
         return session_id_of(self.secret)
 
     def to_wire(self) -> native_pb2.Lease:
-        """Return it as requests carry it."""
+        """Return the lease in its wire form."""
         return native_pb2.Lease(session_id=self.id, session_secret=self.secret, ttl_ms=self.ttl_ms)
 
 

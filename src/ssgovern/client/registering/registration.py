@@ -42,7 +42,7 @@ _logger = logging.getLogger("ssgovern.client")
 
 
 CONNECT_S = 86_400.0
-"""The wait for a first node has no limit of its own: a day stands for one."""
+"""The wait for the first connection is unbounded: it is retried after this timeout."""
 RETRY_FIRST_S = 0.1
 RETRY_MOST_S = 3.0
 
@@ -93,7 +93,7 @@ class Registration:
     As a context manager it deregisters the instance at the end. If another process has its id by
     then, that is no error. An exception that ended the block is not replaced by a failure here.
 
-    Made with `wait=False` it may not be registered yet: see `is_registered` and `error`.
+    With `wait=False`, the instance may not be registered yet: see `is_registered` and `error`.
     """
 
     __slots__ = ("_pending", "_registry", "instance", "key", "revision")
@@ -106,7 +106,7 @@ class Registration:
         self.instance = instance
         """As last registered or updated through this object."""
         self.revision = revision
-        """The shard's revision of that."""
+        """The shard revision of that registration or update."""
         self._pending: Pending | None = None
 
     def __repr__(self) -> str:
@@ -127,7 +127,7 @@ class Registration:
 
     @property
     def error(self) -> SsGovernError | None:
-        """Why it will not be registered: it was refused for good, or given up. None: it may be."""
+        """The error if the registration was permanently rejected or cancelled; otherwise None."""
         return None if self._pending is None else self._pending.error
 
     async def wait_registered(self, *, timeout: float | None = None) -> None:
@@ -156,7 +156,7 @@ class Registration:
     ) -> bool | Release:
         """Remove the instance; return whether it was still there.
 
-        With `wait`: until every live subscriber knows; see `Registry.release`.
+        With `wait`, also wait until every live subscriber knows; see `Registry.release`.
         """
         if await self._gives_up():
             return self._not_there() if wait else False
@@ -172,8 +172,9 @@ class Registration:
         grace: float = 0.0,
         timeout: float | None = None,
     ) -> Release:
-        """Say that the instance is stopping, wait until every live subscriber knows, finish for
-        `grace` seconds, remove it and wait for that, too; see `Registry.drain`.
+        """Mark the instance as stopping, wait for subscribers and `grace`, then remove it.
+
+        See `Registry.drain`.
         """
         if await self._gives_up():
             return self._not_there()
@@ -243,7 +244,7 @@ Register = Callable[[ServiceKey, Instance, float], Awaitable[Registration]]
 
 
 class Pending:
-    """One registration that a node has yet to accept. Its task ends when one has, or refused it."""
+    """A background registration. Its task ends when a node accepts or permanently rejects it."""
 
     def __init__(
         self, session: ClientSession, register: Register, registration: Registration
@@ -252,7 +253,7 @@ class Pending:
         self._register = register
         self._registration = registration
         self.error: SsGovernError | None = None
-        """Why it will not be registered."""
+        """The reason for a permanent failure."""
         self.may_be_there = False
         """A request was sent and not refused: the instance may be registered."""
         self._ended = asyncio.Event()
@@ -263,18 +264,18 @@ class Pending:
 
     @property
     def has_ended(self) -> bool:
-        """Whether it was registered, refused or given up."""
+        """Whether it was registered, rejected or cancelled."""
         return self._ended.is_set()
 
     def start(self, timeout_s: float, on_ended: Callable[[], object]) -> None:
-        """Begin; each request to a node gets `timeout_s`."""
+        """Start the task; `timeout_s` applies to each attempt."""
         name = f"ssgovern registering {self._registration.key.service}"
         self._task = asyncio.get_running_loop().create_task(self._run(timeout_s), name=name)
         self._task.add_done_callback(self._on_ended)
         self._task.add_done_callback(lambda _: on_ended())
 
     async def wait(self, timeout_s: float) -> None:
-        """Wait until it is registered. Raises why it is not."""
+        """Wait until the instance is registered. Raises on failure or timeout."""
         try:
             async with asyncio.timeout(timeout_s):
                 await self._ended.wait()
@@ -282,7 +283,7 @@ class Pending:
             why = self._session.state.reason
             raise UnavailableError(
                 f"{self._registration.key} is not registered yet{why and f': {why}'}; it will be "
-                "as soon as a node takes it"
+                "as soon as a node accepts it"
             ) from None
         if self.error is not None:
             raise self.error
@@ -323,21 +324,21 @@ class Pending:
     def _on_ended(self, task: asyncio.Task[None]) -> None:
         key = self._registration.key
         if task.cancelled():
-            self.error = ClosedError(f"{key}: given up before it was registered")
+            self.error = ClosedError(f"{key}: cancelled before it was registered")
         elif (failure := task.exception()) is not None:
-            # A fault of our own. Whoever waits must not wait for ever.
+            # A bug in the SDK. Fail the waiting callers so that they do not hang.
             _logger.critical("%s is not registered", key, exc_info=failure)
             self.error = ClosedError(f"{key} is not registered: {failure!r}")
         self._ended.set()
 
 
 def check_pairs(metadata: Mapping[str, str]) -> None:
-    """Raise unless these pairs, which are text, may be sent."""
+    """Raise unless the metadata is valid UTF-8 and within the limits."""
     for key, value in metadata.items():
         if not _is_encodable(value):
-            # Text made of bytes that are not UTF-8, which protobuf refuses without naming it.
+            # Protobuf would reject lone surrogates without naming the field.
             raise InvalidArgumentError(
-                f"metadata {key!r}: {value!r} is no text that UTF-8 has", field="metadata"
+                f"metadata {key!r}: {value!r} cannot be encoded as UTF-8", field="metadata"
             )
     check_metadata(metadata)
 
@@ -361,7 +362,7 @@ def checked_revision(revision: int) -> int:
 
 
 def checked(instance: Instance) -> Instance:
-    """Return an instance with its id, or raise the error that a node would answer with."""
+    """Validate an instance as a node would, and fill in its default id."""
     instance = arguments.typed(instance)
     if not instance.id:
         instance = replace(instance, id=instance_id(instance.host, instance.port))

@@ -1,4 +1,4 @@
-"""All clients that are not merely users of the SDK for instances, by kind."""
+"""The table of simulated client kinds, other than the ordinary SDK workload."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ssgovern.sim.judges.capability import judged
 
 @cache
 def clients() -> Mapping[str, type[RawClient]]:
-    """Return them, with those of capabilities."""
+    """Return the client class of each kind, including the kinds that capabilities add."""
     found = {**RAW_CLIENTS, "lease_keeper": LeaseKeeper}
     for brought in judged().values():
         found.update(brought.clients)

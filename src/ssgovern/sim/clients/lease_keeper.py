@@ -1,9 +1,8 @@
-"""A client that registers for leases, as the HTTP port does, and what it was promised.
+"""A client that keeps leases through `Registrar` and `Gateway`, as the HTTP API does.
 
-It renews some of its leases in time, gives others back and abandons others. What it was promised
-is judged by `Promises` against the log, in world time and by nothing that a node computes: a
-lease that was renewed does not end before its time to live is over, whatever became of its
-shard's primary; one that nobody renews does, soon after.
+It renews some leases, deregisters some and abandons others. The lease judge checks the log against
+simulated time, independently of the nodes: a renewed lease lasts its full time to live, even across
+a failover, and an abandoned one expires soon afterwards.
 """
 
 from __future__ import annotations
@@ -41,7 +40,7 @@ class Held:
     renew_after: float
     """The share of its time to live after which it is renewed."""
     renewed_s: float
-    """When, by the client's clock."""
+    """The time of the last renewal, by the client's clock."""
 
 
 class LeaseKeeper(RawClient):
@@ -76,7 +75,7 @@ class LeaseKeeper(RawClient):
         elif self.held and draw < 0.8:
             await self._update(self.rng.choice(list(self.held)))
         elif self.held and draw < 0.85 and not self.stage.is_calm:
-            # It is never renewed again.
+            # Abandon a lease, so that it expires.
             del self.held[self.rng.choice(list(self.held))]
 
     async def _register(self) -> None:
@@ -157,14 +156,14 @@ class LeaseKeeper(RawClient):
         return (held.key, held.name) in self.stage.touched
 
     def _excuse(self, error: SsGovernError, held: Held | None = None) -> None:
-        """Take an error for one that the world is to blame for, or end the run."""
-        # What an operator removed, or what is gone with its lease, is not found.
+        """Fail the run unless injected faults can explain the error."""
+        # An operator may have removed the instance, or its lease may have expired.
         is_gone = held is not None and error.code is ErrorCode.NOT_FOUND
         if error.code not in EXCUSES and not is_gone:
             self.checker.fail(f"{self.plan.name} was refused: {error!r}")
 
     def check_converged(self) -> None:
-        """D1: what a lease keeps that is renewed is there."""
+        """D1: the instance of every lease that is still renewed is registered."""
         checker = self.checker
         for held in self.held.values():
             owned = checker.ledger.shard(held.key).service(held.key).now.get(held.name)
@@ -177,5 +176,5 @@ class LeaseKeeper(RawClient):
 
 
 def may_still_live(checker: Claims, key: ServiceKey, lease_id: bytes, hold_s: float) -> bool:
-    """Tell whether what a lease keeps may be there although nobody renews it any more."""
+    """Return whether an abandoned lease may legitimately not have expired yet."""
     return checker.promises.may_still_live(checker.ledger.shard(key), lease_id, hold_s)

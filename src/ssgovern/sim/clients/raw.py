@@ -1,6 +1,6 @@
-"""Clients that speak the native protocol themselves: strictly, rudely, or not at all.
+"""Clients that use the native protocol directly: strict, misbehaving or sending garbage.
 
-The SDK repairs what it can; these do not, so what it would hide shows here.
+They do not retry or repair, so they expose faults that the SDK would hide.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _ANSWER_S = 3.0
 
 
 class RawClient:
-    """Dials, says hello, does its thing, and dials again when that ends."""
+    """Base class: dials, runs `live` on the connection, and redials when that ends."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         self.plan = plan
@@ -46,7 +46,7 @@ class RawClient:
                 finally:
                     channel.abort()
             except SsGovernError:
-                # Faults of the world, and what rudeness brings. Those of the node show elsewhere.
+                # Expected from injected faults and from misbehaving. The judges detect node bugs.
                 pass
             await asyncio.sleep(self.rng.uniform(0.1, 1.0))
 
@@ -63,10 +63,10 @@ class RawClient:
         raise NotImplementedError
 
     def check_converged(self) -> None:
-        """Check what must be true for it once all is well."""
+        """Check this client's invariants after all faults have healed."""
 
     def on_push(self, type_: int, request_id: int, body: bytes) -> None:
-        """Take a push."""
+        """Handle a push."""
 
     def deadline(self) -> float:
         return asyncio.get_running_loop().time() + _ANSWER_S
@@ -134,7 +134,7 @@ class Pipeliner(RawClient):
                 last = revision
 
     async def _end_rudely(self, channel: Channel) -> None:
-        """Say goodbye and register in one breath: who has ended has nothing any more."""
+        """Pipeline a registration behind a goodbye: the ended session must not own it."""
         key = key_of(self.rng.choice(self.stage.services))
         request = native_pb2.RegisterRequest()
         request.registrations.add(service=key_to_wire(key), instance=self.instance(2))
@@ -161,7 +161,7 @@ class Pipeliner(RawClient):
 
 
 class RawWatcher(RawClient):
-    """W1 at its strictest: every push must fit what was pushed before, over reconnects too."""
+    """Checks W1 strictly: every push must follow the previous one, even across reconnects."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         super().__init__(plan, stage, runtime)
@@ -249,7 +249,7 @@ class RawWatcher(RawClient):
 
 
 class Garbage(RawClient):
-    """Sends what is not the protocol, or almost is."""
+    """Sends random bytes and malformed frames."""
 
     async def live(self, channel: Channel) -> None:
         rng = self.rng
@@ -279,7 +279,7 @@ class Garbage(RawClient):
 
 
 class HalfOpen(RawClient):
-    """Registers and falls silent without closing, or never even says hello."""
+    """Goes silent without closing, either after registering or before the hello."""
 
     async def live(self, channel: Channel) -> None:
         if self.rng.random() < 0.7:
@@ -296,12 +296,12 @@ class HalfOpen(RawClient):
                     self.checker.is_committed(
                         key, result.instance_id, result.revision, floor, "registered"
                     )
-        # The node must end this: nothing here will.
+        # Leave it to the node to close the connection.
         await channel.wait_lost(self.rng.choice([2.0, 8.0, 60.0]))
 
 
 class Deaf(RawClient):
-    """Subscribes to everything, asks for more and more, and reads nothing of it."""
+    """Subscribes to everything and keeps sending requests, but never reads."""
 
     async def live(self, channel: Channel) -> None:
         await self.hello(channel)

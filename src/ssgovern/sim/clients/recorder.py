@@ -1,7 +1,7 @@
 """A client that talks to primaries itself and has every request and answer recorded.
 
-It knows the map as somebody told it, perhaps long ago, repeats nothing and repairs nothing: what
-it was answered is what a node said, and histories judge it.
+Its shard map may be stale, and it never retries or repairs, so the history contains exactly the
+nodes' responses.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ RECORDED = ("recorded-0", "recorded-1", "recorded-2")
 _IDS = ("x", "y", "z")
 _BEAT_ANSWER_S = 0.7
 
-# After these it is certain that nothing was done.
+# Errors that guarantee that the request had no effect.
 _NOTHING_DONE = frozenset(
     {
         ErrorCode.INVALID_ARGUMENT,
@@ -59,7 +59,7 @@ class Recorder(RawClient):
         self._beat_s = 0.0
         self._beat_due = 0.0
         self._seen: dict[tuple[str, int, ServiceKey], int] = {}
-        """Revisions read, by node and life of it."""
+        """The last revision read, by node, incarnation and service."""
         self.done_in_calm = 0
         self.last_write_at = 0.0
         self.longest_gap_s = 0.0
@@ -77,7 +77,7 @@ class Recorder(RawClient):
                 else:
                     await self._do_something()
             except SsGovernError:
-                # Faults of the world. What the map says may be why: ask somebody else.
+                # An injected fault, or a stale map: fetch the map again.
                 self._map.Clear()
 
     # --- connections -------------------------------------------------------------------------
@@ -117,7 +117,7 @@ class Recorder(RawClient):
         body = await channel.request(MessageType.SHARD_MAP, request, self.deadline())
         self._map = decode(native_pb2.ShardMapUpdate, body)
         for node in self._map.nodes:
-            # Left empty by the node that answers: it is where it was asked.
+            # The responding node leaves its own address empty.
             node.address = node.address or address
 
     def _node_address(self, node_id: int) -> str:
@@ -192,7 +192,7 @@ class Recorder(RawClient):
         self.last_write_at = now
 
     async def _read_anywhere(self) -> None:
-        """A replica may be behind, but it says so, was there once, and does not go back."""
+        """Read from any copy: the list must match its revision, which must not decrease."""
         key = key_of(self.rng.choice([*RECORDED, *self.stage.services]))
         address = self._address_of_some_holder(key)
         if not address:
@@ -221,7 +221,8 @@ def _encoded(key: ServiceKey, request: Request) -> tuple[MessageType, bytes]:
         case "get":
             return MessageType.GET, encode(native_pb2.GetRequest(service=service))
         case "register":
-            # Of nobody: so an update changes what the next registration replaces, as in a table.
+            # Without an owner, a registration overwrites earlier updates, as in the key-value
+            # model.
             message = native_pb2.RegisterRequest(lease=native_pb2.Lease())
             instance = model_pb2.Instance(
                 id=request.instance_id,
@@ -246,7 +247,7 @@ def _encoded(key: ServiceKey, request: Request) -> tuple[MessageType, bytes]:
 
 
 def _answer(request: Request, body: bytes) -> Answer:
-    """Return what a node answered. Raises what it refused one registration with."""
+    """Decode a response. Raises the error of a rejected registration."""
     match request.kind:
         case "get":
             found = decode(native_pb2.GetResponse, body).instances

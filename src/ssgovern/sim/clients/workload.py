@@ -1,7 +1,7 @@
-"""Programs that use the production SDK, and what they know of their own doing.
+"""Simulated programs that use the production SDK and check its results.
 
-Each life of a client process is a `Life`: what it asked for, what was acknowledged, and what it
-therefore expects to find in the registry for as long as it lives.
+Each incarnation of a client process tracks its requests and acknowledgements, and from them the
+instances that it expects in the registry.
 """
 
 from __future__ import annotations
@@ -37,11 +37,11 @@ T = TypeVar("T")
 
 NODE_ADDRESS = "node:7420"
 _WAITING_SHARE = 0.3
-"""Of those who deregister: they wait until every subscriber knows."""
+"""The share of deregistrations that wait for all subscribers."""
 _LOOKING_SHARE = 0.3
-"""Of those who changed something: they subscribe to it at once."""
+"""The probability of subscribing to the service that was last written."""
 
-# What a caller may be told while things fail. Everything else would be a fault of ours.
+# Errors that injected faults can cause. Any other error is a bug.
 EXCUSES = frozenset(
     {
         ErrorCode.UNAVAILABLE,
@@ -59,7 +59,7 @@ _FOREIGN = frozenset({ErrorCode.NOT_OWNER, ErrorCode.NOT_FOUND, ErrorCode.REVISI
 
 
 class Stage:
-    """What the harness tells its clients."""
+    """State shared between the harness and its clients."""
 
     def __init__(
         self,
@@ -70,28 +70,28 @@ class Stage:
     ) -> None:
         self.checker = checker
         self.addresses = addresses
-        """Nodes that clients are told of."""
+        """The seed addresses given to clients."""
         self.services = services
         self.change_client = change_client
-        """What a mutant does to a client before it is used."""
+        """A mutant's hook, applied to each client before use."""
         self.is_writing = True
         self.is_calm = False
         """Faults have ended."""
         self.lives: dict[str, Life] = {}
-        """The present life of each client that uses the SDK."""
+        """The current incarnation of each SDK client."""
         self.touched: dict[tuple[ServiceKey, str], None] = {}
-        """Instances that an operator has taken from their owners."""
+        """Instances that an operator has tried to deregister."""
         self.nodes: Callable[[], Iterable[Node]] = tuple
-        """Those that run now."""
+        """Returns the running nodes."""
         self.counts: Counter[str] = Counter()
-        """What clients came to do, if not all of them do it."""
+        """Counts of the operations that only some clients perform."""
         self.operations = 0
         self.failures = 0
         self.delivered = 0
-        """How often all live subscribers were said to have a change."""
+        """The number of deliveries reported as complete."""
 
     def is_held(self, session_id: bytes, key: ServiceKey, name: str) -> bool:
-        """Tell whether a session's client knows that it has an instance."""
+        """Return whether a session's client expects an instance to be registered."""
         return any(
             life.session_id == session_id and life.expected.get((key, name)) is not None
             for life in self.lives.values()
@@ -100,7 +100,7 @@ class Stage:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What an acknowledged registration looks like."""
+    """The values of an acknowledged registration."""
 
     weight: float
     metadata: dict[str, str]
@@ -112,7 +112,7 @@ def key_of(service: str) -> ServiceKey:
 
 
 class Life:
-    """One life of a process that uses the SDK."""
+    """One incarnation of a process that uses the SDK."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         self.plan = plan
@@ -120,7 +120,7 @@ class Life:
         self.checker = stage.checker
         self.runtime = runtime
         self.incarnation = runtime.process.incarnation
-        # Not the runtime's: what the program draws must not shift what the SDK draws.
+        # A separate generator, so that the workload does not shift the SDK's random sequence.
         self.rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/{self.incarnation}/use")
         self.registry: Registry = connect(
             self._seeds(),
@@ -129,21 +129,21 @@ class Life:
             timeout=self.rng.choice([1.0, 5.0]),
             runtime=runtime,
         )
-        # Of its own: waiting or not shall not shift the rest of what the program draws.
+        # Separate generators, so that these choices do not shift the rest of the workload.
         self._waiting_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/wait")
         self._looking_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/look")
         stage.change_client(self.registry)
         self.expected: dict[tuple[ServiceKey, str], Wanted | None] = {}
-        """By instance what was acknowledged; None: unknown, or gone."""
+        """The acknowledged state of each instance; None: unknown or removed."""
         self.registrations: dict[tuple[ServiceKey, str], Registration] = {}
         self.acknowledged: dict[ServiceKey, tuple[int, int]] = {}
-        """By service what a list that is read from now on must at least show: losses, revision."""
+        """Per service, the minimum (losses, revision) that later reads must show."""
         self.subscriptions: list[tuple[Subscription | PrefixSubscription, SubscriptionJudge]] = []
         self.successes_in_calm = 0
         self._counter = 0
 
     def _seeds(self) -> tuple[str, ...]:
-        """Draw the nodes this life starts from: all that there are, or only some."""
+        """Choose a random, non-empty subset of the nodes as seed addresses."""
         addresses = self.stage.addresses
         if len(addresses) == 1:
             return addresses
@@ -154,7 +154,7 @@ class Life:
         return bytes.fromhex(self.registry.session_id)
 
     async def run(self) -> None:
-        """Use the registry until the process is told to end."""
+        """Use the registry until SIGTERM."""
         self.stage.lives[self.plan.name] = self
         stopping = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
@@ -164,7 +164,7 @@ class Life:
             for task in tasks:
                 task.cancel()
         left = sorted(task.get_name() for task in asyncio.all_tasks() if not task.done())
-        # Besides the main coroutine that is running this.
+        # Only the current task may remain.
         self.checker.expect(len(left) == 1, f"B1: {self.plan.name} left tasks behind: {left}")
 
     def _programs(self) -> Iterator[Coroutine[object, object, None]]:
@@ -197,7 +197,7 @@ class Life:
                 await self._look(next(reversed(self.acknowledged)))
 
     async def _look(self, key: ServiceKey) -> None:
-        """Subscribe for a moment to what this client changed last."""
+        """Briefly subscribe to the service that this client wrote last."""
         floor = self.acknowledged[key]
         subscription = self.registry.subscribe(key.service)
         if not isinstance(await self._attempt(subscription.open()), SsGovernError):
@@ -207,7 +207,7 @@ class Life:
     def _check_first(
         self, key: ServiceKey, floor: tuple[int, int], subscription: Subscription
     ) -> None:
-        """R2: a first list has what this client was acknowledged before, or is known to be old."""
+        """R2: a first list includes this client's acknowledged writes, or is marked as stale."""
         if subscription.is_current:
             check_read(self.checker, self.plan.name, key, floor, subscription.instances)
 
@@ -219,9 +219,10 @@ class Life:
     async def _attempt(
         self, what: Awaitable[T], *, may_be_foreign: Callable[[], bool] = bool
     ) -> T | SsGovernError:
-        """Await a request; return its result, or the error a caller has to live with.
+        """Await a request; return its result or an expected error. Other errors fail the run.
 
-        `may_be_foreign`, asked afterwards: whether others may have had a hand in it.
+        `may_be_foreign` is called after an error: whether another client may have changed the
+        instance.
         """
         stage = self.stage
         stage.operations += 1
@@ -240,7 +241,7 @@ class Life:
         return self.rng.choice(self.stage.services)
 
     def _draw_instance(self) -> tuple[ServiceKey, str, Wanted]:
-        """Draw something to register; from now on the registry may hold it."""
+        """Choose a random instance, and tell the checker that it may appear."""
         self._counter += 1
         rng = self.rng
         key = key_of(self._service())
@@ -257,7 +258,7 @@ class Life:
 
     async def _register_some(self) -> None:
         drawn = [self._draw_instance() for _ in range(self.rng.randint(2, 4))]
-        # The same one twice would be refused: which of the two was meant?
+        # Deduplicate: a batch with the same instance twice is rejected.
         wanted = {(key, name): wanted for key, name, wanted in drawn}
         floors = {key: self.checker.floor(key) for key, _ in wanted}
         outcomes = await self._attempt(
@@ -335,10 +336,10 @@ class Life:
         self.acknowledged[key] = max(floor, self.acknowledged.pop(key, floor))
 
     async def _release(self, key: ServiceKey, name: str) -> bool:
-        """Deregister and wait until every subscriber knows; see whether it does."""
+        """Deregister, wait for subscribers, and verify the reported delivery."""
         stage = self.stage
         release = await self.registry.release(key.service, name)
-        assert release.gone is not None, "that was asked for"
+        assert release.gone is not None, "`release` always waits for the removal"
         stage.delivered += release.gone.complete
         check_delivered(self.checker, self.registry, release.gone, stage.nodes(), stage.lives)
         return release.removed
@@ -382,12 +383,12 @@ class Life:
         )
 
     def _may_be_foreign(self, key: ServiceKey, name: str) -> bool:
-        """Whether somebody else may have taken or removed this instance."""
+        """Whether another client may have replaced or removed this instance."""
         lost = self.checker.ledger.losses > 0
         return lost or self.plan.reuses_ids or (key, name) in self.stage.touched
 
     async def _operate(self) -> None:
-        """What an operator does to the instances of others."""
+        """Act as an operator: remove, enable or disable another client's instance."""
         key = key_of(self._service())
         history = self.checker.ledger.shard(key).services.get(key)
         if history is None or not history.now:
@@ -429,8 +430,7 @@ class Life:
     # --- following -------------------------------------------------------------------------
 
     async def _follow_one(self) -> None:
-        """One service after another, read at some pace; the first list has what this client was
-        acknowledged."""
+        """Subscribe to one service after another, checking read-your-writes on each first list."""
         while True:
             key = key_of(self._service())
             subscription = self.registry.subscribe(key.service)
@@ -446,7 +446,7 @@ class Life:
             await self._follow(subscription, follower)
 
     async def _follow_many(self) -> None:
-        """All services of a prefix; the first lists have what this client was acknowledged."""
+        """Subscribe to one prefix after another, checking read-your-writes on the first lists."""
         while True:
             prefix = self.rng.choice(["", "orders", self._service()])
             subscription = self.registry.subscribe_prefix(prefix)

@@ -1,8 +1,7 @@
-"""Looking on over HTTP: sessions, what happened lately, and the audit, of all nodes together.
+"""Endpoints for the sessions, recent events and audit entries of all nodes.
 
-Asks through the node's own client, which merges what nodes say; here it becomes documents.
-Knows no sockets. Invariant: a node that did not answer is named, so that nobody takes a part
-for the whole.
+The node's own client queries the nodes and merges their responses. Invariant: nodes that did not
+respond are listed, so that a partial result is recognisable.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ _BEAT_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
 async def sessions(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the sessions that nodes know."""
     query = request.query
-    assert isinstance(query, parameters.SessionsQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.SessionsQuery), "the operation declares this type"
     registry = await context.backend.gateway.registry()
     page = await registry.sessions(
         id_prefix=query.id_prefix,
@@ -73,9 +72,9 @@ def _session(each: SessionStatus) -> bodies.Session:
 async def events(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     """Return the newest events, or a stream that begins with them."""
     query = request.query
-    assert isinstance(query, parameters.EventsQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.EventsQuery), "the operation declares this type"
     if (query.group or query.service) and not query.namespace:
-        raise InvalidArgumentError("a group or a service is in a namespace", field="namespace")
+        raise InvalidArgumentError("a group or a service requires a namespace", field="namespace")
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         context.event_streams.check_room(request.asker)
         return Stream(_followed(context, request, query))
@@ -97,7 +96,7 @@ async def events(context: ApiContext, request: ApiRequest) -> Answer | Stream:
 async def _followed(
     context: ApiContext, request: ApiRequest, query: parameters.EventsQuery
 ) -> AsyncGenerator[bytes]:
-    """Yield events as they happen, and a comment now and then."""
+    """Yield events as they happen, and a keep-alive comment when idle."""
     reach = request.reach
     with context.event_streams.one_more(asyncio.Event(), request.asker):
         try:
@@ -156,9 +155,9 @@ def _event(each: Event) -> bodies.Event:
 
 
 async def audit(context: ApiContext, request: ApiRequest) -> Answer:
-    """Return a page of what nodes wrote down of changes and refusals."""
+    """Return a page of the audit entries of all nodes."""
     query = request.query
-    assert isinstance(query, parameters.AuditQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.AuditQuery), "the operation declares this type"
     page = await context.backend.gateway.audit(query.who, query.page_token, query.page_size)
     return Answer(
         bodies.AuditPage(

@@ -1,7 +1,6 @@
-"""The cluster over HTTP: how it is, as the node that answers knows it, and what it is told to do.
+"""Endpoints for cluster status, as this node sees it, and for cluster commands.
 
-Each function answers one operation and refuses to know paths, headers and sockets. Commands are
-the controller's to decide, whichever node is asked.
+Each function handles one operation. Any node accepts a command and forwards it to the controller.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 _COMMAND_MS = 15_000
-"""A command waits for a controller to be elected, if need be, and for the log."""
+"""Long enough for a controller election and a commit to the metadata log."""
 
 
 async def status(context: ApiContext, _request: ApiRequest) -> Answer:
@@ -93,7 +92,7 @@ async def shards(context: ApiContext, _request: ApiRequest) -> Answer:
 
 
 async def node_status(context: ApiContext, _request: ApiRequest) -> Answer:
-    """Return the node that answers, by itself."""
+    """Return the status of this node."""
     found = context.backend.status()
     not_ready = context.backend.not_ready()
     body = bodies.NodeStatus(
@@ -130,30 +129,30 @@ async def node_status(context: ApiContext, _request: ApiRequest) -> Answer:
 
 
 async def leave(context: ApiContext, request: ApiRequest) -> Answer:
-    """Have everything moved away from a node, which is then removed for good."""
+    """Move all shards off a node, then remove it permanently."""
     return await _command(context, request, native_pb2.ClusterCommandRequest(leave=_node(request)))
 
 
 async def stay(context: ApiContext, request: ApiRequest) -> Answer:
-    """Take back that a node shall leave."""
+    """Cancel a node's pending leave."""
     return await _command(context, request, native_pb2.ClusterCommandRequest(stay=_node(request)))
 
 
 async def transfer_controller(context: ApiContext, request: ApiRequest) -> Answer:
-    """Hand the controller's duty to another candidate."""
+    """Transfer the controller role to another candidate."""
     command = native_pb2.ClusterCommandRequest(transfer_controller=_node(request))
     return await _command(context, request, command)
 
 
 def _node(request: ApiRequest) -> int:
-    assert isinstance(request.body, parameters.NodeAsk), "the operation says what is asked"
+    assert isinstance(request.body, parameters.NodeAsk), "the operation declares this type"
     return request.body.node
 
 
 async def transfer(context: ApiContext, request: ApiRequest) -> Answer:
     """Make a node the primary of a shard."""
     body = request.body
-    assert isinstance(body, parameters.TransferAsk), "the operation says what is asked"
+    assert isinstance(body, parameters.TransferAsk), "the operation declares this type"
     wanted = native_pb2.TransferShard(shard=body.shard, to=body.to)
     return await _command(context, request, native_pb2.ClusterCommandRequest(transfer=wanted))
 
@@ -161,10 +160,10 @@ async def transfer(context: ApiContext, request: ApiRequest) -> Answer:
 async def settings(context: ApiContext, request: ApiRequest) -> Answer:
     """Change settings of the cluster."""
     body = request.body
-    assert isinstance(body, parameters.SettingsAsk), "the operation says what is asked"
+    assert isinstance(body, parameters.SettingsAsk), "the operation declares this type"
     changes = body.model_dump(exclude_none=True)
     if not changes:
-        raise InvalidArgumentError("no setting is named", field="body")
+        raise InvalidArgumentError("no setting was given", field="body")
     wanted = native_pb2.ChangeSettings(**changes)
     return await _command(context, request, native_pb2.ClusterCommandRequest(settings=wanted))
 

@@ -1,9 +1,7 @@
-"""Lists the subscribers of a service, and drains instances so that no subscriber calls them after.
+"""Endpoints that list the subscribers of a service and drain instances.
 
-Each node answers for the subscribers that are connected to it; the node's own client asks all nodes
-and merges their answers. This module knows no sockets. Invariants: a drain deregisters an instance
-only when, on every live node, each subscriber that reports what it has applied knows that the
-instance is out of service; no request waits longer than its caller asked for.
+`Registrar` runs the drain; the node's own client collects the subscribers' positions from all
+nodes. Invariant: no request waits for subscribers longer than its caller specified.
 """
 
 from __future__ import annotations
@@ -30,7 +28,7 @@ _ANSWER_S = 1.0
 async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
     """Return the subscribers of a service at all live nodes, and how far each has applied it."""
     query = request.query
-    assert isinstance(query, parameters.SubscribersQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.SubscribersQuery), "the operation declares this type"
     key = key_of(request)
     registry = await context.backend.gateway.registry(key.namespace)
     found = await registry.subscribers(
@@ -66,7 +64,7 @@ def _subscriber(each: Subscriber) -> bodies.Subscriber:
 async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     """Take an instance out of service and wait for subscribers; name those that do not know."""
     body = request.body
-    assert isinstance(body, parameters.DrainAsk), "the operation says what is asked"
+    assert isinstance(body, parameters.DrainAsk), "the operation declares this type"
     request.give_time(body.timeout_ms + 4 * limits.HTTP_FORWARD_MS)
     delivery, removed = await take_out(
         context.backend.gateway,
@@ -97,8 +95,8 @@ async def take_out(
 ) -> tuple[Delivery, bool]:
     """Take an instance out of service and wait until its subscribers know.
 
-    Return how many know, and whether the instance was then removed: only if all of them do.
-    Raises OverloadedError, before anything is changed, if too many requests wait already.
+    Return the delivery and whether the instance was removed, which requires a complete delivery.
+    Raises OverloadedError, before changing anything, if too many drains are in progress.
     """
     key = target.key
 

@@ -1,10 +1,11 @@
-"""Follows all topics of a pattern: one answer when something changes, or a stream of events.
+"""Follows all topics of a pattern, by long poll or as an event stream.
 
-Nothing is kept for a reader between two answers but where it is (`positions`): it is told what
-changed since, from the history of each shard, or that a shard is told anew. A node that holds all
-shards tells from its own; else the primaries are asked, and the node's own client says when. Knows
-no sockets. Invariants: who takes all events up to an id and goes on from there has what is there
-and may be read by it; changes that come close together are told together.
+A reader's only state is its position (`positions`). It receives the changes since then from each
+shard's history, or else the whole shard. A node that holds all shards reads locally; otherwise it
+queries the primaries when its own client reports a change.
+
+Invariants: a reader that applies all events up to an id and resumes from it misses nothing that it
+may read; changes in quick succession are batched.
 """
 
 from __future__ import annotations
@@ -58,11 +59,11 @@ from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 _PAUSE_S = limits.HTTP_CHANGES_PAUSE_MS / 1000.0
 _REFRESH_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
 _NODES_AT_ONCE = 4
-"""Each node may send as much as one answer holds, so not all of them are asked at once."""
+"""Limits concurrency, because each node may return enough to fill a response."""
 
 
 class _Source(Protocol):
-    """Where changes are read."""
+    """A source of changes: this node, or the primaries."""
 
     @property
     def is_good(self) -> bool:
@@ -77,17 +78,17 @@ class _Source(Protocol):
         """Whether the last answer left changes out."""
 
     async def read(self, known: Known) -> Changes:
-        """Return what changed. Raises what keeps all shards from being read for long."""
+        """Return the changes since `known`. Raises if all shards stay unreadable for long."""
 
     def following(self) -> AbstractAsyncContextManager[None]:
-        """Notice changes from now on. Read earlier ones after entering this."""
+        """Enable change notifications for the block. Read earlier changes after entering it."""
 
     async def woken(self, seconds: float) -> None:
-        """Wait until there may be something, for a time at most. While it is followed."""
+        """Wait for a change notification, at most `seconds`."""
 
 
 class _Here:
-    """A node that holds all shards."""
+    """Reads changes locally, on a node that holds all shards."""
 
     is_behind = False
     has_more = False
@@ -125,9 +126,9 @@ class _Here:
 
 
 class _Primaries:
-    """The primaries of all shards; the node's own client says which of them have something new.
+    """Reads changes from the primaries of the shards that the node's client reports as changed.
 
-    A shard that cannot be had, for however long, keeps nothing of the others from being told.
+    An unavailable shard never blocks the changes of other shards.
     """
 
     is_good = True
@@ -145,7 +146,7 @@ class _Primaries:
         self._all_read_s = -_REFRESH_S
         self._behind_since_s: float | None = None
         self._was_told = False
-        """The client was told of all shards when it was last looked at."""
+        """Whether notifications covered all shards at the last read."""
 
     @property
     def is_behind(self) -> bool:
@@ -159,8 +160,8 @@ class _Primaries:
         now_s = self._loop.time()
         is_told = self._news is not None and self._news.is_current
         if now_s - self._all_read_s >= _REFRESH_S or (is_told and not self._was_told):
-            # Also those without news: who resumes from an old position is told too much, and
-            # what changed before the client was told of a shard is no news to it.
+            # Read unchanged shards too: resuming from an old position would resend too much, and
+            # changes made before a shard's feed was current raise no notification.
             self._unread = dict.fromkeys(known)
             self._all_read_s = now_s
         self._was_told = is_told
@@ -174,7 +175,7 @@ class _Primaries:
         elif now_s - self._behind_since_s >= limits.HTTP_FORWARD_MS / 1000.0:
             if failed is not None and len(self._failing) == len(known):
                 raise failed
-            # From now on they are asked for with all others.
+            # From now on, retry the failing shards only with the periodic full read.
             self._unread = {each: None for each in self._unread if each not in self._failing}
         return found
 
@@ -202,9 +203,9 @@ class _Primaries:
         return failed
 
     async def _ask(self, node: NodeId, known: Known) -> raw_pb2.RawChangesResponse:
-        """Return what a node says, or why it says nothing."""
+        """Fetch the changes of some shards from their primary."""
         if not node:
-            raise ShardUnavailableError(f"nobody serves shard {next(iter(known))} at present")
+            raise ShardUnavailableError(f"shard {next(iter(known))} currently has no primary")
         request = native_pb2.ChangesRequest(
             pattern=pattern_to_wire(self._pattern),
             known=[
@@ -223,17 +224,17 @@ class _Primaries:
 
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
-        # Not waited for: there may be a shard that nobody has, and so tells of.
+        # Do not wait until it is current: a shard may be unavailable.
         self._news = await self._gateway.news(self._pattern, self._reach)
         self._all_read_s = -_REFRESH_S
         try:
             yield
         finally:
-            # A client that waits again soon does not make the nodes send everything again.
+            # Keep the subscription, so that the next long poll need not fetch everything again.
             self._context.lingering.keep(self._pattern, self._news)
 
     async def woken(self, seconds: float) -> None:
-        assert self._news is not None, "only what is followed wakes"
+        assert self._news is not None, "called only inside `following`"
         if not self._unread:
             await self._news.woken(seconds)
             self._unread |= self._news.take()
@@ -264,13 +265,13 @@ def _add(found: Changes, answer: raw_pb2.RawChangesResponse) -> None:
 
 
 class Teller(Protocol):
-    """What a capability says of its topics."""
+    """Renders the changes of a capability's topics."""
 
     def answer(self, found: Changes, position: str, *, more: bool) -> BaseModel:
-        """Return the document that tells of changes."""
+        """Return the response body for a set of changes."""
 
     def events(self, change: ServiceChange, id_: str) -> Iterable[bytes]:
-        """Yield the events that tell of one; of several the last alone has the id."""
+        """Yield the events for one change; only the last carries the id."""
 
 
 class _Reader:
@@ -300,11 +301,11 @@ class _Reader:
 
     @property
     def position(self) -> str:
-        """Its position, which it may name in a later request."""
+        """The position token from which a later request can resume."""
         return position_of(self._cluster_id, self._reach, self._pattern, self._known)
 
     async def read(self) -> Changes:
-        """Return what changed, and take it as told. Raises if its rights changed meanwhile."""
+        """Return new changes and advance the position. Raises if permissions have changed."""
         found = await self.source.read(self._known)
         check_reach(self._asked, self._reach_then)
         self._known |= found.told
@@ -312,16 +313,16 @@ class _Reader:
 
 
 async def services(context: ApiContext, request: ApiRequest) -> Answer | Stream:
-    """Return what changed in services: since a position, when something does, or as a stream."""
+    """Return the changes of services: immediately, by long poll, or as a stream."""
     return await follow(context, request, "", _Services())
 
 
 async def follow(
     context: ApiContext, request: ApiRequest, capability: str, teller: Teller
 ) -> Answer | Stream:
-    """Return what changed in topics of a capability, as the query wants it."""
+    """Return the changes of a capability's topics: immediately, by long poll, or as a stream."""
     query = request.query
-    assert isinstance(query, parameters.ChangesQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.ChangesQuery), "the operation declares this type"
     plain = ServiceKey(request.path["namespace"], query.group, query.prefix)
     check_name("namespace", plain.namespace)
     check_name("group", plain.group)
@@ -353,7 +354,7 @@ async def follow(
 
 
 async def _next(context: ApiContext, reader: _Reader, wait_s: float, asker: str) -> Changes:
-    """Return what changes next, or nothing when the time is over."""
+    """Wait for the next changes; the result is empty on timeout."""
     loop = asyncio.get_running_loop()
     until_s = loop.time() + wait_s
     source = reader.source
@@ -369,7 +370,7 @@ async def _next(context: ApiContext, reader: _Reader, wait_s: float, asker: str)
 
 
 class _Services:
-    """Tells of services."""
+    """Renders the changes of services."""
 
     def answer(self, found: Changes, position: str, *, more: bool) -> bodies.Changes:
         return bodies.Changes(
@@ -441,7 +442,7 @@ async def _events(
 
 
 def _batch(found: Changes, reader: _Reader, teller: Teller) -> Iterator[bytes]:
-    """Yield the events for what was found; the last has the position after all of them."""
+    """Yield the events for a set of changes; the last carries the resulting position."""
     if found.whole:
         id_ = "" if found.services else reader.position
         yield event_bytes("reset", {"shards": found.whole}, id_)

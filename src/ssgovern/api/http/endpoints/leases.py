@@ -1,8 +1,7 @@
-"""Leases over HTTP: an owner shows one opaque token with its requests.
+"""Lease tokens and the endpoints that renew leases.
 
-The token is the lease's secret; nodes know the lease by the hash of it, as they know sessions. This
-module knows no instances. Invariant: a token is in the answer to the registration that made it and
-nowhere else, not even in a log.
+A token encodes the lease's secret; nodes identify the lease by its hash, as they do sessions.
+Invariant: a token appears only in the response to its registration, and never in a log.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ def new_secret(context: ApiContext) -> bytes:
 
 
 def token_of(secret: bytes) -> str:
-    """Return a lease as its owner is given it."""
+    """Encode a lease's secret as a token."""
     return f"ssl_{urlsafe_b64encode(secret).decode().rstrip('=')}"
 
 
@@ -51,7 +50,7 @@ def secret_of(token: str) -> bytes:
             return urlsafe_b64decode(f"{found[1]}==")
     except binascii.Error:
         pass
-    raise InvalidArgumentError("this is no lease that was given out", field=HEADER)
+    raise InvalidArgumentError("malformed lease token", field=HEADER)
 
 
 def shown(headers: Mapping[str, str]) -> bytes | None:
@@ -61,7 +60,7 @@ def shown(headers: Mapping[str, str]) -> bytes | None:
 
 
 def lease_body(context: ApiContext, secret: bytes, ttl_ms: int) -> bodies.Lease:
-    """Return a lease as its owner gets it."""
+    """Return the lease part of a registration's response."""
     return bodies.Lease(
         token=token_of(secret), ttl_ms=ttl_ms, expires_at_ms=_expires_at_ms(context, ttl_ms)
     )
@@ -79,7 +78,7 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
     key = key_of(request)
     secret = shown(request.headers)
     if secret is None:
-        raise InvalidArgumentError("the header Lease names the lease to renew", field=HEADER)
+        raise InvalidArgumentError("the Lease header is required to renew a lease", field=HEADER)
     ttl_ms = await _registrar(context).renew(key, Lease(secret))
     if not ttl_ms:
         raise await _why_unknown(context, key, request.path["id"])
@@ -87,8 +86,10 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -> SsGovernError:
-    """Return why a lease is gone. If another owner has the instance, this one must not take it
-    back, but has to register again if both serve the same address."""
+    """Return the error for an unknown lease, naming the instance's new owner if it has one.
+
+    A replaced owner must not take the instance back, unless both serve the same address.
+    """
     there = await Registrar(context.backend.gateway).find(key, instance_id)
     if there is None or there.unhealthy:
         return _unknown()
@@ -105,7 +106,7 @@ async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -
 async def renew_many(context: ApiContext, request: ApiRequest) -> Answer:
     """Renew leases of any services; one that fails does not affect the others."""
     body = request.body
-    assert isinstance(body, parameters.RenewalsAsk), "the operation says what is asked"
+    assert isinstance(body, parameters.RenewalsAsk), "the operation declares this type"
     wanted = [
         (valid_key(each.namespace, each.group, each.service), Lease(secret_of(each.lease)))
         for each in body.leases
@@ -135,4 +136,4 @@ def _registrar(context: ApiContext) -> Registrar:
 
 
 def _unknown() -> SsGovernError:
-    return SessionUnknownError("there is no such lease here any more: register again", field=HEADER)
+    return SessionUnknownError("the lease is unknown or has expired: register again", field=HEADER)

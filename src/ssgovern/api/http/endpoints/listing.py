@@ -1,9 +1,8 @@
-"""Lists over the whole cluster, page by page: services, namespaces.
+"""Endpoints that list the services and namespaces of the whole cluster, in pages.
 
-A page of all shards is put together from a page of each primary; a node that holds everything
-answers by itself. Knows no paths and no headers. Invariants: every shard is listed by a node
-that was its primary, or the page fails; what a page costs is bounded by its size and the number
-of nodes, however much there is.
+A page is merged from one page of each primary; a node that holds all shards reads locally.
+Invariants: every shard is listed by a node that was its primary, or the request fails; the cost of
+a page depends only on its size and the number of nodes.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ P = TypeVar("P", bound=Message)
 
 _PAUSE_S = 0.2
 _ALL_JOINT = " "
-"""As in the nodes' own page tokens: no name has a space in it."""
+"""Separates group and service, as in the nodes' page tokens. Names contain no spaces."""
 
 
 class Source(Protocol):
@@ -50,7 +49,7 @@ class Source(Protocol):
 
 
 def held_shards(placement: Placement) -> int:
-    """Return the mask of the shards that a node may tell of."""
+    """Return the mask of the shards that this node can read locally."""
     return mask_of(ShardId(shard) for shard in range(SHARDS) if placement.holds(ShardId(shard)))
 
 
@@ -60,9 +59,9 @@ def held_shards(placement: Placement) -> int:
 async def services(context: ApiContext, asked: ApiRequest) -> Answer:
     """Return a page of the services of a namespace. With a filter it may be short."""
     query = asked.query
-    assert isinstance(query, parameters.ServicesQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.ServicesQuery), "the operation declares this type"
     prefix = query.prefix or _head_of(query.name)
-    # A pattern says more than the prefix it begins with: names that it cannot match are many.
+    # Scan by the longer prefix, to skip names that the pattern cannot match.
     if query.prefix and _head_of(query.name).startswith(query.prefix):
         prefix = _head_of(query.name)
     held = held_shards(context.backend.registry.placement)
@@ -90,7 +89,7 @@ async def services(context: ApiContext, asked: ApiRequest) -> Answer:
 async def _filtered(
     source: Source, request: native_pb2.ListServicesRequest, query: parameters.ServicesQuery
 ) -> tuple[list[native_pb2.ServiceSummary], str]:
-    """Return up to a page of what is wanted, and where the next begins."""
+    """Return up to one page of matching services, and the next page token."""
     found: list[native_pb2.ServiceSummary] = []
     for _ in range(limits.HTTP_SCAN_PAGES_MAX):
         page = await source.page(request)
@@ -156,7 +155,7 @@ def _place_of(token: str) -> tuple[str, str]:
 
 
 class _Here:
-    """Pages of what this node holds."""
+    """Reads pages from this node's shards."""
 
     def __init__(self, context: ApiContext, request: ApiRequest) -> None:
         self._registry = context.backend.registry
@@ -169,7 +168,7 @@ class _Here:
 
 
 class _Primaries:
-    """A page of all shards, from the pages of those who are primary of them."""
+    """Reads pages from all primaries and merges them."""
 
     def __init__(self, context: ApiContext) -> None:
         self._asking = Primaries(
@@ -198,15 +197,15 @@ class Primaries(Generic[P]):
         self._deadline_s = asyncio.get_running_loop().time() + limits.HTTP_FORWARD_MS / 1000.0
 
     async def pages(self, of_shards: Callable[[bytes], Message]) -> list[P]:
-        """Return pages that together tell of each shard. Raises what the last try failed with.
+        """Return one page per primary, covering all shards. Raises the last attempt's error.
 
-        `of_shards` words the request for a mask of shards.
+        `of_shards` builds the request for a shard mask.
         """
         loop = asyncio.get_running_loop()
 
         async def ask(node: NodeId, shards: list[ShardId]) -> P:
             if not node:
-                raise ShardUnavailableError(f"nobody serves shard {shards[0]} at present")
+                raise ShardUnavailableError(f"shard {shards[0]} currently has no primary")
             request = of_shards(mask_to_wire(mask_of(shards)))
             left_ms = max(1, int((self._deadline_s - loop.time()) * 1000.0))
             return await self._gateway.ask(
@@ -226,7 +225,7 @@ class Primaries(Generic[P]):
 def _merged(
     pages: list[native_pb2.ListServicesResponse], size: int
 ) -> native_pb2.ListServicesResponse:
-    """Return the first so many of all pages, no further than the shortest of them was looked."""
+    """Merge the primaries' pages into one of at most `size` services."""
     found, end = merge_pages(
         (each for page in pages for each in page.services),
         (_place_of(page.next_page_token) for page in pages if page.next_page_token),
@@ -241,10 +240,9 @@ def _merged(
 
 
 def glob_matches(pattern: str, name: str) -> bool:
-    """Tell whether `*` (any signs) and `?` (any one) make a pattern a name.
+    """Return whether a name matches a pattern with `*` (any text) and `?` (one character).
 
-    Goes back to the last star only, so that no pattern costs more than its length times the
-    name's.
+    Backtracks only to the last star, so the cost is O(len(pattern) * len(name)).
     """
     at = of = 0
     star = back = -1
@@ -264,7 +262,7 @@ def glob_matches(pattern: str, name: str) -> bool:
 
 
 def _head_of(pattern: str) -> str:
-    """Return what every name that matches begins with."""
+    """Return the literal prefix before a pattern's first wildcard."""
     ends = [index for index in (pattern.find("*"), pattern.find("?")) if index >= 0]
     return pattern[: min(ends)] if ends else pattern
 
@@ -275,15 +273,13 @@ def _head_of(pattern: str) -> str:
 async def namespaces(context: ApiContext, asked: ApiRequest) -> Answer:
     """Return a page of the namespaces that have services anywhere in the cluster."""
     query = asked.query
-    assert isinstance(query, parameters.NamespacesQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.NamespacesQuery), "the operation declares this type"
     check_prefix("prefix", query.prefix)
     if query.page_token:
         try:
             check_prefix("page_token", query.page_token)
         except InvalidArgumentError:
-            raise InvalidArgumentError(
-                "page_token is none that was given out", field="page_token"
-            ) from None
+            raise InvalidArgumentError("page_token is not valid", field="page_token") from None
     request = native_pb2.NamespacesRequest(
         prefix=query.prefix,
         after=query.page_token,
@@ -306,16 +302,16 @@ async def namespaces(context: ApiContext, asked: ApiRequest) -> Answer:
 async def _of_all_nodes(
     context: ApiContext, request: native_pb2.NamespacesRequest
 ) -> tuple[list[str], bool]:
-    """Return the namespaces of all nodes that answer: what one holds others hold, too.
+    """Merge the namespaces of all responding nodes; replicas cover for failed ones.
 
-    Raises why a node did not answer if nobody else has told of a shard that it holds.
+    Raises a failed node's error if no in-sync copy of one of its shards responded.
     """
     outcomes = await context.backend.gateway.ask_all(
         MessageType.NAMESPACES, request, native_pb2.NamespacesResponse
     )
     pages, failed = split_errors(outcomes)
     if not pages:
-        raise next(iter(failed.values()), ShardUnavailableError("no node is known to live"))
+        raise next(iter(failed.values()), ShardUnavailableError("no node is known to be live"))
     if failed:
         for row in context.backend.cluster_status(shards=True).shards:
             asked = [NodeId(node) for node in row.in_sync if node in outcomes]

@@ -1,8 +1,8 @@
-"""Where a reader of many services is: what it knows of each shard, as one opaque word.
+"""Encodes a reader's positions in all shards as one opaque token.
 
-Every shard has revisions of its own, so there is no single number to resume from. The word is
-bound to the cluster, to the pattern and to what its reader may read: of another it says nothing.
-Invariant: what it costs to read one is bounded, whoever made it.
+Each shard has its own revisions, so there is no single number to resume from. A token is bound to
+the cluster, the pattern and the reader's reach, and is ignored if any of them differs. Invariant:
+decoding has a bounded cost, even for a forged token.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ _RAW_BYTES_MAX = 64 << 10
 
 
 def nothing_known() -> Known:
-    """Return what somebody knows who begins."""
+    """Return the positions of a new reader."""
     return {ShardId(shard): ORIGIN for shard in range(SHARDS)}
 
 
 def _bound_to(cluster_id: bytes, reach: Reach | None) -> str:
-    """Return what a word begins with that says something of this cluster to a reader."""
+    """Return the prefix that binds a token to a cluster and a reach."""
     if reach is not None:
         cluster_id = sha256(cluster_id + repr(reach.patterns).encode()).digest()
     return cluster_id.hex()[:_BOUND_DIGITS]
 
 
 def position_of(cluster_id: bytes, reach: Reach | None, pattern: Pattern, known: Known) -> str:
-    """Return what a reader knows as a word."""
+    """Encode a reader's positions as a token."""
     said = native_pb2.ChangesRequest(
         pattern=pattern_to_wire(pattern),
         known=[
@@ -49,7 +49,7 @@ def position_of(cluster_id: bytes, reach: Reach | None, pattern: Pattern, known:
 
 
 def known_at(cluster_id: bytes, reach: Reach | None, pattern: Pattern, position: str) -> Known:
-    """Return what a word says of this cluster's shards; nothing, if it is about something else."""
+    """Decode a token. An invalid or mismatched token yields the positions of a new reader."""
     known = nothing_known()
     bound, _, packed = position.partition("-")
     if bound != _bound_to(cluster_id, reach):

@@ -1,8 +1,7 @@
-"""What can be read of services over HTTP: from committed state into documents.
+"""Endpoints that read the committed instances of a service.
 
-Each function answers one operation and refuses to know paths, headers and sockets. What this
-node holds is read here, at once; the rest is asked of its primary. What costs time is limited
-by the page: nothing here walks all that a node holds.
+Shards that this node holds are read locally, others from their primary. Work is bounded by the
+page: nothing here scans all of a node's state.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ STATUS_NAMES: tuple[bodies.StatusName, ...] = ("up", "starting", "stopping", "do
 
 
 class Encoded(Protocol):
-    """Instances as they are on the wire, in an order that holds as long as the revision."""
+    """Encoded instances, in an order that is stable for a given revision."""
 
     def __len__(self) -> int: ...
 
@@ -43,7 +42,7 @@ class Encoded(Protocol):
 
 
 class List(NamedTuple):
-    """A service as it is somewhere at some revision."""
+    """The instances of a service at one revision."""
 
     key: ServiceKey
     position: LogPosition
@@ -52,7 +51,7 @@ class List(NamedTuple):
 
     @property
     def tag(self) -> str:
-        """What is equal as long as the list is."""
+        """The ETag, which changes whenever the list does."""
         return f"{self.position.epoch}.{self.position.revision}"
 
 
@@ -63,7 +62,7 @@ def key_of(request: ApiRequest) -> ServiceKey:
 
 
 def is_here(context: ApiContext, key: ServiceKey, *, fresh: bool = False) -> bool:
-    """Tell whether a service is read here; `fresh`: with all that was acknowledged."""
+    """Return whether a service can be read locally; `fresh`: with all acknowledged writes."""
     try:
         context.backend.registry.placement.check_read(shard_of(*key), replica_too=not fresh)
     except (ShardMovedError, ShardUnavailableError):
@@ -72,7 +71,7 @@ def is_here(context: ApiContext, key: ServiceKey, *, fresh: bool = False) -> boo
 
 
 def position_here(context: ApiContext, key: ServiceKey) -> LogPosition:
-    """Return the position of a service's last change, where it is read here."""
+    """Return the position of a service's last change in the local copy."""
     state = context.backend.registry.state_of(key)
     service = state.services.get(key)
     return LogPosition(state.position.epoch, 0 if service is None else service.revision)
@@ -81,11 +80,10 @@ def position_here(context: ApiContext, key: ServiceKey) -> LogPosition:
 async def instances(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the instances of a service.
 
-    As this node's copy of its shard has them, which may be a moment behind its primary's; the
-    revision says how far it is.
+    The local copy may lag slightly behind the primary; the page includes its revision.
     """
     query = request.query
-    assert isinstance(query, parameters.InstancesQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.InstancesQuery), "the operation declares this type"
     key = key_of(request)
     if is_here(context, key, fresh=query.fresh):
         return page_here(context, key, query)
@@ -95,7 +93,7 @@ async def instances(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def _asked_of_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGetResponse:
-    """Return the whole list. Of what it may hold, reading each instance would hold up others."""
+    """Fetch the whole list undecoded: decoding a large one would stall the event loop."""
     return await gateway.call(
         MessageType.GET,
         native_pb2.GetRequest(service=key_to_wire(key)),
@@ -106,14 +104,14 @@ async def _asked_of_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGet
 
 
 async def positions_there(context: ApiContext, key: ServiceKey) -> tuple[LogPosition, LogPosition]:
-    """Return the position of a service's last change, where its primary is, and of its shard's."""
+    """Fetch from the primary the position of a service's last change, and that of its shard."""
     found = await _asked_of_primary(context.backend.gateway, key)
     epoch = found.epoch
     return LogPosition(epoch, found.service_revision), LogPosition(epoch, found.revision)
 
 
 def page_here(context: ApiContext, key: ServiceKey, query: parameters.InstancesQuery) -> Answer:
-    """Return a page of what this node holds."""
+    """Return a page of instances from the local copy."""
     position = position_here(context, key)
     state = context.backend.registry.state_of(key)
     service = state.services.get(key)
@@ -127,7 +125,7 @@ def page_here(context: ApiContext, key: ServiceKey, query: parameters.InstancesQ
     shown = _Entries(entries)
     answer = page_of(List(key, position, shown), query)
     if usual:
-        assert not isinstance(answer.body, bytes), "just made"
+        assert not isinstance(answer.body, bytes), "`page_of` returns a model"
         encoded = answer.body.model_dump_json().encode()
         context.pages.put(key, tag, encoded)
         return Answer(encoded, answer.tag)
@@ -135,7 +133,7 @@ def page_here(context: ApiContext, key: ServiceKey, query: parameters.InstancesQ
 
 
 class _Entries:
-    """The instances of a service in here, seen as what they are on the wire."""
+    """Presents a service's locally stored instances as `Encoded`."""
 
     __slots__ = ("_by_id",)
 
@@ -152,8 +150,8 @@ class _Entries:
 def page_of(shown: List, query: parameters.InstancesQuery) -> Answer:
     """Return the page of a list that a query asks for.
 
-    Instances come in the order in which they are kept, which holds as long as the revision:
-    sorting would cost a service of a hundred thousand instances with every page.
+    Instances come in storage order, which is stable for a given revision. Sorting a service of
+    100,000 instances for every page would be too slow.
     """
     first = _first_of(query.page_token, shown.tag)
     found: list[bodies.Instance] = []
@@ -167,7 +165,7 @@ def page_of(shown: List, query: parameters.InstancesQuery) -> Answer:
         if wanted.takes_all or wanted.takes(message):
             found.append(instance_body(message))
     more = looked_at < len(shown.encoded)
-    # What is in the state was checked when it came: checking it again doubles the cost.
+    # Stored instances were validated on write; validating again would double the cost.
     page = bodies.InstancePage.model_construct(
         namespace=shown.key.namespace,
         group=shown.key.group,
@@ -182,7 +180,7 @@ def page_of(shown: List, query: parameters.InstancesQuery) -> Answer:
 
 
 class _Filter:
-    """Which instances are wanted."""
+    """The instance filter of a query."""
 
     def __init__(self, query: parameters.InstancesQuery) -> None:
         self._query = query
@@ -205,12 +203,12 @@ class _Filter:
 
 
 def _first_of(token: str, tag: str) -> int:
-    """Return where a page begins."""
+    """Return the offset in a page token. Raises if the service has changed since."""
     if not token:
         return 0
     of, _, first = token.rpartition(".")
     if not (first.isascii() and first.isdigit() and len(first) <= 9 and of.count(".") == 1):
-        raise InvalidArgumentError("page_token is none that was given out", field="page_token")
+        raise InvalidArgumentError("page_token is not valid", field="page_token")
     if of != tag:
         raise RevisionConflictError(
             "the service changed between two pages: begin with the first again", field="page_token"
@@ -219,7 +217,7 @@ def _first_of(token: str, tag: str) -> int:
 
 
 def instance_body(message: model_pb2.Instance) -> bodies.Instance:
-    """Return an instance as it is sent."""
+    """Convert an instance to its response body."""
     return bodies.Instance(
         id=message.id,
         host=message.host,
@@ -254,7 +252,7 @@ def _own_body(own: model_pb2.Own) -> bodies.Own:
 async def instance(context: ApiContext, request: ApiRequest) -> Answer:
     """Return one instance; its tag is its revision, for If-Match."""
     query = request.query
-    assert isinstance(query, parameters.InstanceQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.InstanceQuery), "the operation declares this type"
     key, instance_id = key_of(request), request.path["id"]
     check_instance_id(instance_id)
     found = await find_instance(context, key, instance_id, fresh=query.fresh)
@@ -276,7 +274,7 @@ async def find_instance(
 
 
 def no_such_instance(key: ServiceKey, instance_id: str) -> NotFoundError:
-    """Return the error of who names an instance that is not there."""
+    """Return the error for an instance that does not exist."""
     return NotFoundError(
         f"no instance {instance_id!r} in service {key.service!r}", instance_id=instance_id
     )

@@ -1,13 +1,13 @@
-"""Waits for changes of a service: for one answer, or as a stream of events.
+"""Waits for changes of one service, by long poll or as an event stream.
 
-What this node holds is followed here: who waits is woken by a change and takes what it lacks
-from the state itself, so that nothing is kept for a reader that is slow, and many changes become
-one for it. What other nodes hold is followed through the node's own client. Knows no sockets.
+For a local shard, a change wakes the request, which then reads the difference from the state.
+Nothing is buffered for a slow reader, and its changes coalesce. Other shards are followed through
+the node's own client.
 
-Invariants: a stream begins with the list, or with word that what the reader has is still it,
-and each delta leads on from what came before; an event's id is the position to resume from, and
-is there only when all before it was sent; a stream of a shard that left this node ends, and who
-resumes it elsewhere misses nothing.
+Invariants: a stream starts by bringing the reader up to date or confirming that it is, and each
+delta follows the previous event; an event's id is the position to resume from, and is sent only
+after everything before it; a stream ends when its shard leaves this node, and resuming it elsewhere
+misses nothing.
 """
 
 from __future__ import annotations
@@ -42,16 +42,16 @@ BEAT = b": still here\n\n"
 
 
 async def service(context: ApiContext, request: ApiRequest) -> Answer | Stream:
-    """Return a page of a service: now, when it changes, or as a stream, as it is asked for."""
+    """Return the instances of a service: immediately, by long poll, or as a stream."""
     query = request.query
-    assert isinstance(query, parameters.InstancesQuery), "the operation says what is asked"
+    assert isinstance(query, parameters.InstancesQuery), "the operation declares this type"
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         return _stream(context, request, query)
     if not query.wait:
         return await reads.instances(context, request)
     if not query.after:
         raise InvalidArgumentError(
-            "wait until it is newer than what? Say after=, the epoch.revision of what you have",
+            "wait requires after=, the epoch.revision of the list that you have",
             field="after",
         )
     wait_s = seconds_of(query.wait)
@@ -71,7 +71,7 @@ def seconds_of(wait: str) -> float:
 
 
 def position_in(text: str) -> LogPosition:
-    """Return the position that a parameter names, which has the form of one."""
+    """Parse an already validated `epoch.revision`."""
     epoch, _, revision = text.partition(".")
     return LogPosition(int(epoch), int(revision))
 
@@ -79,7 +79,7 @@ def position_in(text: str) -> LogPosition:
 class Waker:
     """A waiting request in the role of a subscriber (`service.push.PushReceiver`).
 
-    It takes no list: it hears that there is something, and looks.
+    It discards pushed frames: they only wake the request, which then reads the state.
     """
 
     def __init__(self, context: ApiContext, request: ApiRequest) -> None:
@@ -103,20 +103,20 @@ class Waker:
         self.wakeup.set()
 
     async def woken(self, seconds: float) -> None:
-        """Wait to be woken, for a time at most."""
+        """Wait for a wakeup, at most `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 await self.wakeup.wait()
                 self.wakeup.clear()
 
 
-# --- one answer ---------------------------------------------------------------------------
+# --- long poll -----------------------------------------------------------------------------
 
 
 async def _wait(
     context: ApiContext, request: ApiRequest, query: parameters.InstancesQuery, wait_s: float
 ) -> Answer:
-    """Return the page when it is newer than what the query names; 304 if it stays."""
+    """Return the page once it is newer than `after`, or 304 on timeout."""
     key = key_of(request)
     known = position_in(query.after)
     until_s = asyncio.get_running_loop().time() + wait_s
@@ -137,17 +137,17 @@ def _position_of(answer: Answer) -> LogPosition:
 
 
 def _may_judge(context: ApiContext, key: ServiceKey, known: LogPosition) -> bool:
-    """Tell whether this node can say what changed since a position: a replica may not be so far."""
+    """Return whether this node is the primary, or a replica that has reached a position."""
     reached = context.backend.registry.state_of(key).position
     return known <= reached or is_here(context, key, fresh=True)
 
 
 def _is_newer(position: LogPosition, known: LogPosition, reached: LogPosition) -> bool:
-    """Tell whether a service changed since a position, by a node that has all there is.
+    """Return whether a service changed after `known`, according to an up-to-date node.
 
-    `position` is that of the service's last change, `reached` that of its log. A position beyond
-    the log is another log's: of a registry that was here before this one. A service that is
-    empty for long has no revision any more, which is news to a reader that knows it by one.
+    `position` is the service's last change, `reached` the end of its shard's log. A position beyond
+    that end comes from an earlier cluster. A long-empty service has no revision, which counts as a
+    change for a reader that has one.
     """
     if known > reached:
         return True
@@ -157,8 +157,7 @@ def _is_newer(position: LogPosition, known: LogPosition, reached: LogPosition) -
 async def _changed_here(
     context: ApiContext, key: ServiceKey, known: LogPosition, waker: Waker, until_s: float
 ) -> bool:
-    """Wait until a service is newer than a position, its shard left, or the time ran out; return
-    whether it is newer."""
+    """Wait for a change after `known`; return False on timeout or if the shard moves away."""
     loop = asyncio.get_running_loop()
     push = context.backend.push
     push.subscribe(waker, key, {key: known})
@@ -184,12 +183,12 @@ async def _changed_here(
 async def _changed_there(
     context: ApiContext, key: ServiceKey, known: LogPosition, until_s: float
 ) -> bool:
-    """Do the same for a service that other nodes hold."""
+    """Like `_changed_here`, for a service on other nodes."""
     loop = asyncio.get_running_loop()
     news = await context.backend.gateway.news(key)
     try:
         while True:
-            # The position shows earlier changes; `news` notices all later ones.
+            # The position reveals earlier changes; notifications cover all later ones.
             news.take()
             position, reached = await reads.positions_there(context, key)
             if _is_newer(position, known, reached):
@@ -200,7 +199,7 @@ async def _changed_there(
                     return False
                 await news.woken(min(left_s, LOOK_S))
     finally:
-        # A client that waits again soon does not make the nodes send the list again.
+        # Keep the subscription, so that the next long poll need not fetch everything again.
         context.lingering.keep(key, news)
 
 
@@ -246,14 +245,15 @@ async def _events(
 async def _here(
     context: ApiContext, key: ServiceKey, known: LogPosition, waker: Waker
 ) -> AsyncGenerator[bytes]:
-    """Yield what changes in a service of which this node holds the shard."""
+    """Yield the events of a service in a local shard."""
     await _reached(context, key, known)
     push = context.backend.push
     push.subscribe(waker, key, {key: known})
     waker.behind.clear()
     position = position_here(context, key)
     if known == position and known.revision:
-        # A page names the revision of the service's last change with the epoch of the answer.
+        # The reader is current: a page's tag pairs the service's last revision with the shard's
+        # epoch.
         known = context.backend.registry.state_of(key).position
     first, has_none, quiet_s = True, False, 0.0
     try:
@@ -262,8 +262,8 @@ async def _here(
             missing = state.catch_up(key, known)
             is_news = missing.kind == "delta" and bool(missing.upserted or missing.removed)
             if missing.kind == "snapshot" and not first:
-                # An empty service always comes as a snapshot, and has no revision once it is
-                # forgotten: that is news only to a reader that has instances.
+                # An empty service always comes as a snapshot, and has no revision once evicted.
+                # Send it only if the reader still has instances.
                 is_news = bool(missing.upserted) or not has_none
             if first or is_news:
                 quiet_s = 0.0
@@ -283,9 +283,9 @@ async def _here(
 
 
 async def _reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> None:
-    """Wait until this node has what a reader was told elsewhere: a replica has it in a moment.
+    """Wait briefly for this replica to reach the position that a reader got from another node.
 
-    Else a reader that changes nodes would see for a moment what was before.
+    Otherwise a reader that switches nodes could briefly see an older list.
     """
     loop = asyncio.get_running_loop()
     until_s = loop.time() + LOOK_S
@@ -294,7 +294,7 @@ async def _reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> 
 
 
 async def _there(context: ApiContext, key: ServiceKey, known: LogPosition) -> AsyncGenerator[bytes]:
-    """Yield what changes in a service that other nodes hold."""
+    """Yield the events of a service on other nodes."""
     registry = await context.backend.gateway.registry(key.namespace)
     async with registry.subscribe(key.service, group=key.group) as subscription:
         position = subscription.position
@@ -336,9 +336,9 @@ def told(
     removed: Iterable[str],
     id_: str | None = None,
 ) -> Iterable[bytes]:
-    """Return the events that tell of a service; of several the last alone has the id.
+    """Yield the events for one update of a service; only the last carries the id.
 
-    `id_`: another id than the position, which is enough for a reader of one service.
+    `id_` replaces the default id, the position, which suffices only for a single service.
     """
     base: dict[str, object] = {
         "namespace": key.namespace,
@@ -371,6 +371,6 @@ def told(
 
 
 def check_reach(request: ApiRequest, reach: Reach | None) -> None:
-    """Raise if who asked may be told of other services now than when that was its reach."""
+    """Raise if the set of services that the caller may read is no longer `reach`."""
     if request.reach != reach:
-        raise UnavailableError("what you may read has changed: begin again")
+        raise UnavailableError("your read permissions have changed: begin again")

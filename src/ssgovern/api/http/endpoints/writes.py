@@ -1,8 +1,7 @@
 """Registers, changes and removes instances over HTTP.
 
-Each function sends one request to the shard's primary, which decides it, and returns the answer.
-This module knows no sockets. Invariants: a request with a lease acts as the lease's owner and as
-nobody else; repeating a request that was answered changes nothing more.
+Translates between HTTP and `Registrar`. Invariants: a request with a lease acts only as that
+lease's owner; repeating a successful request has no further effect.
 """
 
 from __future__ import annotations
@@ -42,14 +41,14 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 async def register(context: ApiContext, request: ApiRequest) -> Answer:
     """Register an instance under the id in the path; it replaces an instance with that id."""
     body = request.body
-    assert isinstance(body, parameters.InstanceAsk), "the operation says what is asked"
+    assert isinstance(body, parameters.InstanceAsk), "the operation declares this type"
     return await _register(context, request, body, request.path["id"])
 
 
 async def register_new(context: ApiContext, request: ApiRequest) -> Answer:
     """Register an instance under the id in the body."""
     body = request.body
-    assert isinstance(body, parameters.NewInstanceAsk), "the operation says what is asked"
+    assert isinstance(body, parameters.NewInstanceAsk), "the operation declares this type"
     return await _register(context, request, body, body.id or instance_id(body.host, body.port))
 
 
@@ -91,20 +90,21 @@ async def _register(
         return Answer(registered, str(revision), status=201)
     instance.lease_ms = body.ttl_ms if body.ephemeral else 0
     if not result.instance_revision:
-        # A registration does not change what operators decided, so that is no part of the changes.
+        # A registration leaves operators' decisions intact, so exclude them from the audited
+        # difference.
         before = undecided(result.before)
         note_changed(request.scope, changes_between(before, instance))
     return Answer(registered, str(revision))
 
 
 def _condition(request: ApiRequest) -> native_pb2.Condition | None:
-    """Return the condition in the headers on what is registered under the id."""
+    """Return the registration's condition from If-Match or If-None-Match."""
     revision = wanted_revision(request.headers)
     absent = wants_absent(request.headers)
     if "if-match" in request.headers:
         if absent:
             raise InvalidArgumentError(
-                "If-Match says that there is one, If-None-Match that there is none: say one",
+                "If-Match and If-None-Match contradict each other: send only one",
                 field="if-none-match",
             )
         return native_pb2.Condition(revision=revision) if revision else _ANY
@@ -121,9 +121,9 @@ _NONE = native_pb2.Condition(none=True)
 async def update(context: ApiContext, request: ApiRequest) -> Answer:
     """Change fields of an instance."""
     body = request.body
-    assert isinstance(body, parameters.PatchAsk), "the operation says what is asked"
+    assert isinstance(body, parameters.PatchAsk), "the operation declares this type"
     if not body.model_fields_set:
-        raise InvalidArgumentError("nothing to change is named", field="body")
+        raise InvalidArgumentError("no field to change was given", field="body")
     changed = await change(
         context.backend.gateway, request.scope, target_of(request), _change_of(body)
     )

@@ -1,10 +1,10 @@
-"""The ASGI application of a node's HTTP port: routes, checks, errors, one line of log each.
+"""The ASGI application of a node's HTTP port: routing, checks, error responses and logging.
 
-Translates and decides nothing. Every failure leaves as problem+json; one that is a fault of ours
-is answered with 500 and logged, and the node goes on: nothing here touches what a node keeps.
-Invariants: names are taken from the path as it was sent, each part decoded once, so that a name
-with a slash is one name, and `..` is a name like any other; no answer invites other origins,
-and what they ask to change is refused.
+Every failure becomes problem+json. A bug is logged and answered with 500, and the node keeps
+running, because nothing here touches its state.
+
+Invariants: each segment of the raw path is decoded exactly once, so a name may contain a slash and
+`..` is an ordinary name; no response has CORS headers, and cross-origin writes are rejected.
 """
 
 from __future__ import annotations
@@ -51,14 +51,14 @@ log = logging.getLogger("ssgovern.http")
 
 Headers: TypeAlias = "dict[str, str]"
 Page: TypeAlias = "Callable[[Headers], Awaitable[tuple[int, Headers, bytes]]]"
-"""Something that is only read, and not part of the open API."""
+"""The handler of a read-only route outside the open API."""
 
 _ON_EVERY_ANSWER = {
     "x-content-type-options": "nosniff",
     "content-security-policy": "default-src 'none'; frame-ancestors 'none'",
     "referrer-policy": "same-origin",
 }
-"""Unless the answer has its own."""
+"""Default headers, which a response may override."""
 _NOT_KEPT = {"cache-control": "no-store"}
 _ASKED_AGAIN = {"cache-control": "no-cache"}
 _JSON = {"content-type": reading.JSON_MEDIA_TYPE}
@@ -66,19 +66,18 @@ _READING = ("GET", "HEAD")
 _EVENTS = {
     "content-type": reading.EVENTS_MEDIA_TYPE,
     **_NOT_KEPT,
-    # nginx keeps the events back otherwise.
+    # Stops nginx from buffering the events.
     "x-accel-buffering": "no",
 }
 
 
 class Front:
-    """The application. `hosts` are the names it is asked by; None: whatever the Host header says.
+    """The ASGI application. `hosts` are the accepted Host names; None accepts any.
 
-    On loopback they matter: without access control, a page of anybody's that lets its own name
-    point to this machine could else read everything through the user's browser. `pages` answers
-    what is neither the open API nor one of the pages here: the console. `outside` knows proxies.
-    `reached`: other machines reach this node. As long as it has no access control the same could be
-    done by browsers in its network; programs there may call it by any name.
+    The check prevents DNS rebinding, by which any web page could read a node that has no access
+    control. `reached` means that other machines can reach the node; the check then applies only to
+    browsers, and only while access control is off. `pages` (the console) handles all unrouted
+    paths. `outside` holds the proxy settings.
     """
 
     def __init__(
@@ -114,7 +113,7 @@ class Front:
             self._routes.add(each.method, each.path, each)
 
     def body_bytes_max(self, method: str, raw_path: str) -> int:
-        """Return how long the body of a request may be."""
+        """Return the body size limit of a route."""
         found = self._routes.find(raw_path)
         target = None if found is None else found.by_method.get(method)
         if isinstance(target, Operation):
@@ -122,12 +121,12 @@ class Front:
         return form_bytes_max(raw_path)
 
     def stop(self) -> None:
-        """End what would else go on for ever: streams of changes."""
+        """End all streams and long polls."""
         self.context.stop()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        assert scope["type"] == "http", "no websockets and no lifespan are asked for"
+        assert scope["type"] == "http", "websockets and lifespan are disabled"
         began_s = asyncio.get_running_loop().time()
         status = 0
 
@@ -154,11 +153,11 @@ class Front:
             failure = error
             await _refuse(error, sending)
         except ListenerLeft:
-            log.debug("%s %.200s: nobody waits for the answer", scope["method"], raw_path)
+            log.debug("%s %.200s: the client disconnected", scope["method"], raw_path)
         except Exception:
-            # The outermost of a request: it costs one answer, not the node.
+            # The outermost handler: a bug fails one request, not the node.
             log.exception("%s %.200s failed", scope["method"], raw_path)
-            failure = OutcomeUnknownError("the node failed to answer; its log says more")
+            failure = OutcomeUnknownError("internal error; see the node's log")
             if status:
                 raise
             await _send(sending, 500, {"content-type": PROBLEM_MEDIA_TYPE}, _OUR_FAULT)
@@ -189,7 +188,7 @@ class Front:
         found = self._routes.find(raw_path)
         if found is None:
             if self._pages is None or raw_path.startswith("/api/"):
-                raise NotFoundError(f"nothing is here; {DOCUMENT_PATH} says what there is")
+                raise NotFoundError(f"no such path; see {DOCUMENT_PATH}")
             if gate is not None and gate.sends_to_login(scope["method"], raw_path, headers):
                 address = log_in_address(raw_path, scope["query_string"])
                 await _send(send, 303, {"location": address, **_NOT_KEPT}, b"")
@@ -202,7 +201,7 @@ class Front:
             allowed = ", ".join(found.by_method)
             if "GET" in found.by_method:
                 allowed += ", HEAD"
-            error = UnsupportedTypeError(f"{method} is not for this: allowed are {allowed}")
+            error = UnsupportedTypeError(f"{method} is not allowed here: use {allowed}")
             raise RefusedError(error, 405, headers={"allow": allowed})
         if not isinstance(target, Operation):
             if gate is not None and target == self._metrics:
@@ -216,7 +215,7 @@ class Front:
         try:
             await self._operate(target, found.names, headers, scope, receive, send)
         except SsGovernError as error:
-            # Before the first event: what breaks a stream later is told in the stream.
+            # Only errors before the first event arrive here; later ones are sent in the stream.
             if STATUSES[error.code] < 500:
                 raise
             await _send(send, 200, _EVENTS, not_now(error))
@@ -232,7 +231,7 @@ class Front:
     ) -> None:
         """Answer a request for an operation of the open API."""
         method, gate = scope["method"], self._gate
-        # Who is nobody is told so before anything else of the request is looked at.
+        # Authenticate before parsing anything else.
         principal = None if gate is None else gate.let_in(scope, headers)
         if method not in _READING:
             self._outside.check_origin(headers)
@@ -246,7 +245,7 @@ class Front:
             scope=scope,
         )
         if gate is not None and target.body_bytes_max > limits.HTTP_BODY_BYTES_MAX:
-            # A long body is read of those only who may send it.
+            # Authorise before reading a large body.
             gate.check(principal, target, asked)
         if target.body is not None:
             asked.body = await reading.body_of(target.body, receive, headers, target.body_bytes_max)
@@ -255,7 +254,7 @@ class Front:
             gate.check(principal, target, asked)
 
         def check() -> None:
-            """Raise if who asked may hear of this no more, or is nobody by now."""
+            """Raise if the caller is no longer authenticated or authorised."""
             if gate is not None:
                 gate.check(gate.who(headers), target, asked)
 
@@ -277,7 +276,7 @@ class Front:
         send: Send,
         check: Callable[[], None],
     ) -> None:
-        """Send events until they end, or nobody listens who may."""
+        """Send events until the stream ends, or the client disconnects or loses permission."""
         if method == "HEAD":
             await stream.events.aclose()
             await _send(send, 200, _EVENTS, b"")
@@ -321,7 +320,7 @@ class Front:
     # --- health and metrics ----------------------------------------------------------------
 
     async def _live(self, _headers: Headers) -> tuple[int, Headers, bytes]:
-        """It answers, so it lives: also while it recovers, which may take long."""
+        """Report liveness unconditionally, even during a long recovery."""
         return _health(Health(status="ok", detail=""))
 
     async def _ready(self, _headers: Headers) -> tuple[int, Headers, bytes]:
@@ -401,7 +400,7 @@ _OUR_FAULT = (
         type="urn:ss-govern:error:internal",
         title="internal",
         status=500,
-        detail="the node failed to answer; its log says more",
+        detail="internal error; see the node's log",
         code=0,
         retry="never",
         fields={},

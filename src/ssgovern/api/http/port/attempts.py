@@ -1,9 +1,9 @@
-"""How often log-ins failed, so that guessing takes time and whoever guesses keeps no others out.
+"""Throttles failed log-ins, to slow down guessing without locking other users out.
 
-Pure. A name is slowed down after a few failures where they come from; an address, or a name from
-anywhere, only after many more: behind a load balancer all come from one address. A browser in
-which somebody logged in before is not held back by those. What a request says of where it comes
-from is not looked at: anybody may write it. Invariant: what is kept is bounded.
+Pure. A (name, address) pair is throttled after a few failures. An address or a name alone is
+throttled only after many more, because all clients behind a load balancer share an address. A
+browser in which the user has logged in before is exempt from those wider limits. Client-supplied
+origin headers are not trusted. Invariant: memory is bounded.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ class _Failed(NamedTuple):
     times: int
     last_ms: int
     until_ms: int
-    """From then on they count anew."""
+    """When the count resets."""
 
 
 _NONE = _Failed(0, 0, 0)
 
 
 class Attempts:
-    """Log-ins that failed, by whom they named and where they came from."""
+    """Failed log-ins, counted by user name and source address."""
 
     def __init__(self) -> None:
         self._failed: OrderedDict[_Key, _Failed] = OrderedDict()
@@ -39,10 +39,10 @@ class Attempts:
         return len(self._failed)
 
     def begin(self, user: str, origin: str, now_ms: int, *, is_known: bool = False) -> list[_Key]:
-        """Count an attempt as failed before it is known: many at once are not let through by that.
+        """Count an attempt as failed in advance, so that concurrent ones cannot evade the limit.
 
-        `is_known`: it comes from a browser in which this user logged in before. Return what it
-        counts for. Raises TooManyAttemptsError while too many have failed.
+        `is_known`: the user has logged in from this browser before. Return the keys that were
+        counted. Raises TooManyAttemptsError while throttled.
         """
         user = user[: limits.ACCESS_NAME_BYTES_MAX]
         origin = counted_as(origin)
@@ -56,12 +56,12 @@ class Attempts:
         return keys
 
     def was_right(self, keys: list[_Key]) -> None:
-        """Take note that an attempt did not fail: nor did those before it, of this name there."""
+        """Record a success, and clear earlier failures of this name from this address."""
         self.take_back(keys)
         self._failed.pop(keys[0], None)
 
     def take_back(self, keys: list[_Key]) -> None:
-        """Take note that an attempt was none: nothing was compared."""
+        """Undo the count of an attempt, for example if no password was compared."""
         for key in keys:
             found = self._failed.get(key, _NONE)
             if found.times > 1:
@@ -87,7 +87,7 @@ class Attempts:
         if now_ms > until_ms:
             count = 0
         if count == 0 or None not in key:
-            # Of many people somebody always fails: what they do is counted for a time alone.
+            # Wide keys use a fixed window: with many users, a sliding one would never expire.
             until_ms = now_ms + limits.HTTP_LOGIN_FAILURES_MS
         self._failed[key] = _Failed(count + 1, now_ms, until_ms)
         while len(self._failed) > limits.HTTP_LOGIN_ATTEMPTS_MAX:

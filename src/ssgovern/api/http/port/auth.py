@@ -1,10 +1,11 @@
-"""Who asks over HTTP: a token in a header, or the cookie of somebody who logged in.
+"""HTTP authentication, by bearer token or log-in cookie.
 
-Knows headers, cookies and forms; who may do what is `service.access`'s to say. A log-in is kept
-in this node's memory: it ends with the node, and counts on this node only. Invariants: a cookie
-never suffices for a change, which also shows what only a page of ours was given; of passwords and
-cookies nothing is kept but hashes; whether it is the name or the password that is wrong cannot be
-told, by words or by time; every table here is bounded.
+Handles headers, cookies and forms; `service.access` decides on permissions. A log-in is kept in
+memory, so it is valid only on this node and until it restarts.
+
+Invariants: a write needs a CSRF token besides the cookie; only hashes of passwords and cookies are
+stored; neither message nor timing reveals whether the name or the password was wrong; every table
+is bounded.
 """
 
 from __future__ import annotations
@@ -52,18 +53,18 @@ _POLICY = (
 )
 _WRONG = "name or password is wrong"
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
-"""Of this origin, whatever a browser makes of it: `//host`, `/\\host` and `/<tab>/host` are not."""
+"""A path that no browser reads as another origin, unlike `//host`, `/\\host` or `/<tab>/host`."""
 
 
 class Passwords(Protocol):
-    """Compares passwords beside the loop."""
+    """Verifies passwords off the event loop."""
 
     async def verify(self, hashed: str, password: str) -> bool:
-        """Tell whether a password is right; with no hash none is, and it takes as long."""
+        """Return whether a password matches. An empty hash never does, but takes as long."""
 
 
 class Reply(NamedTuple):
-    """What is answered to a log-in or its end."""
+    """The response to a log-in or log-out."""
 
     status: int
     headers: Mapping[str, str]
@@ -73,13 +74,13 @@ class Reply(NamedTuple):
 class _LoggedIn(NamedTuple):
     user: str
     hashed: str
-    """Of the password that was right: another one ends it."""
+    """The password hash at log-in; changing the password ends the log-in."""
     csrf: str
     until_ms: int
 
 
 class Gate:
-    """The way in of one HTTP port."""
+    """Authenticates, authorises and audits the requests of one HTTP port."""
 
     def __init__(
         self,
@@ -91,7 +92,7 @@ class Gate:
         secure: bool,
         audit: Audit | None = None,
     ) -> None:
-        """`secure`: the port speaks TLS, so that the cookie may be kept to it."""
+        """`secure`: browsers use TLS, so the cookie is marked Secure."""
         self.access = access
         self._passwords = passwords
         self._wall_ms = wall_ms
@@ -102,26 +103,26 @@ class Gate:
         self._attempts = Attempts()
         self._audit = audit
         self.listeners: list[Callable[[], None]] = []
-        """Told when somebody may do less, or more, than a moment ago."""
+        """Called whenever permissions change or a user logs out."""
         access.listeners.append(lambda _changed: self._tell())
         self.stylesheet = ""
-        """Path of what makes the page for logging in look like the others."""
+        """The path of the console's stylesheet, for the log-in page."""
 
     def _tell(self) -> None:
         for listener in self.listeners:
             listener()
 
-    # --- who asks --------------------------------------------------------------------------
+    # --- authentication and authorisation --------------------------------------------------
 
     def who(self, headers: Mapping[str, str]) -> Principal | None:
-        """Return who asks; None while access is not controlled. Raises UnauthenticatedError."""
+        """Return the caller; None if access control is off. Raises UnauthenticatedError."""
         if not self.access.enforced:
             return None
         said = headers.get("authorization")
         if said is not None:
             scheme, _, token = said.partition(" ")
             if scheme.lower() != "bearer":
-                raise UnauthenticatedError("the scheme of `Authorization` is Bearer")
+                raise UnauthenticatedError("the scheme of `Authorization` must be Bearer")
             return self.access.authenticate(token.strip())
         found = self._session(headers)
         if found is None:
@@ -129,7 +130,7 @@ class Gate:
         return self.access.user(found.user)
 
     def let_in(self, scope: Scope, headers: Mapping[str, str]) -> Principal | None:
-        """Return who asks, as `who` does, and keep it with the request for the audit.
+        """Authenticate the caller, and store the principal in the scope for the audit.
 
         By the time a long request is answered its log-in may be over, or its token revoked.
         """
@@ -137,14 +138,14 @@ class Gate:
         return principal
 
     def csrf(self, headers: Mapping[str, str]) -> str:
-        """Return what a page of who is logged in shows with each change; empty: nothing."""
+        """Return the CSRF token of the caller's log-in; empty if there is none."""
         found = self._session(headers)
         return "" if found is None else found.csrf
 
     def check_csrf(self, headers: Mapping[str, str]) -> None:
-        """Raise PermissionDeniedError if a change does not show what its page was given.
+        """Raise PermissionDeniedError if a write lacks the log-in's CSRF token.
 
-        Who shows a token needs nothing more: no browser adds it by itself.
+        Bearer tokens are exempt, because browsers never attach them automatically.
         """
         if not self.access.enforced or "authorization" in headers:
             return
@@ -152,20 +153,20 @@ class Gate:
         shown = headers.get(CSRF_HEADER, "")
         if found is None or not hmac.compare_digest(found.csrf.encode(), shown.encode()):
             raise PermissionDeniedError(
-                f"the change comes from no page of this console: {CSRF_HEADER} is missing or old,"
-                " load the page again",
+                f"the request did not come from this console: {CSRF_HEADER} is missing or "
+                "outdated, load the page again",
                 field=CSRF_HEADER,
             )
 
     def check(self, principal: Principal | None, operation: Operation, request: ApiRequest) -> None:
-        """Raise unless somebody may do an operation, for what it names.
+        """Raise unless the principal may perform the operation on the request's target.
 
-        If that may be many services, let it be known which of them it may be told of.
+        For an operation on many services, set `request.reach` to those that are permitted.
         """
         if not self.access.enforced:
             return
         action = operation.needs(request)
-        # Some name in the query what others have in the path.
+        # Some operations take these names from the query instead of the path.
         names = [
             request.path.get(name) or getattr(request.query, name, "")
             for name in ("namespace", "group", "item" if "item" in request.path else "service")
@@ -179,7 +180,7 @@ class Gate:
             request.reach = self.access.reach(principal, action)
 
     def check_metrics(self, headers: Mapping[str, str]) -> None:
-        """Raise unless somebody may read the metrics."""
+        """Raise unless the caller may read the metrics."""
         self.access.check_somewhere(self.who(headers), "read")
 
     def _session(self, headers: Mapping[str, str]) -> _LoggedIn | None:
@@ -201,21 +202,21 @@ class Gate:
         error: SsGovernError | None,
         changes: Sequence[Changed] = (),
     ) -> None:
-        """Write down what was changed, or refused. Renewing what one has is neither."""
+        """Audit a write or a denied request. Successful lease renewals are not audited."""
         method = scope["method"]
         refused = isinstance(error, (UnauthenticatedError, PermissionDeniedError))
-        # A log-in is written down where it is known whose it is.
+        # `_note_log_in` audits log-ins, because it knows the user.
         done = path == LOGIN_PATH or path.startswith(REVIEWS) or _is_renewal(path)
         reads = method in ("GET", "HEAD") or done
         if self._audit is None or (reads and not refused):
             return
         principal: Principal | None = scope.get(WHO)
         if WHO not in scope and not isinstance(error, UnauthenticatedError):
-            # Refused before anybody looked at who asks, as for a path that is none.
+            # Rejected before authentication, for example for an unknown path.
             with suppress(UnauthenticatedError, UnavailableError):
                 principal = self.who(headers_of(scope["headers"]))
         if path == LOGOUT_PATH and principal is None and error is None:
-            return  # It ended no log-in.
+            return  # The caller was not logged in.
         origin = _origin(scope)
         way = "http" if path.startswith(("/api/", "/metrics")) else "console"
         self._audit.note(
@@ -230,7 +231,7 @@ class Gate:
         )
 
     def sends_to_login(self, method: str, path: str, headers: Mapping[str, str]) -> bool:
-        """Tell whether a page is asked for by somebody who has to log in first."""
+        """Return whether a page request must be redirected to the log-in form."""
         if method != "GET" or path.startswith("/static/"):
             return False
         if "text/html" not in headers.get("accept", "") or "hx-request" in headers:
@@ -252,14 +253,14 @@ class Gate:
         receive: Receive,
         query: bytes = b"",
     ) -> Reply:
-        """Answer a request for one of the paths here. Raises what is wrong with it."""
+        """Handle a request for the log-in or log-out path. Raises if it is invalid."""
         if path == LOGOUT_PATH and method == "POST":
             return self._log_out(headers)
         if path == LOGIN_PATH and method in ("GET", "HEAD"):
             return self._page(200, "", _page_wanted(query))
         if path == LOGIN_PATH and method == "POST":
             return await self._log_in(headers, origin, receive, _page_wanted(query))
-        raise InvalidArgumentError(f"{method} is not for {path}", field="method")
+        raise InvalidArgumentError(f"{method} is not allowed for {path}", field="method")
 
     async def _log_in(
         self, headers: Mapping[str, str], origin: str, receive: Receive, page: str
@@ -292,10 +293,10 @@ class Gate:
         return Reply(303, {**said, "cache-control": "no-store"}, b"")
 
     async def confirm(self, user: str, password: str, scope: Scope) -> str:
-        """Return the hash of a user's password if this is it, else nothing.
+        """Return the user's password hash if the password matches; otherwise an empty string.
 
-        Whoever is logged in may be somebody else at the same context: it counts as a log-in does.
-        Raises TooManyAttemptsError, OverloadedError; UnavailableError if this node cannot tell.
+        Throttled like a log-in, because another person may be using the logged-in browser. Raises
+        TooManyAttemptsError, OverloadedError, or UnavailableError if this node cannot verify it.
         """
         hashed = self.access.password_hash(user)
         try:
@@ -308,19 +309,19 @@ class Gate:
     def _note_log_in(self, user: str, origin: str, error: SsGovernError | None = None) -> None:
         if self._audit is not None:
             who = None if error is not None else self.access.user(user)
-            # Some type their password where the name belongs: only names there are are written.
+            # Record only existing names: users sometimes type their password into the name field.
             named = user if user in self.access.state.users else ""
             self._audit.note(who, origin, "console", "log in", named, error=error)
 
     async def _check_password(
         self, user: str, hashed: str, password: str, headers: Mapping[str, str], origin: str
     ) -> None:
-        # Also of a log-in that is over: its cookie is good for this alone.
+        # An expired cookie still marks the browser as known, and does nothing else.
         before = self._logged_in.get(self._key(headers) or b"")
         is_known = before is not None and before.user == user
         attempt = self._attempts.begin(user, origin, self._wall_ms(), is_known=is_known)
         if not self.access.enforced:
-            raise self.access.refusal("nobody is set up who could log in")
+            raise self.access.refusal("no users are set up, so log-in is not possible")
         try:
             is_right = await self._passwords.verify(hashed, password)
         except OverloadedError:
@@ -332,7 +333,7 @@ class Gate:
         self._attempts.was_right(attempt)
 
     def _page(self, status: int, fault: str, page: str) -> Reply:
-        """Return the form for logging in, which leads to `page`: one for all languages."""
+        """Return the bilingual log-in form, which redirects to `page`."""
         style = f'<link rel="stylesheet" href="{self.stylesheet}">' if self.stylesheet else ""
         said = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
         html = (
@@ -370,7 +371,7 @@ class Gate:
 
 
 def log_in_address(path: str, query: bytes) -> str:
-    """Return where to log in, and come back to a page that was asked for."""
+    """Return the log-in URL that redirects back to the requested page."""
     return _log_in_to(f"{path}?{query.decode('latin-1')}" if query else path)
 
 
@@ -380,7 +381,7 @@ def _log_in_to(page: str) -> str:
 
 
 def _page_wanted(query: bytes) -> str:
-    """Return the page to show after a log-in: one of this origin, or the first."""
+    """Return the page to show after a log-in; `/` unless `next` is a same-origin path."""
     try:
         page = dict(parse_qsl(query.decode("latin-1"), max_num_fields=4)).get("next", "")
     except ValueError:
@@ -390,7 +391,7 @@ def _page_wanted(query: bytes) -> str:
 
 
 def _is_renewal(path: str) -> bool:
-    # An instance may be called `lease`, too: it has the shorter path.
+    # Count the segments, because an instance may itself be named `lease`.
     is_of_one = path.endswith("/lease") and path.count("/") == RENEWAL.count("/")
     return is_of_one or path == RENEWALS
 
@@ -409,13 +410,15 @@ async def _form(receive: Receive) -> dict[str, str]:
     while more:
         message = await receive()
         if message["type"] == "http.disconnect":
-            raise UnavailableError("the client went away")
-        # One byte more than is allowed tells; the rest is thrown away, and the server bounds it.
+            raise UnavailableError("the client disconnected")
+        # Keep one extra byte to detect an oversized form. The server bounds the discarded rest.
         raw = (raw + message.get("body", b""))[: limits.HTTP_LOGIN_BYTES_MAX + 1]
         more = message.get("more_body", False)
     if len(raw) > limits.HTTP_LOGIN_BYTES_MAX:
-        raise LimitExceededError("more than a name and a password", field="body")
+        raise LimitExceededError("the log-in form is too large", field="body")
     try:
         return dict(parse_qsl(raw.decode(), max_num_fields=4, keep_blank_values=True))
     except ValueError:
-        raise InvalidArgumentError("a log-in is a form: user and password", field="body") from None
+        raise InvalidArgumentError(
+            "a log-in must be a form with user and password", field="body"
+        ) from None

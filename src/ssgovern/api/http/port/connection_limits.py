@@ -1,10 +1,11 @@
-"""How many connections a port holds, and which of them goes when a new one needs its place.
+"""Limits the connections of a port, and chooses which one to evict for a new one.
 
-Pure; knows neither sockets nor time. Invariants: a connection is in one of four states, `idle`
-between two requests, `asking` while the head of one is on its way, `busy` with it, or `leaving`;
-who leaves takes no room. Busy ones stay, and are shared among addresses (`transport.shares`); of
-the others the idle go first, then who asks slowly. An address with most of the idle ones makes
-room itself, so that others keep theirs.
+Pure. A connection is `idle` between requests, `asking` while a request head arrives, `busy` while
+it is handled, or `leaving`, which does not count against the limit.
+
+Busy connections are never evicted, and are shared fairly among addresses (`transport.shares`). Idle
+ones are evicted first, then slow senders. An address that has most of the idle connections evicts
+its own.
 """
 
 from __future__ import annotations
@@ -21,14 +22,14 @@ class Room(Generic[T]):
     """The connections of one port."""
 
     def __init__(self, connections_max: int, spare: int) -> None:
-        """`spare` more may be open until they ask for something: a health check is answered."""
+        """`spare` connections beyond the limit may be open, so that health checks get through."""
         self.connections_max = connections_max
         self._spare = spare
         self.idle: dict[T, None] = {}
-        """The longest idle first; and so in each of these."""
+        """Oldest first, as in the other states."""
         self.asking: dict[T, None] = {}
         self.busy: dict[T, str] = {}
-        """With the address that each is busy for."""
+        """Maps each busy connection to the client address that it counts against."""
         self.leaving: dict[T, None] = {}
         self._addresses: dict[T, str] = {}
         self._idle_at: dict[str, dict[T, None]] = {}
@@ -56,7 +57,7 @@ class Room(Generic[T]):
         return connection in self.busy or connection in self.asking
 
     def on_opened(self, connection: T, address: str) -> None:
-        """Add a connection, which has asked for nothing yet."""
+        """Add a new connection as idle."""
         self._addresses[connection] = address
         self._rest(connection)
 
@@ -67,22 +68,22 @@ class Room(Generic[T]):
             self.asking[connection] = None
 
     def check(self, address: str) -> None:
-        """Raise OverloadedError unless one more may be busy for an address."""
+        """Raise OverloadedError if an address has used up its share of busy connections."""
         self._shares.check(address, "HTTP requests are under way at this node")
 
     def busy_for(self, address: str) -> int:
-        """Return how many are busy for an address."""
+        """Return the number of busy connections of an address."""
         return self._shares.of(address)
 
     def on_busy(self, connection: T, address: str) -> None:
-        """A request has come that takes its time, for an address which may be behind a proxy."""
+        """Mark a connection as busy for a client address, which may be behind a proxy."""
         if connection in self.asking:
             del self.asking[connection]
             self.busy[connection] = address
             self._shares.take(address)
 
     def on_answered(self, connection: T) -> None:
-        """Nothing is under way any more."""
+        """Mark a connection as idle again."""
         if self.is_at_work(connection):
             self._take_out(connection)
             self._rest(connection)
@@ -94,7 +95,7 @@ class Room(Generic[T]):
         self._addresses.pop(connection, None)
 
     def let_go(self, connection: T) -> None:
-        """Count a connection no longer: it is being closed."""
+        """Stop counting a connection that is being closed."""
         self._take_out(connection)
         self.leaving[connection] = None
 
@@ -116,16 +117,16 @@ class Room(Generic[T]):
 
     @property
     def is_full(self) -> bool:
-        """Whether there are more connections than there may be."""
+        """Whether the connection limit is exceeded."""
         return self._staying > self.connections_max
 
     @property
     def is_crowded(self) -> bool:
-        """Whether not even a connection for a health check may be open beside the others."""
+        """Whether even the spare connections for health checks are exceeded."""
         return self._staying > self.connections_max + self._spare
 
     def first_to_go(self, connection: T) -> T | None:
-        """Return the connection that has to go for this one; None: all others are busy."""
+        """Return the connection to evict in favour of this one; None: all others are busy."""
         own = self._idle_at.get(self._addresses[connection], {})
         has_most = 2 * len(own) > len(self.idle)
         for waiting in (own if has_most else self.idle, self.idle, self.asking):

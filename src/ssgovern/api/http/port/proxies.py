@@ -1,9 +1,8 @@
-"""The way from a browser to the port: the public address of the console, and proxies in between.
+"""The console's public address, origin checks and trusted proxies.
 
-Pure: this module knows header values and addresses. Invariants: `X-Forwarded-For` is believed only
-if a proxy sends it that the configuration names, and only the part that such proxies wrote, because
-any client can send this header. `Forwarded` is never read, because a proxy that does not know it
-passes on what its client wrote.
+Pure. Invariants: any client can send `X-Forwarded-For`, so it is trusted only from a configured
+proxy, and only for the entries that such proxies added. `Forwarded` is never read, because a proxy
+that does not support it passes the client's value through.
 """
 
 from __future__ import annotations
@@ -38,10 +37,10 @@ class Outside:
         return self._origin.startswith("https:")
 
     def check_origin(self, headers: Mapping[str, str]) -> None:
-        """Refuse a change that a page of another origin requests.
+        """Reject a cross-origin write.
 
-        Before a browser sends JSON to another origin it asks, and is refused; a request without a
-        body it sends without asking.
+        A cross-origin JSON request already fails its CORS preflight, but a request without a body
+        has no preflight.
         """
         origin = headers.get("origin")
         if origin is None or (self._origin and plain_origin(origin) == self._origin):
@@ -51,20 +50,20 @@ class Outside:
             named = urlsplit(origin).netloc.lower()
         except ValueError:
             raise InvalidArgumentError(
-                "Origin is no origin: browsers send scheme, host and port; programs leave it out",
+                "malformed Origin: browsers send scheme, host and port; programs leave it out",
                 field="origin",
             ) from None
         if host and named == host:
             return
         raise PermissionDeniedError(
-            "pages of other origins change nothing here: this request is for "
-            f"{host[:100]!r} and comes from a page of {origin[:100]!r}. If that is this console "
-            "behind a proxy, set http.public_url to it",
+            f"cross-origin writes are not allowed: this request is for {host[:100]!r} and comes "
+            f"from a page of {origin[:100]!r}. If that is this console behind a proxy, set "
+            "http.public_url to it",
             field="origin",
         )
 
     def client(self, peer: tuple[str, int], forwarded_for: str) -> tuple[str, int]:
-        """Return the client's address: the last one on the way that is not a trusted proxy's."""
+        """Return the client's address: the last hop that is not a trusted proxy."""
         if not self.is_proxy(peer[0]):
             return peer
         for each in reversed(forwarded_for.split(",")):
@@ -85,11 +84,11 @@ class Outside:
 
 
 def is_of_browser(headers: Mapping[str, str]) -> bool:
-    """Tell whether a browser sent a request, and no program.
+    """Return whether a request comes from a browser rather than a program.
 
-    Without TLS browsers send Sec-Fetch-* to this machine only, and no Origin with what a page reads
-    from its own address: but always Accept-Language. So does Node.js, with Sec-Fetch-Mode, which
-    browsers never send without Sec-Fetch-Site, and pages cannot add.
+    Without TLS, browsers send Sec-Fetch-* only to localhost, and they omit Origin on same-origin
+    reads; but they always send Accept-Language. Node.js sends that too, together with
+    Sec-Fetch-Mode, which pages cannot add and browsers never send without Sec-Fetch-Site.
     """
     return (
         "origin" in headers
@@ -101,6 +100,6 @@ def is_of_browser(headers: Mapping[str, str]) -> bool:
 def may_be_of_anybody(name: str) -> bool:
     """Tell whether a host may be a public DNS name, which its owner can point to any address.
 
-    An address is no name, and a name without a dot belongs to the local network.
+    IP addresses are excluded, and so are names without a dot, which belong to the local network.
     """
     return "." in name and address_in(name) is None

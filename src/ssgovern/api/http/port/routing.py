@@ -1,8 +1,8 @@
-"""Which path is which operation. Pure; knows no request.
+"""Maps paths to operations. Pure.
 
-A pattern is parts joined by slashes; a part in braces stands for any part that is not empty and
-takes its name. Parts are compared as they were sent, still encoded, so that an encoded slash
-never makes two parts of one. Invariant: a literal part goes before a name.
+In a pattern, a segment in braces matches any non-empty segment and captures it by name. Segments
+are compared still encoded, so an encoded slash never splits one. Invariant: a literal segment takes
+precedence over a capture.
 """
 
 from __future__ import annotations
@@ -12,15 +12,15 @@ from typing import Generic, NamedTuple, TypeVar
 T = TypeVar("T")
 
 _ANY = ""
-"""The key of a named part: no part that is matched is empty."""
+"""The key of a capturing segment; it cannot collide, because empty segments never match."""
 
 
 class Found(NamedTuple, Generic[T]):
-    """What a path leads to."""
+    """A matched route."""
 
     by_method: dict[str, T]
     names: dict[str, str]
-    """Named parts, still encoded."""
+    """The captured segments, still encoded."""
 
 
 class _Place(Generic[T]):
@@ -39,7 +39,7 @@ class Routes(Generic[T]):
         self._root: _Place[T] = _Place()
 
     def add(self, method: str, pattern: str, target: T) -> None:
-        """Add a pattern. Two that differ only in the names of their parts are a mistake."""
+        """Add a route. Patterns of the same shape must use the same capture names."""
         place = self._root
         names = []
         for part in pattern.split("/")[1:]:
@@ -53,7 +53,7 @@ class Routes(Generic[T]):
         place.by_method[method] = target
 
     def find(self, raw_path: str) -> Found[T] | None:
-        """Return what a path leads to; None: nowhere."""
+        """Return the route that matches a path, or None."""
         place = self._root
         values = []
         for part in raw_path.split("/")[1:]:

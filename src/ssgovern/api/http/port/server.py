@@ -1,12 +1,14 @@
 """The HTTP port: uvicorn's protocol in the node's own loop, with the limits it lacks.
 
-This module knows sockets and limits, and no page. Uvicorn limits neither the size of a request's
-head nor the time it takes to arrive, and its own server handles the process's signals: so only its
-protocol is used. Invariants: a connection costs bounded memory and is closed when it makes no
-progress in time (`_deadline_s`); at the limit a new connection replaces one that is not busy, no
-address keeps all of them busy, and a health check is answered even if all are (`room`); a refused
-client gets the reason as problem+json, if it can still read it; `stop` leaves no task, socket or
-timer behind.
+Uvicorn limits neither the size of a request head nor the time it takes to arrive, and its server
+takes over the process's signals, so only its protocol class is used.
+
+Invariants:
+- A connection uses bounded memory, and is closed if it makes no progress (`_deadline_s`).
+- At the limit, a new connection evicts one that is not busy. No address can occupy them all, and
+  health checks are answered even if all are busy (`room`).
+- A rejected client gets the reason as problem+json, if it can still read it.
+- `stop` leaves no task, socket or timer behind.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ _SWEEP_S = 0.25
 _HEALTH = b"/healthz/"
 _OK = 200
 """The status of a refusal for a browser that wants events (`sse.not_now`)."""
-_NO_ROOM = "this node answers as many connections as it may: try again, or ask another node"
+_NO_ROOM = "this node has reached its connection limit: try again, or ask another node"
 _FORWARDED = b"x-forwarded-for"
 _REASONS = {200: "OK", 400: "Bad Request", 408: "Request Timeout", 413: "Content Too Large"} | {
     431: "Request Header Fields Too Large",
@@ -59,7 +61,7 @@ _REASONS = {200: "OK", 400: "Bad Request", 408: "Request Timeout", 413: "Content
 
 
 class Bounds(NamedTuple):
-    """The number of connections and their times. Sizes are in `limits` alone."""
+    """The connection limit and the timeouts. Size limits are fixed in `limits`."""
 
     connections_max: int = limits.CONNECTIONS_MAX
     head_ms: int = limits.HTTP_HEAD_MS
@@ -85,8 +87,7 @@ class HttpServer:
             limits.HTTP_BODY_BYTES_MAX
         ),
     ) -> None:
-        """`body_bytes_max` says how long the body of a request may be, by its method and path, if
-        that is more than usual."""
+        """`body_bytes_max` returns the body limit of a method and path, if above the default."""
         self.bounds = bounds or Bounds()
         self.room: Room[HttpConnection] = Room(
             self.bounds.connections_max, limits.HTTP_CONNECTIONS_SPARE
@@ -102,7 +103,7 @@ class HttpServer:
             ws="none",
             lifespan="off",
             log_config=None,
-            # What a client does wrong is its own business, and no warning here.
+            # Client mistakes should not produce warnings in the node's log.
             log_level="error",
             access_log=False,
             proxy_headers=False,
@@ -120,7 +121,7 @@ class HttpServer:
         return len(self.room)
 
     async def start(self, host: str, port: int, tls: TlsListener | None = None) -> tuple[str, int]:
-        """Begin to accept; return the first address bound to. Raises OSError."""
+        """Start accepting connections; return the first bound address. Raises OSError."""
         loop = asyncio.get_running_loop()
 
         def accept() -> asyncio.Protocol:
@@ -135,7 +136,7 @@ class HttpServer:
     async def stop(self, release: Callable[[], Awaitable[None]] | None = None) -> None:
         """Accept no more connections, give requests some time to finish, then close all.
 
-        `release` then ends what the remaining requests wait for.
+        `release` is then called to unblock the remaining requests.
         """
         if self._server is None:
             return
@@ -150,7 +151,7 @@ class HttpServer:
             connection.transport.abort()
         if release is not None:
             await release()
-        # Whoever was sending wakes up when its connection is lost, and ends.
+        # Tasks that were sending end once they see that their connection is lost.
         await self._ended()
         if self._sweeping is not None:
             self._sweeping.cancel()
@@ -165,13 +166,13 @@ class HttpServer:
         now_s = loop.time()
         for connection in [*self.room.asking, *self.room.busy, *self.room.leaving]:
             connection.look_at_time(now_s)
-        # All may be idle equally long: the first that is not due ends the search.
+        # Idle connections are ordered by deadline, so stop at the first that is not due.
         due = list(itertools.takewhile(lambda each: each.is_due(now_s), self.room.idle))
         for connection in due:
             self._let_go(connection)
         self._sweeping = loop.call_later(_SWEEP_S, self._sweep, loop)
 
-    # --- for its connections ---------------------------------------------------------------
+    # --- called by connections -------------------------------------------------------------
 
     def opened(self, connection: HttpConnection) -> None:
         """Add a connection. Raises OverloadedError if there is no room even for a health check."""
@@ -185,7 +186,7 @@ class HttpServer:
             raise OverloadedError(_NO_ROOM)
 
     def make_busy(self, connection: HttpConnection, address: str) -> None:
-        """Make room for a connection that has sent a request, which counts for an address.
+        """Admit a request, counting its connection against a client address.
 
         Raises OverloadedError.
         """
@@ -205,7 +206,7 @@ class HttpServer:
         self.room.on_busy(connection, address)
 
     def _make_room(self, connection: HttpConnection) -> bool:
-        """Close a connection for another one, unless all are busy."""
+        """Evict a connection in favour of this one; return False if all others are busy."""
         other = self.room.first_to_go(connection)
         if other is None:
             return False
@@ -221,10 +222,10 @@ class HttpServer:
         if now_s - self._full_told_s >= limits.FULL_TOLD_MS / 1000.0:
             self._full_told_s = now_s
             log.error(
-                "HTTP turns clients away, such as %s: %d connections are busy, %d of them for that"
-                " address, and there may be %d. If it is a proxy, name it in http.trusted_proxies;"
-                " else raise limits.connections_max, and the limit of file descriptors to twice as"
-                " much",
+                "HTTP is rejecting clients, such as %s: %d connections are busy, %d of them for "
+                "that address, and the limit is %d. If it is a proxy, name it in "
+                "http.trusted_proxies; otherwise raise limits.connections_max, and the file "
+                "descriptor limit to twice that",
                 address,
                 len(self.room.busy),
                 self.room.busy_for(address),
@@ -239,13 +240,13 @@ class HttpConnection(HttpToolsProtocol):
         super().__init__(config, state, {})
         self._host = host
         self.address = "?"
-        """Of the far end, as it is counted."""
+        """The peer's address, normalised for per-address limits."""
         self._is_proxy = False
         self._deadline_s = 0.0
         self._answering: RequestResponseCycle | None = None
-        """The request that is answered at present; `cycle` is the last that has arrived."""
+        """The request being answered; `cycle` is the latest one received."""
         self._in_head = True
-        """The head of a request has not arrived, or only a part of it."""
+        """The next request head is not complete yet."""
         self._read_bytes = 0
         """Bytes read from the socket since the head began."""
         self._head_bytes = 0
@@ -296,7 +297,7 @@ class HttpConnection(HttpToolsProtocol):
         self._on_asking()
         self._parse(data)
         if self._in_head and self._read_bytes > limits.HTTP_HEAD_BYTES_MAX and self._is_open:
-            # A header that does not end is not shown to us before it does.
+            # Count raw bytes, because the parser reports a header only once it is complete.
             self._refuse(*_head_too_large())
 
     def _parse(self, data: bytes) -> None:
@@ -328,7 +329,7 @@ class HttpConnection(HttpToolsProtocol):
         return b"\r\n".join([*lines, b"", b""])
 
     def is_due(self, now_s: float) -> bool:
-        """Tell whether its time is over."""
+        """Return whether the connection's deadline has passed."""
         return now_s >= self._deadline_s
 
     def look_at_time(self, now_s: float) -> None:
@@ -425,7 +426,7 @@ class HttpConnection(HttpToolsProtocol):
         if self.pipeline:
             self._answering = self.pipeline[-1][0]
         super().on_response_complete()
-        # Its time is looked at by the port: a timer for each connection would cost memory.
+        # The server's sweep enforces the deadline; a timer per connection would cost memory.
         self._unset_keepalive_if_required()
         self._give(self._host.bounds.request_ms)
         self._maybe_rest()
@@ -435,7 +436,7 @@ class HttpConnection(HttpToolsProtocol):
         self._refuse(error, status)
 
     def _asker(self) -> str:
-        """Return the address that the request is counted for."""
+        """Return the client address that the request counts against."""
         if not self._is_proxy or self.client is None:
             return self.address
         said = b", ".join(value for name, value in self.headers if name == _FORWARDED)
@@ -453,7 +454,7 @@ class HttpConnection(HttpToolsProtocol):
         return self.cycle is None or self.cycle.response_complete  # type: ignore[redundant-expr]
 
     def _hang_up(self) -> bool:
-        """Let the answer that is under way end; return whether some of it was sent."""
+        """Signal a disconnect to the response in progress; return whether it had started."""
         answering = self._answering
         if answering is None or answering.response_complete:
             return False
@@ -467,7 +468,7 @@ class HttpConnection(HttpToolsProtocol):
             self._end_with(*_head_too_large())
 
     def _check_body(self, size_bytes: int) -> None:
-        """End the connection if the body of this request may not be so long."""
+        """End the connection if the body exceeds the route's limit."""
         if size_bytes <= limits.HTTP_BODY_BYTES_MAX:
             return
         path = self.url.partition(b"?")[0].decode("latin-1")
@@ -476,7 +477,7 @@ class HttpConnection(HttpToolsProtocol):
             self._end_with(*_body_too_large(most))
 
     def _end_with(self, error: SsGovernError, status: int) -> None:
-        """Unwind the parser, which then asks for a response."""
+        """Abort parsing; `send_400_response` then sends this error."""
         self._refusal = (error, status)
         raise _Refused
 
@@ -503,7 +504,7 @@ class HttpConnection(HttpToolsProtocol):
 
 
 class _Unchunked:
-    """Sends answers to clients of HTTP/1.0, which know no chunks: the connection ends the answer.
+    """Sends responses to HTTP/1.0 clients without chunking; closing the connection ends them.
 
     nginx speaks HTTP/1.0 to its upstreams by default.
     """
