@@ -81,7 +81,7 @@ def test_two_people_publish(
     admin.locator("#publish").click()
     expect(admin.locator("#config-proposals ins")).to_contain_text("pool: 3")
     expect(admin.get_by_role("button", name="Approve")).to_have_count(0)
-    expect(admin.get_by_role("button", name="Take it back")).to_be_visible()
+    expect(admin.get_by_role("button", name="Withdraw")).to_be_visible()
 
     bob.goto("/config?ns=prod")
     bob.locator("#config-waiting").get_by_role("link", name="orders.yaml").click()

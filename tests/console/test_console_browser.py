@@ -175,14 +175,14 @@ def test_several_instances_are_changed_at_once(
     rows, picked = page.locator("#instances > tr"), page.locator("#picked")
     for number in (0, 2):
         rows.nth(number).get_by_role("checkbox").check()
-    expect(picked).to_contain_text("2 chosen")
+    expect(picked).to_contain_text("2 selected")
     page.locator("#by-weight").click()
     expect(page.locator("th[aria-sort]")).to_have_text("Weight")
     registry.update("mail", "mail-2", weight=7.0, any_owner=True)
     # The row goes to its place in the order that was asked for, and is still chosen.
     expect(rows.last.locator("output")).to_have_text("7")
     expect(rows.last.get_by_role("checkbox")).to_be_checked()
-    expect(picked).to_contain_text("2 chosen")
+    expect(picked).to_contain_text("2 selected")
     picked.get_by_role("button", name="Disable").click()
     expect(page.locator("#ask-text")).to_contain_text("mail-0, mail-2")
     expect(page.locator("#ask-warning")).to_be_hidden()
@@ -191,9 +191,9 @@ def test_several_instances_are_changed_at_once(
     wait_until(lambda: sum(each.enabled for each in registry.get("mail")) == 2)
     expect(page.locator("#facts")).to_contain_text("2 / 4")
 
-    page.get_by_label("Choose all that are shown").check()
+    page.get_by_label("Select all shown").check()
     picked.get_by_role("button", name="Drain").click()
-    expect(page.locator("#ask-warning")).to_contain_text("Nothing of mail will be left")
+    expect(page.locator("#ask-warning")).to_contain_text("mail will have no instance left")
     page.keyboard.press("Escape")
     picked.get_by_role("button", name="Enable").click()
     page.locator("#ask").get_by_role("button", name="Enable").click()
@@ -299,7 +299,7 @@ def test_people_pages(registry: ssgovern.blocking.Registry, open_page: Open, sho
     page.locator("#q").blur()
     shot(page, "events")
     page.locator("select[name=kind]").select_option("cluster")
-    expect(page.locator("#events")).to_contain_text("n2 is here")
+    expect(page.locator("#events")).to_contain_text("n2 is up")
     page.locator("input[name=to]").fill("2020-01-01T00:00")
     expect(rows).to_have_count(0)
     page = open_page("/audit")
@@ -332,7 +332,7 @@ def test_a_killed_node_is_seen(
     page = open_page("/")
     site.cluster.nodes[3].kill()
     expect(page.locator("#health")).to_contain_text(re.compile("n3"))
-    expect(page.locator("#nodes")).to_contain_text("not alive")
+    expect(page.locator("#nodes")).to_contain_text("down")
 
 
 def test_a_node_stays_after_all_and_another_leaves(
@@ -351,7 +351,7 @@ def test_a_node_stays_after_all_and_another_leaves(
     expect(press("n2", "Leave")).to_contain_text("leaving")
     expect(press("n2", "Stay")).not_to_contain_text("leaving")
     site.cluster.nodes[3].start()
-    expect(page.locator("#members")).not_to_contain_text("not alive", timeout=40_000)
+    expect(page.locator("#members")).not_to_contain_text("down", timeout=40_000)
     expect(press("n3", "Leave")).to_have_count(0, timeout=40_000)
     assert site.cluster.nodes.pop(3).ended() == 0
 

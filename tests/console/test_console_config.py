@@ -70,7 +70,7 @@ def test_an_item_is_made_edited_compared_and_restored(
     # What is changed after the difference was shown is not published unseen.
     content.fill(content.input_value().replace("pool: 4", "pool: 5"))
     page.locator("#publish").click()
-    expect(page.locator("#toasts .bad")).to_contain_text("look at it again")
+    expect(page.locator("#toasts .bad")).to_contain_text("review it again")
     page.locator("#check").click()
     expect(review.locator("ins")).to_contain_text("pool: 5")
     page.locator("#publish").click()
@@ -170,7 +170,9 @@ def test_two_who_edit_do_not_overwrite_each_other(
     page.locator("#publish").click()
     expect(page.locator("#toasts .bad")).to_contain_text("it is at version 2")
     page.locator("#check").click()
-    expect(page.locator("#review .notice")).to_contain_text("published version 2 since you began")
+    expect(page.locator("#review .notice")).to_contain_text(
+        "published version 2 while you were editing"
+    )
     expect(page.locator("#review del")).to_have_count(2)
     assert registry.configuration.get("shared.toml").text == "a = 1\nb = 2\n"
 

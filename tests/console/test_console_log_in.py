@@ -216,7 +216,7 @@ def shown_once(page: Page) -> str:
     assert secret
     page.keyboard.press("Escape")
     expect(page.locator("#sheet .secret")).to_be_visible()
-    page.get_by_role("button", name="I have kept it").click()
+    page.get_by_role("button", name="I have saved it").click()
     expect(page.locator("#sheet > *")).to_have_count(0)
     assert secret not in page.content()
     return secret
@@ -314,7 +314,7 @@ def test_a_reader_changes_its_own_password(guarded: Guarded, page: Page) -> None
     is_at(page, "/")
     enter(page, "admin", ADMIN)
     page.goto("/audit?q=rita")
-    expect(page.locator("#audit")).to_contain_text("Change one's own password")
+    expect(page.locator("#audit")).to_contain_text("Change own password")
     assert "rita chose" not in page.content()
 
 

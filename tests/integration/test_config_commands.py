@@ -76,7 +76,7 @@ def test_a_newcomer_is_told_where_things_are(command: Command, tmp_path: Path) -
     """Items of another group, say after an import from Nacos, and what is wrong with a name."""
     (tmp_path / "a.yaml").write_text("a: 1\n")
     assert command("publish", "a.yaml", "-g", "DEFAULT_GROUP").returncode == 0
-    assert "in the groups DEFAULT_GROUP: say -g GROUP" in command("list").stderr
+    assert "in the groups DEFAULT_GROUP: pass -g GROUP" in command("list").stderr
     assert "No item" in command("list", "shop/", "-g", "DEFAULT_GROUP").stderr
     assert "service" not in command("get", "my item.yaml").stderr
     assert "there is no folder nowhere" in command("export", "nowhere/a.zip").stderr

@@ -129,7 +129,7 @@ def test_a_trial_is_shown_and_ended(site: Guarded) -> None:
     )
     for role, may in (("config-reader", False), ("config-publisher", True)):
         page = site.ask(ITEM, headers={"accept": "text/html", **bearer(role)}).text
-        assert "Tried by 10 % of the programs in zone east, west" in page
+        assert "On trial with 10 % of the programs in zone east, west" in page
         assert "pool: 4" in page
         assert ('id="promote"' in page) is may
     refused = site.ask(
@@ -178,7 +178,9 @@ def test_a_group_is_exported_and_imported(site: Guarded) -> None:
     assert 'id="importer"' in site.ask("/config/import?ns=prod", headers=headers).text
     file = b64encode(exported.content).decode()
     review, do = "/review/config/import", "/do/config/import"
-    assert "All items are so already" in send(site, review, {"file": file, "ns": "prod"}).text
+    assert (
+        "All items are already up to date" in send(site, review, {"file": file, "ns": "prod"}).text
+    )
     site.publish("pool: 5\n", KEY)
     page = send(site, review, {"file": file, "ns": "prod"})
     assert "+ pool: 4" in page.text
@@ -254,7 +256,7 @@ def test_a_change_waits_for_somebody_else(site: Guarded) -> None:
     for role, may in (("config-publisher", False), ("admin", True)):
         headers = {"accept": "text/html", **bearer(role)}
         listed = site.ask("/config?ns=prod", headers=headers).text
-        assert "Waits to be approved" in listed
+        assert "Awaiting approval" in listed
         assert new in listed
         for address, text in ((ITEM, "pool: 5"), (new, "a: 1")):
             page = site.ask(address, headers=headers).text

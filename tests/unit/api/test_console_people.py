@@ -58,7 +58,7 @@ Entry = native_pb2.AuditEntry
         ),
         (
             Entry(way="native", action="cluster_command", detail="leave: 2: node 2 was asked"),
-            "Have a node leave",
+            "Remove a node",
             "将节点移出集群",
         ),
         (
@@ -72,7 +72,7 @@ Entry = native_pb2.AuditEntry
         ),
         (Entry(way="http", action="get", target="/api/v1/sessions"), "Read /api/v1/sessions", ""),
         (Entry(way="http", action="post", target="/%7Bkind%7D/{id}"), "post /%7Bkind%7D/{id}", ""),
-        (Entry(way="native", action="type 99"), "Ask for type 99", "请求 type 99"),
+        (Entry(way="native", action="type 99"), "Request type 99", "请求 type 99"),
     ],
 )
 def test_the_audit_says_what_was_done(entry: Entry, english: str, chinese: str) -> None:

@@ -176,12 +176,12 @@ def test_a_page_does_not_wait_for_nodes_that_hang(page: str) -> None:
     site.gateway = Silent()  # type: ignore[assignment]
     answer = ask(site, page, headers=HTML, console=Console(site, lambda: 1_000))
     assert answer.status_code == 200
-    assert "still being asked" in answer.text
+    assert "still waiting for the nodes" in answer.text
 
 
 def test_a_page_that_is_not_there() -> None:
     """People get a page, programs a problem."""
-    assert "<h1>Nothing is here</h1>" in ask(Site(), "/nothing", headers=HTML).text
+    assert "<h1>Page not found</h1>" in ask(Site(), "/nothing", headers=HTML).text
     answer = ask(Site(), "/nothing")
     assert answer.status_code == 404
     assert answer.headers["content-type"] == "application/problem+json"
@@ -196,7 +196,7 @@ def test_shards_that_take_no_writes_are_told() -> None:
             status.min_in_sync = 2
             return status
 
-    assert "256 shards take no writes" in ask(TooFew(), "/", headers=HTML).text
+    assert "256 shards reject writes" in ask(TooFew(), "/", headers=HTML).text
 
 
 def test_many_services_make_a_small_page() -> None:

@@ -63,7 +63,7 @@ def test_items_are_copied_with_what_is_said_of_them(capsys: pytest.CaptureFixtur
             with pytest.raises(NotFoundError, match="there is no c"):
                 await call(copy, target, names=("b.yaml", "c"), **options)
             for names, said in ((("b.yaml",), COPY), ((), options)):
-                with pytest.raises(InvalidArgumentError, match="say --"):
+                with pytest.raises(InvalidArgumentError, match="pass --"):
                     await call(copy, target, names=names, **said)
             await call(copy, target, names=("b.yaml",), **COPY | {"to_group": "other"})
             assert [each.name for each in await registry.configuration.items(group="other")] == [
@@ -82,7 +82,7 @@ def test_items_are_copied_with_what_is_said_of_them(capsys: pytest.CaptureFixtur
     assert out.startswith(
         "add notes\nadd notes\nadd b.yaml.schema.json\nadd b.yaml\nchange notes\n"
     )
-    assert "-a: 1\n+a: 2\nNothing to change: 3 items are so already.\n" in out
+    assert "-a: 1\n+a: 2\nNothing to change: 3 items already up to date.\n" in out
 
 
 def test_a_dry_run_says_what_would_be_refused(capsys: pytest.CaptureFixture[str]) -> None:
@@ -133,7 +133,9 @@ def test_a_zip_file_has_a_group_and_brings_it_back(
     run(body)
     assert [each.name for each in tmp_path.iterdir()] == ["all.zip"]
     out = capsys.readouterr().out
-    assert out.startswith(f"wrote 2 items to {file}\nNothing to change: 2 items are so already.\n")
+    assert out.startswith(
+        f"wrote 2 items to {file}\nNothing to change: 2 items already up to date.\n"
+    )
     assert "-a: 2\n+a: 1\n" in out
 
 

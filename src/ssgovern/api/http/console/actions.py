@@ -1,7 +1,6 @@
 """The actions of an operator in the console: each sends requests through the node's gateway.
 
-This module knows no HTTP. Every action returns one sentence that says what it did, and an action
-that is repeated changes nothing more.
+Independent of HTTP. Every action is idempotent and returns a one-sentence result.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from ssgovern.wire.pb import native_pb2
 async def on_instance(
     gateway: Gateway, scope: Scope, language: Language, target: InstanceRef, action: str, value: str
 ) -> str:
-    """Act on an instance and return what was done; note in the scope what that changed."""
+    """Act on an instance and return a result message; record the changes in `scope`."""
     id_ = target.id
     match action:
         case "weight":
@@ -37,7 +36,7 @@ async def on_instance(
                 weight = float(value)
             except ValueError:
                 raise InvalidArgumentError(
-                    f"weight {value[:50]!r} is no number", field="weight"
+                    f"weight {value[:50]!r} is not a number", field="weight"
                 ) from None
             await change(gateway, scope, target, native_pb2.InstanceChange(weight=weight))
             return say(language, "did_weight", id=id_, weight=f"{weight:g}")
@@ -57,7 +56,7 @@ async def on_instance(
                 return say(language, "did_drain_changed", id=id_)
             return say(language, "did_drain_not_all", id=id_, n=delivery.lacking_total)
         case _:
-            raise InvalidArgumentError(f"{action[:50]!r} is no action", field="action")
+            raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
 
 
 class Outcome(NamedTuple):
@@ -71,7 +70,7 @@ class Outcome(NamedTuple):
 async def on_instances(
     gateway: Gateway, scope: Scope, key: ServiceKey, ids: Sequence[str], action: str
 ) -> list[Outcome]:
-    """Act on several instances at once; if one fails, the others are changed all the same."""
+    """Act on several instances concurrently; one failure does not affect the others."""
     outcomes: dict[str, Outcome] = {}
 
     async def act(id_: str) -> None:
@@ -93,7 +92,7 @@ async def on_instances(
 
 
 async def on_node(gateway: Gateway, language: Language, node_id: int, action: str) -> str:
-    """Act on a node; return what the controller decided."""
+    """Act on a node; return the controller's decision."""
     registry = await gateway.registry()
     match action:
         case "leave":
@@ -103,17 +102,16 @@ async def on_node(gateway: Gateway, language: Language, node_id: int, action: st
         case "controller":
             decided = await registry.cluster_transfer_controller(node_id)
         case _:
-            raise InvalidArgumentError(f"{action[:50]!r} is no action", field="action")
+            raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
     return _decided(language, decided, f"did_node_{action}", node=node_id)
 
 
 async def transfer(gateway: Gateway, language: Language, shard: int, to: int) -> str:
-    """Make a node the primary of a shard; return what was decided."""
+    """Make a node the primary of a shard; return the controller's decision."""
     decided = await (await gateway.registry()).cluster_transfer(shard, to)
     return _decided(language, decided, "did_transfer", shard=shard, node=to)
 
 
 def _decided(language: Language, sentence: str, key: str, **gaps: object) -> str:
-    """Return the controller's own sentence, which is English and has the reason; in other languages
-    a shorter one."""
+    """Return the controller's English sentence, or a translation that omits its reason."""
     return sentence if language == "en" else say(language, key, **gaps)

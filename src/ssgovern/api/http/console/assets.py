@@ -1,7 +1,7 @@
-"""Files that pages of the console refer to: scripts, styles, the icon.
+"""The console's static files: scripts, styles and icons.
 
-Knows names, types and bytes, and no page. Invariant: the address of a file holds a hash of its
-bytes, so it may be kept for ever, and a page of one version never gets a script of another.
+Invariant: a file's URL contains a hash of its content, so browsers may cache it for ever, and a
+page never loads a script of another version.
 """
 
 from __future__ import annotations
@@ -52,11 +52,11 @@ class Assets:
             )
 
     def address(self, name: str) -> str:
-        """Return where a page finds a file."""
+        """Return a file's URL."""
         return self._by_name[name].address
 
     def answer(self, digest: str, name: str, accept_encoding: str) -> Response:
-        """Return a file. Raises NotFoundError if there is none, or only another version."""
+        """Serve a file. Raises NotFoundError if the name or the hash does not match."""
         asset = self._by_name.get(name)
         if asset is None or asset.address != f"/static/{digest}/{name}":
             raise NotFoundError("no such file")

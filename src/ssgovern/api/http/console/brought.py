@@ -1,6 +1,6 @@
-"""What a capability brings for the console: words, templates, pages of its own.
+"""How a capability extends the console with its own texts, templates and pages.
 
-Imports no page, because words are needed to make the first one.
+Imports no page module, because those need the texts at import time.
 """
 
 from __future__ import annotations
@@ -14,30 +14,30 @@ from ssgovern.capability import Capability, with_piece
 
 
 class Brought(NamedTuple):
-    """See the module. Names of words, templates and macros begin with the capability's."""
+    """One capability's additions. Prefix text keys, templates and macros with its name."""
 
     menu: str
-    """The word of its entry in the menu, and the first part of its addresses."""
+    """The text key of its menu entry, and the first segment of its URLs."""
     pages: str
     """`module:function`: adds its pages and actions to a `site.Site`."""
     words: Mapping[str, tuple[str, str]]
-    """In English and in Chinese."""
+    """Texts by key, as (English, Chinese)."""
     package: str
-    """Where its folder `templates` is; macros of `*_pieces.html` are pieces of pages."""
+    """The package with its `templates` folder; macros in `*_pieces.html` are page fragments."""
     helpers: str = ""
-    """`module:function`: returns what templates call, from the `look.Look` of a language."""
+    """`module:function`: given a `Renderer`, returns extra template globals."""
     form_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
-    """How long what its forms send may be."""
+    """Size limit for its form submissions."""
 
 
 @cache
 def brought() -> tuple[tuple[Capability, Brought], ...]:
-    """Return what capabilities bring."""
+    """Return the console extensions of all capabilities."""
     return tuple(with_piece("console"))
 
 
 def form_bytes_max(raw_path: str) -> int:
-    """Return how long the form may be that is sent to an address."""
+    """Return the size limit for a form posted to this path."""
     for _, each in brought():
         if raw_path.startswith((f"/review/{each.menu}/", f"/do/{each.menu}/")):
             return each.form_bytes_max

@@ -1,8 +1,7 @@
-"""Reads the requests of pages: names in the path, the query of a table, forms.
+"""Parses console requests: path parameters, table queries and forms.
 
-This module knows no page. Invariants: a query is never refused, because people type addresses:
-values that are too long are cut, and those that make no sense are ignored. A malformed form is
-refused.
+Invariants: a query is never rejected, because users edit URLs by hand: long values are truncated
+and invalid ones ignored. A malformed form is rejected.
 """
 
 from __future__ import annotations
@@ -26,11 +25,11 @@ from ssgovern.service.access import Principal
 LANGUAGE_COOKIE = "ssgovern-language"
 FORM_BYTES_MAX = 64 << 10
 REVIEWS = "/review/"
-"""Where a form is sent that changes nothing."""
+"""Path prefix for forms that only preview a change."""
 
 
 class Call(NamedTuple):
-    """A request with all that pages need of it."""
+    """A console request with its context."""
 
     method: str
     path: str
@@ -42,7 +41,7 @@ class Call(NamedTuple):
     scope: Scope
     recalled: Recalled
     who: Principal | None = None
-    """None: access is not controlled, or the page is open to everybody."""
+    """None if access control is off or the path is public."""
 
 
 def query_of(text: str) -> dict[str, str]:
@@ -89,13 +88,12 @@ def is_hex(text: str) -> bool:
 def number_of(call: Call, name: str) -> int:
     text = call.names[name]
     if not (text.isascii() and text.isdigit() and len(text) <= 18):
-        raise InvalidArgumentError(f"{name} is no number", field=name)
+        raise InvalidArgumentError(f"{name} is not a number", field=name)
     return int(text)
 
 
 def user_of(call: Call) -> str:
-    """Return the name of the user who sent the request; empty: it came with a token, or from
-    nobody known."""
+    """Return the logged-in user's name; empty for a token or an anonymous request."""
     kind, _, name = ("", "", "") if call.who is None else call.who.credential.partition(":")
     return name if kind == "user" else ""
 
@@ -108,7 +106,7 @@ async def form_of(
     while more:
         message = await call.receive()
         if message["type"] == "http.disconnect":
-            raise UnavailableError("the client went away")
+            raise UnavailableError("the client disconnected")
         body += message.get("body", b"")
         more = message.get("more_body", False)
         if len(body) > bytes_max:
@@ -118,4 +116,4 @@ async def form_of(
     try:
         return parse_qs(body.decode("ascii"), errors="strict", max_num_fields=fields_max)
     except ValueError:
-        raise InvalidArgumentError("this is no form of the console", field="body") from None
+        raise InvalidArgumentError("malformed form data", field="body") from None

@@ -1,9 +1,9 @@
-"""The console's application: it maps addresses to pages, streams, files and actions.
+"""The console's ASGI application: routes URLs to pages, streams, files and actions.
 
-Knows requests and pages; what pages show is made by `views`, what actions do by `actions`. Names in
-addresses are decoded once, so that a service may be called anything. Invariants: every answer has a
-content-security-policy under which no text of anybody's becomes a script; nothing changes by GET;
-what changes something comes from a page of this console (a header that other origins cannot send).
+`views` builds page content and `actions` performs changes. Path parameters are decoded exactly
+once, so any service name works. Invariants: every response has a content security policy that keeps
+user-supplied text from running as script; GET changes nothing; every change must carry a custom
+header that other origins cannot send.
 """
 
 from __future__ import annotations
@@ -90,13 +90,13 @@ class Gate(Protocol):
     listeners: list[Callable[[], None]]
 
     def who(self, headers: Mapping[str, str]) -> Principal | None:
-        """Return who asks; None while access is not controlled. Raises UnauthenticatedError."""
+        """Return the caller, or None while access control is off. Raises UnauthenticatedError."""
 
     def csrf(self, headers: Mapping[str, str]) -> str:
-        """Return what a page of who is logged in shows with each change; empty: nothing."""
+        """Return the logged-in user's CSRF token, or an empty string."""
 
     def check_csrf(self, headers: Mapping[str, str]) -> None:
-        """Raise PermissionDeniedError if a change does not show what its page was given."""
+        """Raise PermissionDeniedError if the CSRF token is missing or wrong."""
 
     def note(
         self,
@@ -106,15 +106,14 @@ class Gate(Protocol):
         error: SsGovernError | None,
         changes: Sequence[Changed] = (),
     ) -> None:
-        """Write down what was changed, or refused."""
+        """Write a change or a rejection to the audit log."""
 
     async def confirm(self, user: str, password: str, scope: Scope) -> str:
-        """Return the hash of a user's password if this is it, else nothing."""
+        """Return the user's password hash if the password is correct, else an empty string."""
 
 
 class Console:
-    """The application. `wall_ms` dates what is collected; without a gate everybody may everything,
-    for tests."""
+    """The application. Without a `gate` (tests only) everything is allowed."""
 
     def __init__(
         self,
@@ -181,7 +180,7 @@ class Console:
     # --- requests --------------------------------------------------------------------------
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer one request. Raises RefusedError for what is not asked for as a page."""
+        """Serve one request. Errors become a page if HTML is expected, else a RefusedError."""
         raw_path = scope["raw_path"].decode("ascii")
         headers = reading.headers_of(scope["headers"])
         if raw_path == "/":
@@ -202,7 +201,7 @@ class Console:
             response = await self._answer(call)
         except SsGovernError as error:
             if not _wants_page(call):
-                # Noted as every refusal of the port is, and said in the page's language.
+                # The HTTP port audits it like any rejection; the detail is localized.
                 raise RefusedError(error, detail=look.fault(error)) from error
             response = self._failed(call, error)
         if call.query.get("lang") in LANGUAGES and not is_live:
@@ -231,7 +230,7 @@ class Console:
         return await handler(named(call, found.names))
 
     def _failed(self, call: Call, error: SsGovernError) -> Response:
-        """Return a page that says why there is no other."""
+        """Return an error page."""
         problem, _ = refusal(error)
         is_missing = isinstance(error, NotFoundError)
         headline = call.look.say("not_found" if is_missing else "failed")
@@ -429,7 +428,7 @@ class Console:
     def _note_each(
         self, gate: Gate, call: Call, key: ServiceKey, outcomes: Sequence[actions.Outcome]
     ) -> None:
-        """Write down what became of each instance, as if it had been asked for alone."""
+        """Write a separate audit entry for each instance."""
         for each in outcomes:
             status = 200 if each.error is None else refusal(each.error)[0].status
             path = f"/do{service_url(key)}/{part(each.id)}/{call.names['action']}"
@@ -482,7 +481,7 @@ class Console:
     async def _change_password(self, call: Call) -> Response:
         user, gate = user_of(call), self._gate
         if gate is None or not user:
-            raise PermissionDeniedError("only who logged in with a password has one to change")
+            raise PermissionDeniedError("only a user who logged in with a password can change it")
         wanted = rights.Wanted("users", user, "password", await form_of(call), user)
         call.scope[reading.WANTED] = rights.noted(wanted, self._access_state())
         await rights.change_own_password(
@@ -507,7 +506,7 @@ class Console:
             self._gate.access.check_everywhere(call.who, action)
 
     def _reach(self, call: Call) -> Reach | None:
-        """Return which of many services who asks is shown; None: all. Raises if none."""
+        """Return the services the caller may read, or None for all. Raises if there are none."""
         return None if self._gate is None else self._gate.access.reach(call.who, "read")
 
 
@@ -523,18 +522,20 @@ def _nav() -> tuple[tuple[str, str], ...]:
 
 def _check_method(call: Call, by_method: Mapping[str, object]) -> None:
     if ("GET" if call.method == "HEAD" else call.method) not in by_method:
-        raise UnsupportedTypeError(f"{call.method[:20]} is not for this")
+        raise UnsupportedTypeError(f"method {call.method[:20]} is not allowed here")
 
 
 def _check_ours(call: Call) -> None:
     """Refuse a request that does not come from a page of this console.
 
-    A page of another origin can make a browser post a form here, but not with this header,
-    for which the browser would ask first and be told no.
+    Another origin can make a browser post a form here, but the custom header would require a CORS
+    preflight, which fails.
     """
     site = call.headers.get("sec-fetch-site", "same-origin")
     if site not in ("same-origin", "none") or _CONSOLE_HEADER not in call.headers:
-        raise PermissionDeniedError("this is not a page of this console", field="origin")
+        raise PermissionDeniedError(
+            "the request does not come from a page of this console", field="origin"
+        )
 
 
 def _wants_page(call: Call) -> bool:

@@ -1,7 +1,7 @@
-"""Puts entries of the audit into words.
+"""Describes audit log entries in the reader's language.
 
-A node writes down the name of a native request, or the method and path of an HTTP request. The
-tables here give each its words; a request without words is shown as it was written. Pure.
+An entry records the name of a native request, or the method and path of an HTTP request. This
+module maps those to texts; unknown requests are shown as recorded. Pure.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ for _method, _path, _word in (
 
 
 def done(look: Look, entry: native_pb2.AuditEntry) -> str:
-    """Return the request of an entry in words. Whether it succeeded is in the entry's outcome."""
+    """Describe an entry's request, without its outcome."""
     word, names = _read(entry)
     key = f"done_{word}".replace("-", "_")
     if key in WORDS:
@@ -55,7 +55,7 @@ def done(look: Look, entry: native_pb2.AuditEntry) -> str:
 
 
 def _read(entry: native_pb2.AuditEntry) -> tuple[str, dict[str, str]]:
-    """Return the key of the words for an entry, and the values for their gaps."""
+    """Return the text key for an entry, and the values for its placeholders."""
     action, target = entry.action, entry.target
     if entry.way != "native" and target.startswith("/"):
         if action in ("get", "head"):

@@ -1,6 +1,7 @@
-"""What went wrong, in Chinese: nodes say it in English.
+"""Chinese translations of error messages.
 
-Chosen by an error's code and fields, never by its sentence. What is not here stays English.
+A translation is selected by the error's code and fields, never by its message. Errors without one
+stay in English.
 """
 
 from __future__ import annotations
@@ -43,11 +44,11 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
     ErrorCode.UNAVAILABLE: ("节点暂时无法应答：请稍后查看结果或重试",),
     ErrorCode.DEADLINE_EXCEEDED: ("等待超时，更改可能已生效：请查看后再重试",),
 }
-"""By code; of several the first whose gaps the error's fields fill."""
+"""Templates by error code. The first one whose placeholders the error's fields fill is used."""
 
 
 def fault(language: Language, error: SsGovernError) -> str:
-    """Return what an error says to people."""
+    """Return an error's message, translated if possible."""
     for text in IN_CHINESE.get(error.code, ()) if language == "zh" else ():
         try:
             return text.format_map(error.fields)

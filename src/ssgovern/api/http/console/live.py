@@ -1,9 +1,8 @@
 """Keeps open pages up to date: sends the changed parts as server-sent events.
 
-Knows views and sockets, no page. Invariants: after a pause a change is told at once, while things
-go on changing at most once in `CONSOLE_TICK_MS`, and only what is different from what the page
-has; what a page has is known or everything is told; a page hears of its node however long other
-nodes take to answer; the number of streams and what is remembered for them is bounded.
+Invariants: the first change after an idle period is sent immediately, and further ones at most once
+per `CONSOLE_TICK_MS`; only differences are sent, or everything if the page's content is unknown;
+keep-alives continue however slow other nodes are; streams and cached views are bounded.
 """
 
 from __future__ import annotations
@@ -25,13 +24,13 @@ from ssgovern.transport.shares import Shares
 Make = Callable[[], Awaitable[View]]
 
 _QUIET_S = 1.5
-"""After this time without a change a page gets a sign that the node is alive."""
+"""Idle time after which a keep-alive is sent."""
 
 
 class Streams:
-    """All open pages of a node. `changes` returns a number that differs after each change here.
+    """The event streams of a node's open pages. `changes` returns a local change counter.
 
-    `life` is a name that no other node has, nor this one after a restart: pages come to any.
+    `life` is unique to this node and this run, because a page may reconnect to any node.
     """
 
     def __init__(self, changes: Callable[[], int], life: str) -> None:
@@ -46,12 +45,12 @@ class Streams:
         return len(self._shares)
 
     def look(self) -> None:
-        """Make all views anew at once, because rights changed: some readers may see less now."""
+        """Rebuild all views immediately, because rights have changed."""
         looking, self._looking = self._looking, asyncio.Event()
         looking.set()
 
     def remember(self, view: View) -> str:
-        """Note what a page shows; the name it is to bring along is good once."""
+        """Cache the view that a page shows; return a single-use token to resume from it."""
         self._count += 1
         token = f"{self._life}.{self._count}"
         self._shown[token] = view
@@ -62,9 +61,9 @@ class Streams:
     async def run(
         self, make: Make, token: str, receive: Receive, send: Send, asker: str = ""
     ) -> None:
-        """Send a page its changes until its time is over or the browser has left.
+        """Stream a page's changes until the time limit or until the browser disconnects.
 
-        `asker` has it open. Raises OverloadedError before anything is sent.
+        `asker` identifies the client for its quota. Raises OverloadedError before anything is sent.
         """
         self._shares.check(asker, "pages of the console are kept live by this node")
         shown = self._shown.pop(token, None)
@@ -74,7 +73,7 @@ class Streams:
         leaving = loop.create_task(left(receive), name="a console's page")
         try:
             if await _ended(making):
-                # A refusal has a status.
+                # Raise before the response starts, so that the error gets an HTTP status.
                 making.result()
             await _start(send)
             await self._tell(make, making, shown, leaving, send)
@@ -100,8 +99,8 @@ class Streams:
             try:
                 view = await _awaited(making, send)
             except SsGovernError:
-                # The node stops, or the data is unavailable: the page marks itself as old and
-                # connects again.
+                # The node is stopping or the data is unavailable: the page marks itself stale and
+                # reconnects.
                 return
             message = difference(shown, view)
             shown = view
@@ -118,8 +117,7 @@ class Streams:
             making = loop.create_task(_made(make), name="a console's next view")
 
     async def _pause(self, seen: int, *, is_busy: bool) -> bool:
-        """Wait for the next turn, not to the end if something changes after a pause without;
-        return whether anything did."""
+        """Wait one tick, or less on the first change after idling; return whether any occurred."""
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + limits.CONSOLE_TICK_MS / 1000.0
         while (left_s := ends_s - loop.time()) > 0.0:
@@ -137,7 +135,7 @@ async def _made(make: Make) -> View:
 
 
 async def _awaited(making: asyncio.Task[View], send: Send) -> View:
-    """Return a view when it is made, and tell its page meanwhile that the node is there."""
+    """Await a view, sending keep-alives meanwhile."""
     try:
         while not await _ended(making):
             await _event(send, "tick", {})
@@ -147,7 +145,7 @@ async def _awaited(making: asyncio.Task[View], send: Send) -> View:
 
 
 async def _ended(making: asyncio.Task[View]) -> bool:
-    """Wait a while for a view; return whether it is made, or failed."""
+    """Wait up to one keep-alive interval; return whether the view's task is done."""
     ended = asyncio.Event()
     making.add_done_callback(lambda _: ended.set())
     with suppress(TimeoutError):
@@ -157,10 +155,10 @@ async def _ended(making: asyncio.Task[View]) -> bool:
 
 
 def difference(shown: View | None, view: View) -> dict[str, object]:
-    """Return what to tell a page that shows the one to make it show the other."""
+    """Return the message that turns a page showing `shown` into `view`."""
     message: dict[str, object] = {}
     if shown is None:
-        # What the page shows is not known: send everything, and highlight nothing.
+        # The page's content is unknown: send everything and highlight nothing.
         return {"all": True, "pieces": view.pieces, "lists": view.lists, "points": view.points}
     pieces = {id_: html for id_, html in view.pieces.items() if shown.pieces.get(id_) != html}
     lists = {id_: ids for id_, ids in view.lists.items() if shown.lists.get(id_) != ids}

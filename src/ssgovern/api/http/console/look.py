@@ -1,7 +1,6 @@
-"""Turns values into HTML: templates of one language, and formats of numbers and times.
+"""Renders HTML: the templates in one language, and formats for numbers and times.
 
-Knows no node. Invariant: everything a template fills in is escaped (autoescape), so that names and
-metadata, which anybody may choose, stay text.
+Invariant: templates autoescape every value, so user-supplied names and metadata stay text.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ class View:
 
 
 class _Compiled(BytecodeCache):
-    """Templates are compiled once and not for each language."""
+    """An in-memory bytecode cache, so that all languages share one compilation."""
 
     def __init__(self) -> None:
         self._by_key: dict[str, bytes] = {}
@@ -55,13 +54,13 @@ _COMPILED = _Compiled()
 
 @cache
 def looks() -> dict[Language, Look]:
-    """Return the templates by language, made once in a process."""
+    """Return the renderer of each language, created once per process."""
     assets = Assets()
     return {each: Look(each, assets) for each in LANGUAGES}
 
 
 def add_list(view: View, name: str, items: Iterable[tuple[str, str]]) -> None:
-    """Let a view have a table: pairs of the id and the piece of each row."""
+    """Add a table to a view, from (row id, row HTML) pairs."""
     ids: list[str] = []
     for id_, piece in items:
         ids.append(id_)
@@ -70,7 +69,7 @@ def add_list(view: View, name: str, items: Iterable[tuple[str, str]]) -> None:
 
 
 class Look:
-    """The templates in one language."""
+    """Renders templates and texts in one language."""
 
     def __init__(self, language: Language, assets: Assets) -> None:
         self.language = language
@@ -106,7 +105,7 @@ class Look:
         for capability, each in brought():
             if each.helpers:
                 self._environment.globals |= capability.load(each.helpers)(self)
-        # Compiled at the start, because it takes long enough to stall a node.
+        # Compile at startup: doing it on first use would stall the event loop.
         templates = map(self._environment.get_template, self._environment.list_templates(["html"]))
         self._pieces = [each for each in templates if (each.name or "").endswith("pieces.html")]
 
@@ -115,12 +114,12 @@ class Look:
         return say(self.language, key, **gaps)
 
     def field(self, name: str) -> str:
-        """Return what a field is called; whatever people made up stays as it is."""
+        """Translate a field name; user-defined names are returned unchanged."""
         key = f"field_{name}"
         return self.say(key) if key in WORDS else name
 
     def fault(self, error: SsGovernError) -> str:
-        """Return what an error says, in this language as far as it is known in it."""
+        """Return an error's message, translated if possible."""
         return fault(self.language, error)
 
     def page(self, name: str, **values: object) -> str:
@@ -136,13 +135,13 @@ class Look:
 
 
 def dom_id(kind: str, *names: str) -> str:
-    """Return an id for an element: equal for equal names alone, with nothing that breaks a page."""
+    """Return an HTML-safe element id that is unique for these names."""
     parts = (quote(name, safe="").replace("_", "%5F").replace("-", "%2D") for name in names)
     return "-".join((kind, *parts)).replace("%", "_")
 
 
 def part(name: str) -> str:
-    """Return a name as one part of a path. Dots, too: a browser would resolve `..`."""
+    """Quote a name as one path segment, including `.` and `..`, which browsers would resolve."""
     return quote(name, safe="").replace(".", "%2E") if set(name) <= {"."} else quote(name, safe="")
 
 
@@ -157,17 +156,17 @@ def instance_url(key: ServiceKey, instance_id: str, action: str) -> str:
 
 
 def count(value: float) -> str:
-    """Write a number of things."""
+    """Format an integer with thousands separators."""
     return f"{int(value):,}"
 
 
 def number(value: float) -> str:
-    """Write a number with no more digits than it needs."""
+    """Format a number without trailing zeros."""
     return f"{value:,.10g}" if abs(value) < 1e9 else f"{value:g}"
 
 
 def size(bytes_: float) -> str:
-    """Write a number of bytes."""
+    """Format a byte count."""
     value = float(bytes_)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if value < 1024.0:
@@ -177,7 +176,7 @@ def size(bytes_: float) -> str:
 
 
 def span(ms: float) -> str:
-    """Write a length of time in two units at most."""
+    """Format a duration in at most two units."""
     if ms < 1000:
         return f"{ms:.0f} ms"
     seconds = int(ms // 1000)
@@ -192,19 +191,19 @@ def span(ms: float) -> str:
             text = f"{seconds // unit} {large}"
             left = seconds % unit // below if below else 0
             return f"{text} {left} {rest}" if left else text
-    raise AssertionError("the last bound is above all")
+    raise AssertionError("the last bound exceeds every duration")
 
 
 def age(ms: float) -> str:
-    """Write how long something has lasted, so that it does not change all the time."""
+    """Format an age coarsely, so that it does not change on every update."""
     return "< 1 min" if ms < 60_000 else span(ms - ms % (10_000 if ms < 3_600_000 else 60_000))
 
 
 def clock(ms: int) -> str:
-    """Write a moment, for who has no scripts: others see it in their own time zone."""
+    """Format a timestamp in UTC; the page's script converts it to local time."""
     return datetime.fromtimestamp(ms / 1000.0, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
 
 
 def points_json(points: dict[str, list[tuple[int, float | None]]]) -> str:
-    """Write the points of charts as a page carries them."""
+    """Serialize chart points for embedding in a page."""
     return json.dumps(points, separators=(",", ":"))

@@ -1,8 +1,7 @@
-"""Puts events into words: time lines, and the page of events with its filters.
+"""Renders events: timelines, and the events page with its filters.
 
-This module makes pieces of HTML from values and knows no gateway. Decisions about nodes and shards
-are worded from their facts, in the reader's language. Invariant: moves of shards do not bury the
-events of services: they are shown only on request, and many similar ones share one line.
+Cluster decisions are worded from their facts, in the reader's language. Invariant: shard moves do
+not drown out service events: they are shown only on request, and similar ones share one line.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ _CHOICES: Mapping[str, tuple[EventKind, ...]] = {
     "cluster": (EventKind.CLUSTER,),
     "all": (),
 }
-"""The choices of the filter with their kinds of events; the first, the default, has all kinds."""
+"""Event kinds for each filter choice; an empty tuple means all. The first choice is the default."""
 _MARKS = {
     EventKind.REGISTERED: ("ok", "+"),
     EventKind.REPLACED: ("ok", "↻"),
@@ -72,21 +71,21 @@ def timeline(look: Look, id_: str, page: EventPage | SsGovernError, nothing: str
 
 
 class Wanted(NamedTuple):
-    """The filter of the page of events, as it stands in the page's address."""
+    """The filter of the events page, as given in its URL."""
 
     ns: str = ""
     q: str = ""
     kind: str = ""
     begins: str = ""
     ends: str = ""
-    """In local time, as browsers write it."""
+    """Local time, in the format of a `datetime-local` input."""
     zone: int = 0
     """Minutes from local time to UTC."""
     more: bool = False
 
     @classmethod
     def of(cls, query: Mapping[str, str]) -> Wanted:
-        """Read a query; values that make no sense are ignored."""
+        """Parse a query, ignoring invalid values."""
         zone = query.get("zone", "")
         kind = query.get("kind", "")
         begins, ends = (
@@ -105,11 +104,11 @@ class Wanted(NamedTuple):
 
     @property
     def choices(self) -> tuple[str, ...]:
-        """The kinds there are to choose from."""
+        """The options of the kind filter."""
         return tuple(_CHOICES)
 
     def query(self, **other: object) -> str:
-        """Return this as the query of an address, some of it changed."""
+        """Return this as a query string, with `other` overriding parameters."""
         said = {
             "ns": self.ns,
             "q": self.q,
@@ -132,7 +131,7 @@ class Wanted(NamedTuple):
 
     @property
     def only(self) -> EventFilter:
-        """The filter that nodes are sent."""
+        """The filter to send to the nodes."""
         return EventFilter(
             _CHOICES[self.kind],
             self.q.strip(),
@@ -142,7 +141,7 @@ class Wanted(NamedTuple):
 
 
 def _moment(local: str, zone: int) -> int:
-    """Return a time as browsers write it in milliseconds since 1970; 0: it is not a time."""
+    """Convert a `datetime-local` value to Unix milliseconds; 0 if it is invalid."""
     try:
         return round(
             (
@@ -171,7 +170,7 @@ def events(
 
 
 def _together(events: Iterable[Event]) -> list[Event]:
-    """Merge similar decisions into the newest of them. Events come and leave newest first."""
+    """Merge similar decisions into the newest of them. Input and output are newest first."""
     found: list[Event] = []
     places: dict[ClusterFact, int] = {}
     for event in events:
@@ -191,7 +190,7 @@ def _together(events: Iterable[Event]) -> list[Event]:
 def item_of(
     look: Look, event: Event, names: Mapping[int, str], *, with_service: bool = True
 ) -> Item:
-    """Return an event in words."""
+    """Return the timeline item for an event."""
     key = event.key
     place = "c" if event.is_cluster else str(event.shard)
     service = key if with_service else None
@@ -202,7 +201,7 @@ def item_of(
             place,
             str(event.position.epoch),
             str(event.position.revision),
-            # One entry, as the end of a session, may concern instances of several services.
+            # One entry, such as a session's end, may affect several services.
             *(key or ()),
             event.instance_id or _which(event),
         ),
@@ -219,7 +218,7 @@ def item_of(
 
 
 def _which(event: Event) -> str:
-    """Return text that differs between the decisions of one entry."""
+    """Return a suffix that distinguishes the decisions of one entry."""
     fact = event.fact
     return (
         event.reason[:60] if fact.kind == "other" else f"{fact.kind}{fact.nodes}{fact.shards[:9]}"
@@ -227,7 +226,7 @@ def _which(event: Event) -> str:
 
 
 def _decision(look: Look, event: Event, names: Mapping[int, str]) -> str:
-    """Return a decision about the cluster in words; without facts, the controller's sentence."""
+    """Describe a cluster decision, falling back to the controller's own sentence."""
     fact = event.fact
     if fact.kind == "other" and not (fact.shards and look.language == "zh"):
         return event.reason
@@ -251,7 +250,7 @@ def _shards(look: Look, shards: tuple[int, ...]) -> str:
 
 
 class _Change(Protocol):
-    """A changed field, of an event or of an entry of the audit."""
+    """A changed field in an event or an audit entry."""
 
     @property
     def name(self) -> str: ...

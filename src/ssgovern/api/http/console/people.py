@@ -1,6 +1,6 @@
-"""Views of people and clients: sessions, subscribers, the audit, rights.
+"""Views of clients and users: sessions, subscribers, the audit log and access control.
 
-From values to pieces; knows no gateway and no request.
+Only renders; the caller fetches the data.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from ssgovern.model import LogPosition
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 _BEHIND_S = 2.5
-"""Subscribers report with their heartbeats, so a delay of a second or two means nothing."""
+"""Subscribers report with their heartbeats, so a lag of a second or two is normal."""
 # --- sessions -----------------------------------------------------------------------------
 
 
@@ -56,7 +56,7 @@ def sessions(look: Look, page: SessionPage | SsGovernError, names: dict[int, str
 
 
 class Row(NamedTuple):
-    """A subscriber, as it is shown."""
+    """One row of the subscribers table."""
 
     client: str
     address: str
@@ -69,7 +69,7 @@ class Row(NamedTuple):
 def subscribers(
     look: Look, found: ServiceSubscribers | SsGovernError, names: dict[int, str]
 ) -> str:
-    """Return who follows a service, those who are behind first."""
+    """Render a service's subscribers, lagging ones first."""
     if isinstance(found, SsGovernError):
         return look.piece("subscribers_fault", look.fault(found))
     rows = [_row(each, found.position, names) for each in found.subscribers]
@@ -102,7 +102,7 @@ def _row(each: Subscriber, newest: LogPosition | None, names: dict[int, str]) ->
 def audit(
     look: Look, found: AuditPage | SsGovernError, names: dict[int, str], who: str, after: str
 ) -> View:
-    """A page of the audit, of all callers or of one."""
+    """A page of the audit log, optionally filtered by caller."""
     view = View()
     fault = look.fault(found) if isinstance(found, SsGovernError) else ""
     page = AuditPage(()) if isinstance(found, SsGovernError) else found
@@ -143,7 +143,7 @@ def access(
     wanted: str,
     me: str,
 ) -> View:
-    """The page of users, tokens and roles with the searched text in their names or notes."""
+    """The page of users, tokens and roles, filtered by the text `wanted`."""
     view = View()
     fault = look.fault(found) if isinstance(found, SsGovernError) else ""
     state = access_pb2.AccessChanged() if isinstance(found, SsGovernError) else found.state
@@ -158,7 +158,7 @@ def access(
         for each in state.tokens
         if wanted in f"{each.note}\n{each.id}\n{each.owner}".casefold()
     ]
-    # Valid tokens come first, and of these the newest.
+    # Valid tokens first, then newest first.
     tokens.sort(key=lambda each: (_is_over(each, now_ms), -each.created_at_ms, each.id))
     shown = [(each, *_use_of(look, each.id, uses)) for each in tokens[:most]]
     view.pieces["tokens"] = look.piece("tokens", shown, max(0, len(tokens) - most), now_ms)
@@ -168,7 +168,7 @@ def access(
 
 
 def _use_of(look: Look, token_id: str, uses: TokenUses) -> tuple[str, str]:
-    """Return when a token was used last, and what ends if it is revoked."""
+    """Return texts for a token's last use and for the effect of revoking it."""
     use = uses.by_token.get(token_id)
     if use is None:
         known = span(uses.minutes * 60_000)

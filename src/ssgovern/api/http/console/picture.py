@@ -1,9 +1,9 @@
 """Services, nodes and rates of the whole cluster, collected once for all open pages.
 
-Knows the node and its gateway, no page and no language. What this node holds is counted from its
-own state, and only shards that changed are counted again; the rest is asked of the nodes that
-have it. Invariants: nothing is collected while nobody looks; however many look, it is collected
-once in `limits.CONSOLE_PERIOD_MS` at most; instances are never walked, services keep their counts.
+Local shards are counted from this node's state, and recounted only when they change; the rest is
+fetched from other nodes. Invariants: nothing is collected while no page is open; collection runs at
+most once per `limits.CONSOLE_PERIOD_MS`, however many are open; instances are never scanned,
+because services keep their own counts.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class Line(NamedTuple):
-    """A service, counted."""
+    """The instance counts of one service."""
 
     key: ServiceKey
     instances: int
@@ -36,7 +36,7 @@ class Line(NamedTuple):
 
     @property
     def missing(self) -> int:
-        """Instances that take no traffic."""
+        """Number of unavailable instances."""
         return self.instances - self.available
 
 
@@ -63,15 +63,15 @@ class Picture:
         self._collecting = asyncio.Lock()
         self._asked_s = self._counted_s = float("-inf")
         self._rest_s = 0.0
-        """Pause before other nodes are asked again; it grows with the time they take."""
+        """Pause between queries to other nodes; it grows with their response time."""
         self._shards: dict[ShardId, tuple[LogPosition, list[Line]]] = {}
         self._away: list[Line] = []
         self._lines: list[Line] | None = []
         self._names: list[str] = []
         self._within: OrderedDict[Reach, list[Line]] = OrderedDict()
-        """The lines within each reach."""
+        """Cache of the services filtered by each reach."""
         self.is_whole = True
-        """Whether it shows all services, with sums over the cluster."""
+        """False for a copy filtered by `within`, which must not show cluster-wide totals."""
         self._rows: list[native_pb2.ShardStatus] = []
         self._rows_counted_s = float("-inf")
         self.statuses: dict[NodeId, native_pb2.StatusResponse] = {}
@@ -88,10 +88,9 @@ class Picture:
     # --- collecting ------------------------------------------------------------------------
 
     async def collect(self, now_ms: int, patience_s: float | None = None) -> None:
-        """Bring the picture up to date, at most so often. With `patience_s`: what other nodes
-        do not say in that time is left as it was.
+        """Refresh the summary, rate-limited. After `patience_s`, other nodes' old data is kept.
 
-        Raises as `Backend.registry`.
+        Raises the errors of `Backend.registry`.
         """
         loop = asyncio.get_running_loop()
         self._count(loop.time())
@@ -105,7 +104,7 @@ class Picture:
             pass
 
     def _count(self, now_s: float) -> None:
-        """Count what this node holds: only shards that changed."""
+        """Recount the local shards that have changed."""
         if now_s - self._counted_s < limits.CONSOLE_GLANCE_MS / 1000.0:
             return
         self._counted_s = now_s
@@ -167,9 +166,9 @@ class Picture:
         self.statuses, self.unreachable = statuses, unreachable
 
     async def _ask_services(self) -> None:
-        """Ask for services of shards that are not here, of each shard's primary.
+        """Fetch the services of remote shards from their primaries.
 
-        What nobody tells in this moment stays as it was, and is asked for again in the next.
+        Shards whose primary does not respond keep their old data until the next collection.
         """
         placement = self._backend.registry.placement
         untold: dict[ShardId, None] = {}
@@ -220,7 +219,7 @@ class Picture:
         return found
 
     async def _namespaces_at(self, node_id: NodeId) -> list[str]:
-        """Return the namespaces of which a node keeps anything: this one may keep nothing."""
+        """Fetch another node's namespaces, which may include some that this node lacks."""
         found: list[str] = []
         request = native_pb2.NamespacesRequest()
         while len(found) < limits.CONSOLE_SERVICES_MAX:
@@ -240,22 +239,22 @@ class Picture:
     # --- the shard map ---------------------------------------------------------------------
 
     def rows(self) -> list[native_pb2.ShardStatus]:
-        """Return who keeps which shard, in the order of shards."""
+        """Return the placement of every shard, in shard order."""
         if self._rows_counted_s != self._counted_s:
             self._rows_counted_s = self._counted_s
             self._rows = list(self._backend.cluster_status(shards=True).shards)
         return self._rows
 
     def row(self, shard: int) -> native_pb2.ShardStatus | None:
-        """Return who keeps a shard."""
+        """Return the placement of one shard."""
         return next((row for row in self.rows() if row.shard == shard), None)
 
     # --- reading ---------------------------------------------------------------------------
 
     def within(self, reach: Reach | None) -> Picture:
-        """Return another view of this, with the services within a reach alone; None: all.
+        """Return a copy limited to the services in `reach`, or self if `reach` is None.
 
-        It is that of this moment, and not kept up to date.
+        The copy is not kept up to date.
         """
         if reach is None:
             return self
@@ -290,14 +289,14 @@ class Picture:
             index = 0
             while index < len(lines):
                 names.append(lines[index].key.namespace)
-                # No name has a "\0" in it: this is the first line of the next namespace.
+                # Names never contain "\0", so this key sorts just before the next namespace.
                 after = Line(ServiceKey(names[-1] + "\0", "", ""), 0, 0, 0)
                 index = bisect_left(lines, after, lo=index)
             self._names = names
         return self._names
 
     def of_namespace(self, namespace: str) -> list[Line]:
-        """Return the services of one namespace; all of them if it is empty."""
+        """Return the services of one namespace, or all services if `namespace` is empty."""
         if not namespace:
             return self.lines
         lines = self.lines

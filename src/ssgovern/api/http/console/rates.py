@@ -1,9 +1,8 @@
-"""What charts show of the whole cluster, put together from what each node remembers of itself.
+"""Cluster-wide chart data, combined from each node's recent measurements.
 
-Pure: answers of nodes and the time come in, points leave. Nodes measure periods of their own; a
-point is the sum over all nodes of what each was at in that moment. Invariants: a point, once
-there, does not change, so that pages are told only new ones; what is remembered is bounded by
-`limits.LATELY_PERIODS_MAX`, however many nodes there are.
+Pure. Nodes measure over unaligned periods; a point is the sum of all nodes' rates at one instant.
+Invariants: a finished point never changes, so pages receive only new ones; memory is bounded by
+`limits.LATELY_PERIODS_MAX`, regardless of the number of nodes.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from ssgovern.wire.pb import native_pb2
 _PERIOD_MS = limits.LATELY_PERIOD_MS
 _WHOLE_MS = _PERIOD_MS * limits.LATELY_PERIODS_MAX
 _PATIENCE_MS = 3 * _PERIOD_MS
-"""A node whose part has not come after so long is left out."""
+"""A point is finished without the nodes that have not reported within this time."""
 
 
 class Point(NamedTuple):
-    """What charts show of one moment."""
+    """The chart values at one instant."""
 
     time_ms: int
     changes_per_s: float
@@ -33,7 +32,7 @@ class Point(NamedTuple):
 
 
 class _Sum:
-    """What nodes were at in one moment, as far as they have said."""
+    """The running total for one instant, over the nodes that have reported."""
 
     __slots__ = ("changes_per_s", "pushes")
 
@@ -43,26 +42,26 @@ class _Sum:
 
 
 class Rates:
-    """The last minutes of a cluster. `take` what nodes say, in any order."""
+    """A cluster's rates over the last few minutes. Node reports may arrive in any order."""
 
     def __init__(self) -> None:
         self.points: deque[Point] = deque(maxlen=limits.LATELY_PERIODS_MAX)
         self._sums: dict[int, _Sum] = {}
-        """By moments that are no point yet: multiples of the period."""
+        """Unfinished points by timestamp, which is a multiple of the period."""
         self._known_ms: dict[NodeId, int] = {}
-        """Up to when a node has said what it did."""
+        """The end of each node's last reported period."""
         self._bounds_s: Sequence[float] = ()
 
     def __repr__(self) -> str:
         return f"<Rates {len(self.points)} points, {len(self._sums)} to come>"
 
     def wanted_ms(self, now_ms: int) -> int:
-        """Return how far back nodes are to be asked."""
+        """Return how much history to request from the nodes."""
         last_ms = min(self._known_ms.values(), default=0)
         return max(1, min(_WHOLE_MS, now_ms - last_ms + _PERIOD_MS))
 
     def take(self, now_ms: int, statuses: Mapping[NodeId, native_pb2.StatusResponse]) -> None:
-        """Take what nodes said a moment ago."""
+        """Add freshly received node statuses."""
         for node in [each for each in self._known_ms if each not in statuses]:
             del self._known_ms[node]
         for node, status in statuses.items():
@@ -80,7 +79,7 @@ class Rates:
         for period in said.periods:
             ended_ms = now_ms - period.ended_ms
             if ended_ms < known_ms + _PERIOD_MS // 2:
-                # It was told before; how long an answer is under way differs.
+                # Already counted. The half-period tolerance absorbs varying network delay.
                 continue
             began_ms = ended_ms - period.took_ms
             if abs(began_ms - known_ms) < _PERIOD_MS // 2:
@@ -108,9 +107,9 @@ class Rates:
 
 
 def quantile_ms(bounds_s: Sequence[float], counts: Iterable[float], share: float) -> float | None:
-    """Return below what that share of the values lies; None if there were none.
+    """Estimate a quantile from a histogram; None if it is empty.
 
-    `counts` are those up to each bound and above the one before, the last those above them all.
+    `counts` has one non-cumulative bucket per bound, plus an overflow bucket.
     """
     found = list(counts)
     wanted = share * sum(found)

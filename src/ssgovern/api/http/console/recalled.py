@@ -1,8 +1,8 @@
-"""Asks all nodes for what pages show: events, sessions, subscribers, the audit, rights.
+"""Cached cluster-wide queries for pages: events, sessions, subscribers, audit log, access.
 
-Answers are kept for a moment, so that nodes are asked about once a second, however many pages show
-the same. This module knows no page. Invariants: an error is returned like an answer, so that a page
-shows it in the place of that part and keeps the others; the number of answers kept is bounded.
+Results are cached briefly, so nodes are queried about once a second however many pages are open.
+Invariants: errors are returned as values, so that a page shows one in place of the affected section
+and keeps the rest; the cache is bounded.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Instances(NamedTuple):
 
 
 class Recalled:
-    """Sends questions to all nodes and keeps their last answers."""
+    """Queries the nodes and caches the latest results."""
 
     def __init__(self, gateway: Gateway) -> None:
         self.gateway = gateway
@@ -51,8 +51,7 @@ class Recalled:
         self._patience_s: float | None = None
 
     def within(self, patience_s: float) -> Recalled:
-        """Return a view of this object that waits only this long for an answer: a page is shown at
-        once, and what is missing follows a moment later."""
+        """Return a view of this cache with a timeout, so a page can load and fill in later."""
         view = copy.copy(self)
         view._patience_s = patience_s
         return view
@@ -184,7 +183,7 @@ class Recalled:
         return await self.recall(("access",), ask)
 
     async def token_uses(self) -> TokenUses:
-        """Return when each token was last used; nothing while no node answers."""
+        """Return when each token was last used; empty if no node responds."""
 
         async def ask() -> TokenUses:
             answers = await self.gateway.ask_all(
@@ -200,13 +199,13 @@ class Recalled:
         return TokenUses({}, 0) if isinstance(found, SsGovernError) else found
 
     def forget_access(self) -> None:
-        """Forget users, tokens and roles: the user who just changed them has to see the change."""
+        """Invalidate users, tokens and roles, so that an admin sees their own change."""
         self._kept.pop(("access",), None)
 
-    # --- for all ---------------------------------------------------------------------------
+    # --- the cache -------------------------------------------------------------------------
 
     def forget(self, question: tuple[object, ...]) -> None:
-        """Ask anew, because what was asked about has changed."""
+        """Invalidate one cached result."""
         self._kept.pop(question, None)
 
     async def recall(
@@ -216,10 +215,9 @@ class Recalled:
         *,
         lasts: bool = False,
     ) -> T | SsGovernError:
-        """Return the answer to a question, or the error it ended with.
+        """Return a query's cached or fresh result, or its error.
 
-        `question` is equal for equal questions alone. `lasts`: an answer that is no error is good
-        for ever.
+        `question` is the cache key. With `lasts`, a successful result never goes stale.
         """
         loop = asyncio.get_running_loop()
         kept = self._kept.setdefault(question, _Kept())
@@ -236,13 +234,13 @@ class Recalled:
                         kept.answer = error
                     kept.answered_s = loop.time()
         except TimeoutError:
-            return UnavailableError("the nodes are still being asked")
-        # The same question has answers of the same type.
+            return UnavailableError("still waiting for the nodes to respond")
+        # One key always has results of one type.
         return cast("T | SsGovernError", kept.answer)
 
 
 class _Kept:
-    """The last answer to a question. Pages that want a newer one wait for whoever asks."""
+    """A query's latest result. The lock lets concurrent pages share one refresh."""
 
     __slots__ = ("answer", "answered_s", "asking")
 

@@ -1,8 +1,7 @@
-"""Changes of users, tokens and roles, as the access page asks for them.
+"""The forms of the access page, which change users, tokens and roles.
 
-Knows forms and the client that carries them out, no HTTP. Invariants: a new secret is in the answer
-to who asked for it and nowhere else, not in what is written down either; nobody takes from
-themselves what they administer with, so somebody is always left who can log in and do it.
+Invariants: a new secret appears only in the response to the requester, never in the audit log;
+admins cannot remove their own admin rights, so one always remains who can log in.
 """
 
 from __future__ import annotations
@@ -20,57 +19,57 @@ from ssgovern.service.access import check_password, role_names
 from ssgovern.service.audit import Changed
 
 Form = Mapping[str, Sequence[str]]
-"""What a form says: each field may be there several times."""
+"""Form values by field name; a field may repeat."""
 
 FIELDS_MAX = 8 + limits.ACCESS_GRANTS_MAX * 6
 LIFETIMES_DAYS = (7, 30, 90, 365, 0)
-"""What a token may be given; 0: it does not expire."""
+"""The token lifetimes on offer; 0 means no expiry."""
 _DAY_MS = 86_400_000
 _PASSWORD_BYTES = 15
 
 
 class Wanted(NamedTuple):
-    """A change that was asked for."""
+    """A submitted access form."""
 
     kind: str
     """users, tokens or roles."""
     name: str
-    """Of what there is; empty for what is to be made."""
+    """The existing user, token or role; empty when creating one."""
     action: str
     form: Form
     me: str
-    """The user who asks; empty if it is none."""
+    """The requesting user; empty if the caller is not a user."""
 
     def said(self, field: str) -> str:
-        """Return what a field says that is there once."""
+        """Return the stripped value of a single-valued field."""
         return next(iter(self.form.get(field, ())), "").strip()
 
 
 class Done(NamedTuple):
-    """What is answered."""
+    """The result of an access change."""
 
     told: str
     secret: str = ""
-    """A token or password that was made: shown this once."""
+    """A generated token or password, shown only once."""
 
 
 class Sheet(NamedTuple):
-    """What a form is to show: what there is now, and what there is to choose from."""
+    """The current values and the choices that a form dialog shows."""
 
     kind: str
     name: str
     action: str
     roles: list[str]
-    """All there are."""
+    """All role names."""
     chosen: tuple[str, ...]
     users: list[str]
     grants: tuple[Grant, ...]
     is_first: bool
-    """Nobody is set up yet."""
+    """Whether access control has not been set up yet."""
 
 
 def sheet_of(state: AccessState, kind: str, name: str, action: str) -> Sheet:
-    """Return what a form shows. Raises NotFoundError if there is no such form, or nobody."""
+    """Return a form's content. Raises NotFoundError for an unknown form, user or role."""
     user, role = state.users.get(name), state.role(name)
     is_new = kind in ("users", "tokens", "roles") and not name and action == "add"
     if not (
@@ -92,7 +91,7 @@ def sheet_of(state: AccessState, kind: str, name: str, action: str) -> Sheet:
 
 
 def noted(wanted: Wanted, state: AccessState) -> list[Changed]:
-    """Return what the audit is told of a change: no secret."""
+    """Return a change's fields for the audit log, without secrets."""
     roles = ", ".join(wanted.form.get("roles", ()))
     match wanted.kind, wanted.action:
         case "users", "add":
@@ -124,7 +123,7 @@ async def change(
     now_ms: int,
     random_bytes: Callable[[int], bytes],
 ) -> Done:
-    """Have a change carried out. Raises what is wrong with it, naming the field."""
+    """Apply a change. Validation errors name the offending field."""
     _check_not_oneself(wanted, look)
     kind, name, action, form, _ = wanted
     roles = form.get("roles", ())
@@ -167,16 +166,16 @@ async def change_own_password(
     administration: AccessAdministration,
     look: Look,
 ) -> None:
-    """Change the password of who asks and knows the one that holds: `confirm` returns its hash.
+    """Change the caller's password. `confirm` verifies the current one and returns its hash.
 
-    All log-ins made with that one end. Raises what is wrong, naming the field.
+    All logins made with the old password end. Validation errors name the offending field.
     """
     current, new = (next(iter(wanted.form.get(name, ())), "") for name in ("current", "password"))
     check_password(new)
     hashed = await confirm(current)
     if not hashed:
         raise InvalidArgumentError(look.say("current_wrong"), field="current")
-    # This node may have heard late of another one: then the controller refuses.
+    # If this node missed a newer password, the controller rejects the stale hash.
     await administration.set_user(wanted.me, password=new, if_password_hash=hashed)
 
 
@@ -198,7 +197,7 @@ async def _new_token(
 
 
 def _check_not_oneself(wanted: Wanted, look: Look) -> None:
-    """Refuse what would lock out who asks. Another admin can do it."""
+    """Reject a change that would lock out the caller. Another admin can make it."""
     if wanted.kind != "users" or not wanted.me or wanted.name != wanted.me:
         return
     keeps = ADMIN in wanted.form.get("roles", ())
@@ -207,7 +206,7 @@ def _check_not_oneself(wanted: Wanted, look: Look) -> None:
 
 
 def _grants(wanted: Wanted) -> list[Grant]:
-    """Return the rows of the form in which anything is allowed; an empty pattern is all."""
+    """Return a grant for each form row that has an action; an empty pattern matches all."""
     found = []
     for at in range(limits.ACCESS_GRANTS_MAX):
         actions = wanted.form.get(f"actions.{at}", ())

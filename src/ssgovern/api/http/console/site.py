@@ -1,4 +1,4 @@
-"""Where pages and actions are put, those of the console itself and those of capabilities."""
+"""The routing table for pages and actions, shared by the console and capabilities."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ssgovern.api.http.port.routing import Routes
 from ssgovern.service.access import Access
 
 Handler = Callable[[Call], Awaitable[Response]]
-"""Answers a request that is none for a live page: a form, a piece, an action."""
+"""Handles any request other than a live page: a form, a fragment or an action."""
 
 
 def _nothing(_call: Call) -> dict[str, object]:
@@ -23,17 +23,17 @@ def _nothing(_call: Call) -> dict[str, object]:
 
 
 class Page(NamedTuple):
-    """A live page: its template, the maker of its view, and other values for the template."""
+    """A live page: its template, its view builder, and extra template values."""
 
     template: str
     make: Callable[[Call], Awaitable[View]]
     also: Callable[[Call], dict[str, object]] = _nothing
     menu: str = ""
-    """The entry of the menu that it belongs to; empty: the one called as its template."""
+    """The menu entry to highlight; defaults to the template's name."""
 
 
 class Site:
-    """All addresses of a console. `access` None: everybody may everything, for tests."""
+    """All routes of a console. If `access` is None (tests only), everything is allowed."""
 
     def __init__(
         self,
@@ -44,7 +44,7 @@ class Site:
         self.backend = backend
         self.access = access
         self.whole = whole
-        """Makes a page that is not live, of a template, an entry of the menu and other values."""
+        """Renders a static page from a template, a menu entry and template values."""
         self.pages: Routes[Page] = Routes()
         self.handlers: Routes[Handler] = Routes()
 
@@ -53,18 +53,17 @@ class Site:
         self.pages.add("GET", path, page)
 
     def on(self, method: str, path: str, handler: Handler) -> None:
-        """Add a form, a piece of a page, or an action: these are posted to `/do/…`, and what only
-        looks at a form to `/review/…`."""
+        """Add a form, fragment or action. Actions post to `/do/…`, previews to `/review/…`."""
         self.handlers.add(method, path, handler)
 
 
 def html(text: str, status: int = 200) -> Response:
-    """Answer with a page or a piece of one."""
+    """Return an HTML response."""
     return Response(text, status, media_type="text/html")
 
 
 def told(sentence: str, secret: str = "", *, failed: bool = False) -> Response:
-    """Answer an action with what was done. `secret` is shown once."""
+    """Return an action's result as JSON. The page shows `secret` once."""
     said: dict[str, object] = {"told": sentence}
     if secret:
         said["secret"] = secret

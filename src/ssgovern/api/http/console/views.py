@@ -1,8 +1,7 @@
-"""Makes the views of pages from the picture of the cluster and the state of a service.
+"""Builds the views of pages from the cluster summary and the state of a service.
 
-Knows no request, no stream and nothing that changes: the same function makes a page and keeps it
-live. Invariant: what a view costs is bounded by what it shows, not by what there is, except for
-one pass over the services' counts.
+The same function serves the first load of a page and its live updates. Invariant: a view's cost
+depends on the rows shown, not on the registry's size, except for one pass over service counts.
 """
 
 from __future__ import annotations
@@ -40,12 +39,12 @@ class Asked:
     q: str = ""
     ns: str = ""
     sort: str = ""
-    """A column to sort by; with a `-` before it, in the less useful direction."""
+    """The column to sort by; a leading `-` reverses the order."""
     attention: bool = False
     first: int = 0
 
     def query(self, **other: object) -> str:
-        """Return this as the query of an address, some of it changed."""
+        """Return this as a query string, with `other` overriding parameters."""
         said: dict[str, object] = {
             "q": self.q,
             "ns": self.ns,
@@ -62,7 +61,7 @@ Orders = Mapping[str, Callable[[T], Any]]
 
 
 def _ordered(found: list[T], sort: str, orders: Orders[T]) -> list[T]:
-    """Return what was found in the order of a column; those alike stay in theirs."""
+    """Sort rows by a column, stably."""
     order = orders.get(sort.removeprefix("-"))
     if order is None:
         return found
@@ -90,7 +89,7 @@ class NodeLine:
     why: str
     """Why it did not answer; empty if it did."""
     lag: int
-    """Entries that it is not known to hold, in all shards of which it has a copy."""
+    """Entries that the node has not acknowledged, summed over its shards."""
     status: native_pb2.StatusResponse | None
 
 
@@ -142,7 +141,7 @@ def node_names(picture: Picture) -> dict[int, str]:
 
 
 def overview(look: Look, picture: Picture) -> View:
-    """The cluster at a glance; if the picture has only some services, their state."""
+    """The overview page. A filtered summary omits nodes and charts."""
     view = View()
     nodes = node_lines(look, picture)
     lines = picture.lines
@@ -290,7 +289,7 @@ def _found(look: Look, picture: Picture, instances: Instances | SsGovernError | 
 
 
 def _first(asked: int, total: int) -> int:
-    """Return where a page begins; one that is beyond the end shows the last."""
+    """Return a page's offset, clamped to the last page."""
     first = asked - asked % PAGE
     return first if first < total else max(0, (total - 1) - (total - 1) % PAGE)
 
@@ -306,7 +305,7 @@ def _pager(look: Look, path: str, asked: Asked, first: int, shown: int, total: i
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A service, and the instances of it that are shown."""
+    """A service's totals and one page of its instances."""
 
     shard: int
     epoch: int
@@ -330,10 +329,9 @@ _INSTANCE_ORDERS: Orders[model_pb2.Instance] = {
 
 
 async def read_service(backend: Backend, key: ServiceKey, asked: Asked) -> Found:
-    """Read a page of a service: here if the node holds it, else from who does.
+    """Read a page of a service, locally or from a node that holds its shard.
 
-    What the filter looks for is searched in the encoded instances, so only what is shown is
-    decoded.
+    The filter runs on the encoded instances, so only the shown ones are decoded.
     """
     registry = backend.registry
     shard = shard_of(*key)
@@ -391,7 +389,7 @@ def service(look: Look, picture: Picture, key: ServiceKey, found: Found, asked: 
     view.pieces["subscribers"] = look.piece("subscribers", [], 0)
     line = next((each for each in picture.of_namespace(key.namespace) if each.key == key), None)
     if line is not None and not found.available and found.total == line.instances:
-        # The list of another node lacks this number; the picture has it.
+        # A remote read does not return the available count; the summary has it.
         found = _with_available(found, line.available)
     names = node_names(picture)
     row = picture.row(found.shard)
@@ -477,11 +475,11 @@ def shard(look: Look, picture: Picture, number: int) -> str:
 
 
 Squares = list[tuple[str, str]]
-"""Kinds of squares of one node, each with the path that draws all of them."""
+"""One node's shard squares, as (kind, SVG path) pairs."""
 
 
 def _squares(rows: Iterable[native_pb2.ShardStatus]) -> dict[int, Squares]:
-    """Return what each node keeps, drawn: one path for each kind, as 256 elements are too many."""
+    """Draw each node's shards with one SVG path per kind; 256 elements would be too many."""
     found: dict[int, dict[str, list[str]]] = {}
     for row in rows:
         x, y = row.shard % 64 * 10, row.shard // 64 * 10

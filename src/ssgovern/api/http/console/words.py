@@ -1,7 +1,7 @@
-"""The console's words, in English and in Chinese.
+"""The console's texts, in English and Chinese.
 
-Knows no page. Invariant: every word is there in both languages, with the same gaps to fill
-(tested). Words of the glossary are used as they are.
+Invariant (tested): every text exists in both languages, with the same placeholders. Texts use the
+terms of the glossary.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ LANGUAGES: tuple[Language, ...] = ("en", "zh")
 
 
 def language_of(accept_language: str, chosen: str) -> Language:
-    """Return the language that was chosen, else the one the browser likes best."""
+    """Return the user's chosen language, else the browser's preferred one."""
     if chosen in LANGUAGES:
         return "zh" if chosen == "zh" else "en"
     best: tuple[float, Language] = (0.0, "en")
@@ -39,7 +39,7 @@ def language_of(accept_language: str, chosen: str) -> Language:
 
 
 def say(language: Language, key: str, **gaps: object) -> str:
-    """Return a text, its gaps filled."""
+    """Return a text with its placeholders filled."""
     text = WORDS[key][LANGUAGES.index(language)]
     return text.format(**gaps) if gaps else text
 
@@ -66,7 +66,7 @@ WORDS: dict[str, tuple[str, str]] = {
     "current_password": ("Current password", "当前密码"),
     "current_wrong": ("this is not your current password", "当前密码不正确"),
     "own_password_text": (
-        "You log in again with the new one then, wherever you are logged in.",
+        "You will have to log in again everywhere, with the new password.",
         "修改后，所有已登录的地方都需要用新密码重新登录。",
     ),
     "open_access": (
@@ -77,7 +77,7 @@ WORDS: dict[str, tuple[str, str]] = {
     "connecting": ("Connecting", "正在连接"),
     "lost": ("Connection lost", "连接已断开"),
     "lost_text": (
-        "What you see is old, from {time}. Trying to reconnect…",
+        "Showing data from {time}. Trying to reconnect…",
         "您看到的是旧数据（{time}）。正在重连……",
     ),
     "try_now": ("Try now", "立即重试"),
@@ -85,13 +85,13 @@ WORDS: dict[str, tuple[str, str]] = {
         "This page is not live: scripts are turned off.",
         "脚本已关闭，本页不会实时更新。",
     ),
-    "not_found": ("Nothing is here", "这里什么也没有"),
+    "not_found": ("Page not found", "这里什么也没有"),
     "not_found_text": (
         "There is no page at this address.",
         "该地址没有页面。",
     ),
     "back": ("Back to the overview", "回到总览"),
-    "failed": ("This could not be shown", "无法显示"),
+    "failed": ("This page could not be loaded", "无法显示"),
     "cancel": ("Cancel", "取消"),
     "refused": ("Refused", "被拒绝"),
     "all": ("all", "全部"),
@@ -112,7 +112,7 @@ WORDS: dict[str, tuple[str, str]] = {
         "一个节点承担全部服务。再加一个节点即可保留副本。",
     ),
     "good_cluster": (
-        "{nodes} nodes serve all shards, each of them kept {copies} times.",
+        "{nodes} nodes serve all shards, with {copies} copies of each.",
         "{nodes} 个节点服务全部分片，每个分片有 {copies} 份。",
     ),
     "why_unavailable": (
@@ -120,34 +120,34 @@ WORDS: dict[str, tuple[str, str]] = {
         "{of} 个分片中有 {n} 个没有主副本：其中的服务无法更改",
     ),
     "why_too_few": (
-        "{n} shards take no writes: fewer than {least} copies are in sync",
+        "{n} shards reject writes: fewer than {least} copies are in sync",
         "{n} 个分片拒绝写入：同步副本少于 {least} 份",
     ),
     "why_below": (
-        "{n} shards have fewer copies in sync than wanted",
+        "{n} shards have fewer copies in sync than configured",
         "{n} 个分片的同步副本少于要求",
     ),
-    "why_dead": ("Node {node} is not alive", "节点 {node} 已失联"),
+    "why_dead": ("Node {node} is down", "节点 {node} 已失联"),
     "why_silent": ("Node {node} does not answer: {why}", "节点 {node} 无响应：{why}"),
     "why_controller": (
-        "No controller is heard: nothing that fails is repaired",
+        "No controller is reachable: failures will not be repaired",
         "没有控制器：故障不会被修复",
     ),
-    "why_refused": ("Node {node} takes no writes: {why}", "节点 {node} 拒绝写入：{why}"),
+    "why_refused": ("Node {node} rejects writes: {why}", "节点 {node} 拒绝写入：{why}"),
     "why_protected": (
-        "{n} sessions would have expired; protection holds them",
+        "Protection is keeping {n} overdue sessions from expiring",
         "{n} 个会话本应过期，现被保护机制保留",
     ),
     "why_moves": ("{n} shards are being moved", "{n} 个分片正在迁移"),
     "why_no_instances": (
-        "{n} services have no instance that takes traffic",
+        "{n} services have no available instance",
         "{n} 个服务没有可用实例",
     ),
     # --- overview
     "nodes": ("Nodes", "节点"),
     "nodes_alive": ("Nodes alive", "存活节点"),
     "instances": ("Instances", "实例"),
-    "available": ("take traffic", "可用"),
+    "available": ("available", "可用"),
     "connections": ("Connections", "连接"),
     "subscriptions": ("Subscriptions", "订阅"),
     "n_subscriptions": ("{n} subscriptions", "{n} 个订阅"),
@@ -158,21 +158,21 @@ WORDS: dict[str, tuple[str, str]] = {
     ),
     "push_delay": ("Push delay", "推送延迟"),
     "push_help": (
-        "From the commit of a change to the sockets of subscribers, on all nodes.",
+        "Time from the commit of a change until it is sent to subscribers, across all nodes.",
         "从变更提交到写入各节点订阅者连接的时间。",
     ),
-    "chart_waits": ("Nothing in the last minutes.", "最近几分钟没有数据。"),
+    "chart_waits": ("No data in the last few minutes.", "最近几分钟没有数据。"),
     "chart_now": ("now", "现在"),
     "minutes_ago": ("{n} min ago", "{n} 分钟前"),
     "attention": ("Services that need attention", "需要关注的服务"),
     "attention_none": (
-        "Every service has all its instances in traffic.",
+        "All instances of all services are available.",
         "所有服务的全部实例均可用。",
     ),
     "attention_more": ("All {n} of them", "查看全部 {n} 个"),
     "no_services": ("No services yet", "还没有服务"),
     "no_services_text": (
-        "Register one from a shell on this machine; it appears here by itself:",
+        "Register one from a shell on this machine, and it will appear here:",
         "在本机终端注册一个，它会自动出现在这里：",
     ),
     "or_http": ("or from any language, over HTTP:", "或者用任何语言通过 HTTP："),
@@ -194,29 +194,29 @@ WORDS: dict[str, tuple[str, str]] = {
     "here": ("this node", "本节点"),
     "alive": ("alive", "存活"),
     "silent": ("does not answer", "无响应"),
-    "dead": ("not alive", "失联"),
+    "dead": ("down", "失联"),
     "leaving": ("leaving", "正在离开"),
     "node_lost": ("lost", "丢失"),
     "primaries": ("Primaries", "主副本"),
-    "copies_kept": ("Shards kept", "持有分片"),
+    "copies_kept": ("Shards held", "持有分片"),
     "not_in_sync": ("behind", "落后"),
     "memory": ("Memory", "内存"),
-    "uptime": ("Up for", "运行时间"),
+    "uptime": ("Uptime", "运行时间"),
     "version": ("Version", "版本"),
     "wal": ("Log (WAL)", "日志（WAL）"),
     "last_write": ("last write {ms} ms", "最近写入 {ms} ms"),
     "snapshots": ("Snapshots", "快照"),
     "lag": ("Lag", "复制延迟"),
     "lag_text": (
-        "Entries that this node is not known to hold yet, of the shards it keeps a copy of.",
+        "Log entries that this node has not acknowledged yet, across the shards it holds.",
         "本节点持有副本的分片中，尚未确认已持有的条目数。",
     ),
-    "ever": ("{time} ever", "历来 {time}"),
-    "of_kept": ("of {n} kept", "共持有 {n}"),
+    "ever": ("{time} since start", "历来 {time}"),
+    "of_kept": ("of {n} held", "共持有 {n}"),
     "n_behind": ("{n} behind", "{n} 个落后"),
     "loop_stall": ("Longest stall", "最长停顿"),
     "loop_stall_text": (
-        "By how much the node's event loop came late at most, in the last five minutes.",
+        "The longest delay of the node's event loop in the last five minutes.",
         "最近五分钟内，节点事件循环最多延迟了多久。",
     ),
     "pushes": ("Pushes", "推送"),
@@ -239,8 +239,8 @@ WORDS: dict[str, tuple[str, str]] = {
     "no_match": ("No service or instance matches", "没有匹配的服务或实例"),
     "no_match_text": (
         (
-            "Search looks for a part of a service's name or of an instance's id or host, or for an"
-            " address as 10.0.0.5:8080, in the namespace chosen."
+            "Search matches part of a service name, instance id or host, or an address such as "
+            "10.0.0.5:8080, in the selected namespace."
         ),
         "在所选命名空间中，按服务名、实例 id 或主机的一部分，或按地址（如 10.0.0.5:8080）搜索。",
     ),
@@ -252,9 +252,9 @@ WORDS: dict[str, tuple[str, str]] = {
     "instance": ("Instance", "实例"),
     "weight": ("Weight", "权重"),
     "decided": ("set by an operator", "由运维人员设置"),
-    "reset": ("Take back", "恢复"),
+    "reset": ("Reset", "恢复"),
     "reset_ask": (
-        "Let {id} have the weight and metadata that it registered with?",
+        "Reset {id} to the weight and metadata that it registered with?",
         "让 {id} 恢复注册时的权重和元数据？",
     ),
     "weight_of": ("Weight of {id}", "{id} 的权重"),
@@ -276,83 +276,83 @@ WORDS: dict[str, tuple[str, str]] = {
     "find_instance": ("Filter instances: id, zone, metadata…", "筛选实例：id、可用区、元数据……"),
     "no_instances": ("No instances", "没有实例"),
     "no_instances_text": (
-        "Nobody has registered for this service, or all of them left.",
+        "No instance is currently registered for this service.",
         "没有实例注册该服务，或者均已离开。",
     ),
     "subscribers": ("Subscribers", "订阅者"),
     "subscribers_none": (
-        "Nobody follows this service.",
+        "This service has no subscribers.",
         "没有订阅者关注该服务。",
     ),
     "subscribers_text": (
-        "Who follows this service, and up to which revision they applied it.",
+        "Clients subscribed to this service, and the revision each has applied.",
         "谁在关注该服务，以及他们应用到了哪个修订。",
     ),
     "has_it": ("up to date", "最新"),
     "is_behind": ("behind for {time}", "落后 {time}"),
-    "does_not_say": ("does not say", "未报告"),
+    "does_not_say": ("not reported", "未报告"),
     "client": ("Client", "客户端"),
     "applied": ("Applied", "已应用"),
     "timeline": ("Recent changes", "最近变更"),
     "timeline_none": ("Nothing changed recently.", "最近没有变更。"),
     "disable_ask": (
         (
-            "Take {id} out of service? Subscribers are told at once and send it nothing more. "
-            "This stays, also when it registers again, until somebody enables it."
+            "Take {id} out of service? Subscribers are notified immediately and stop sending it "
+            "traffic. It stays disabled until it is enabled, even if it registers again."
         ),
         "停用 {id}？订阅者会立即得知并不再向它发送流量。即使它重新注册也保持停用，直到有人启用。",
     ),
     "enable_ask": (
-        "Let {id} take traffic again?",
+        "Put {id} back in service?",
         "重新启用 {id}？",
     ),
     "drain_ask": (
         (
-            "Drain {id}? It is taken out of service; when every live subscriber knows, it is "
-            "deregistered."
+            "Drain {id}? It is taken out of service, then deregistered once every live subscriber"
+            " has confirmed."
         ),
         "排空 {id}？先停用，待所有在线订阅者得知后再注销。",
     ),
-    "pick": ("Choose {id}", "选择 {id}"),
-    "pick_all": ("Choose all that are shown", "选择所有显示的实例"),
-    "n_picked": ("{n} chosen", "已选择 {n} 个"),
-    "unpick": ("Choose none", "取消选择"),
+    "pick": ("Select {id}", "选择 {id}"),
+    "pick_all": ("Select all shown", "选择所有显示的实例"),
+    "n_picked": ("{n} selected", "已选择 {n} 个"),
+    "unpick": ("Clear selection", "取消选择"),
     "none_left": (
-        "Nothing of {service} will be left in traffic: callers find no instance.",
+        "{service} will have no instance left in traffic: callers will find none.",
         "{service} 将没有任何可用实例：调用方将找不到实例。",
     ),
     "disable_n_ask": (
         (
-            "Take {n} instances out of service: {ids}? They stay so, also when they register"
-            " again, until somebody enables them."
+            "Take {n} instances out of service: {ids}? They stay disabled until they are enabled,"
+            " even if they register again."
         ),
         "停用 {n} 个实例：{ids}？即使重新注册也保持停用，直到有人启用。",
     ),
     "enable_n_ask": (
-        "Let {n} instances take traffic again: {ids}?",
+        "Put {n} instances back in service: {ids}?",
         "重新启用 {n} 个实例：{ids}？",
     ),
     "drain_n_ask": (
         (
-            "Drain {n} instances: {ids}? Each is taken out of service; when every live subscriber"
-            " knows, it is deregistered."
+            "Drain {n} instances: {ids}? Each is taken out of service, then deregistered once "
+            "every live subscriber has confirmed."
         ),
         "排空 {n} 个实例：{ids}？先停用，待所有在线订阅者得知后再注销。",
     ),
     "did_disable_n": ("{n} out of service", "已停用 {n} 个"),
-    "did_enable_n": ("{n} take traffic again", "已启用 {n} 个"),
+    "did_enable_n": ("{n} back in service", "已启用 {n} 个"),
     "did_drain_n": ("{n} drained", "已排空 {n} 个"),
-    "did_reset": ("{id} has its own weight and metadata", "{id} 已恢复自身的权重和元数据"),
+    "did_reset": ("{id} was reset to its own weight and metadata", "{id} 已恢复自身的权重和元数据"),
     "did_weight": ("{id} has weight {weight}", "{id} 的权重为 {weight}"),
-    "did_enable": ("{id} takes traffic again", "{id} 已启用"),
+    "did_enable": ("{id} is back in service", "{id} 已启用"),
     "did_disable": ("{id} is out of service", "{id} 已停用"),
     "did_drain": ("{id} is drained", "{id} 已排空"),
     "did_drain_changed": (
-        "{id} was out of service, and not removed: it registered again meanwhile, or is gone",
+        "{id} was disabled but not removed: it has registered again or is already gone",
         "{id} 已停用但未注销：期间它已重新注册，或已不存在",
     ),
     "did_drain_not_all": (
-        "{id} is out of service and still registered: {n} subscribers have not said that they know",
+        "{id} is out of service and still registered: {n} subscribers have not confirmed",
         "{id} 已停用但仍注册：{n} 个订阅者尚未确认",
     ),
     # --- cluster
@@ -361,16 +361,16 @@ WORDS: dict[str, tuple[str, str]] = {
     "term": ("Term", "任期"),
     "map_version": ("Map version", "映射版本"),
     "copies": ("Copies", "副本数"),
-    "min_in_sync": ("Least in sync", "最少同步数"),
+    "min_in_sync": ("Minimum in sync", "最少同步数"),
     "moves": ("Moves", "迁移"),
     "shards": ("Shards", "分片"),
     "shards_all": ("all {n} served", "{n} 个全部可用"),
     "shards_some": ("{n} of {of} without a primary", "{of} 个中 {n} 个没有主副本"),
-    "placement": ("Who keeps which shard", "分片分布"),
+    "placement": ("Shard placement", "分片分布"),
     "placement_text": (
         (
             "Services are spread over {n} shards. Each row is a node, each square a shard; the "
-            "primary takes the writes, replicas keep copies. Click one for details."
+            "primary accepts writes, replicas keep copies. Click one for details."
         ),
         (
             "服务分散在 {n} 个分片上。每行一个节点，每格一个分片；"
@@ -388,7 +388,7 @@ WORDS: dict[str, tuple[str, str]] = {
         "{node}：{primaries} 个主副本，{replicas} 个副本",
     ),
     "epoch": ("Epoch", "纪元"),
-    "holders": ("Kept by", "持有者"),
+    "holders": ("Held by", "持有者"),
     "in_sync": ("In sync", "同步中"),
     "moving": ("Moving", "迁移中"),
     "moving_text": ("to {incoming}, from {outgoing}", "迁往 {incoming}，自 {outgoing}"),
@@ -399,17 +399,17 @@ WORDS: dict[str, tuple[str, str]] = {
     ),
     "leave": ("Leave", "移出"),
     "leave_ask": (
-        "Move everything away from {node} and remove it from the cluster for good?",
+        "Move all shards off {node} and remove it from the cluster permanently?",
         "将 {node} 上的数据全部迁走，并将其永久移出集群？",
     ),
     "stay": ("Stay", "保留"),
-    "stay_ask": ("Take back that {node} shall leave?", "撤销移出 {node}？"),
+    "stay_ask": ("Cancel the removal of {node}?", "撤销移出 {node}？"),
     "hand_over": ("Make controller", "设为控制器"),
     "hand_over_ask": (
-        "Hand the controller's duty to {node}?",
+        "Make {node} the controller?",
         "将控制器职责移交给 {node}？",
     ),
-    "did_node_leave": ("Node {node} leaves", "节点 {node} 正在移出：其数据将先迁走"),
+    "did_node_leave": ("Node {node} is leaving", "节点 {node} 正在移出：其数据将先迁走"),
     "did_node_stay": ("Node {node} stays", "节点 {node} 继续保留"),
     "did_node_controller": ("Node {node} becomes controller", "控制器职责正在移交给节点 {node}"),
     "did_transfer": (
@@ -418,12 +418,15 @@ WORDS: dict[str, tuple[str, str]] = {
     ),
     "alone_text": (
         (
-            "This node stands alone and keeps all shards. Start others with a cluster "
-            "configuration, and they share them."
+            "This single node holds all shards. Start more nodes with a cluster configuration to "
+            "share them."
         ),
         "本节点单独运行并持有全部分片。以集群配置启动更多节点即可分担。",
     ),
-    "no_shard": ("Choose a square to see who keeps that shard.", "点击方格查看分片由谁持有。"),
+    "no_shard": (
+        "Select a square to see which nodes hold that shard.",
+        "点击方格查看分片由谁持有。",
+    ),
     "nobody": ("nobody", "无"),
     **PEOPLE,
     **{key: texts for _, each in brought() for key, texts in each.words.items()},

@@ -1,4 +1,4 @@
-"""`config apply`: make the items of a group what the files of a directory are."""
+"""`config apply`: synchronize a group's items with the files in a directory."""
 
 from __future__ import annotations
 
@@ -24,24 +24,24 @@ from ssgovern.model.topics import SCHEMA
 
 _HELP = """\b
 Examples:
-  ss-govern config apply config/prod -n prod --dry-run    what would change
+  ss-govern config apply config/prod -n prod --dry-run    preview the changes
   ss-govern config apply config/prod -n prod --prune --wait 30
   ss-govern config apply config/prod -n prod --as-release 2026-12-21
-An item is called as its file is, with the folders below DIR: shop/limits.yaml. Files and folders
-whose names begin with a dot are left out, but for .schema.json. All files are checked before
-anything is published.
+Each item is named by its file's path below DIR: shop/limits.yaml. Files and folders whose names
+begin with a dot are skipped, except .schema.json. All files are checked before anything is
+published.
 """
 
 
 def read_files(folder: Path) -> dict[str, str]:
-    """Return the texts of all files below a folder, by the names of their items."""
+    """Return the text of every file under a folder, by item name."""
     found: dict[str, str] = {}
     for path in sorted(folder.rglob("*")):
         parts = path.relative_to(folder).parts
         name = "/".join(parts)
         is_hidden = any(part.startswith(".") for part in parts) and name != SCHEMA
         if path.is_file() and not is_hidden:
-            # An editor's copy of a file is none.
+            # Skip editor backup files.
             if name.endswith("~"):
                 continue
             found[name] = checked_text(str(path), path.read_bytes(), type_of(name))
@@ -51,7 +51,7 @@ def read_files(folder: Path) -> dict[str, str]:
 
 
 def _check_items(files: Mapping[str, str]) -> None:
-    """Raise unless each file may be an item; nothing is published then."""
+    """Check every file's name and size before anything is published."""
     faults = []
     for name, text in files.items():
         try:
@@ -64,14 +64,14 @@ def _check_items(files: Mapping[str, str]) -> None:
 
 
 def _check_schemas(files: Mapping[str, str]) -> None:
-    """Raise unless the files fit their schemas, if this can be told here; nodes can."""
+    """Validate files against their schemas if jsonschema is installed; nodes do it anyway."""
     if find_spec("jsonschema") is None:
         return
     for name, text in files.items():
         item = Text(name, type_of(name), text.encode())
         own = name + SCHEMA
         if own not in files and item.type in WITH_SCHEMA and not name.endswith(SCHEMA):
-            # That of the group.
+            # Fall back to the group's schema.
             own = SCHEMA
         schema = Text(own, "json", files[own].encode()) if own in files else None
         if schema is not None or name.endswith(SCHEMA):
@@ -79,7 +79,7 @@ def _check_schemas(files: Mapping[str, str]) -> None:
 
 
 def wanted_of(files: Mapping[str, str]) -> dict[str, Wanted]:
-    """Return what items have to be to equal files."""
+    """Return the desired state of the item for each file."""
 
     def reading(text: str) -> Callable[[], Awaitable[bytes]]:
         async def read() -> bytes:
@@ -96,17 +96,17 @@ def wanted_of(files: Mapping[str, str]) -> dict[str, Wanted]:
 @click.command(epilog=_HELP)
 @click.argument("folder", metavar="DIR", type=click.Path(exists=True, file_okay=False))
 @click.option("--dry-run", is_flag=True, help="Show what would change, and change nothing.")
-@click.option("--prune", is_flag=True, help="Also delete items that are no files of DIR.")
+@click.option("--prune", is_flag=True, help="Also delete items that have no file in DIR.")
 @click.option(
-    "--as-release", "release", metavar="NAME", help="Publish all changes as one, under a new name."
+    "--as-release", "release", metavar="NAME", help="Publish all changes as one atomic release."
 )
-@click.option("-c", "--comment", default="", help="Why, for the history.")
+@click.option("-c", "--comment", default="", help="Comment for the history.")
 @click.option(
     "--wait",
     "wait_s",
     type=click.FloatRange(min=0.0),
     metavar="SECONDS",
-    help="For the programs that follow the items, each; exit code 1 if some do not have them.",
+    help="Wait this long per item for subscribers to apply it; exit code 1 on timeout.",
 )
 @client_command
 async def apply(
@@ -118,7 +118,7 @@ async def apply(
     comment: str,
     wait_s: float | None,
 ) -> int:
-    """Make the items of a group equal to the files of DIR; what CI calls."""
+    """Synchronize a group's items with the files in DIR, for example from CI."""
     files = read_files(Path(folder))
     if not files:
         raise InvalidArgumentError(f"there are no files in {folder}", field="DIR")

@@ -1,4 +1,4 @@
-"""`config proposals`, `approve` and `refuse`: what somebody else has to approve."""
+"""`config proposals`, `approve` and `refuse`: changes that need a second person's approval."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from ssgovern.cli.output import Cell, print_json, print_table, visible
 from ssgovern.client.registry import Registry
 
 _HELP = """\b
-What a role of yours allows `config-approve` for is protected: a change there is a proposal until
-somebody else who has that right approves it.
+An item is protected if a custom role grants `config-approve` for it. A change to it stays a
+proposal until another user with that right approves it.
   ss-govern access roles set release --grant 'prod * config-read,config-approve'
 """
 
@@ -24,7 +24,7 @@ somebody else who has that right approves it.
 @click.argument("name", default="")
 @client_command
 async def proposals(target: Target, name: str) -> int:
-    """List what waits to be approved; with NAME, show what it would change in that item."""
+    """List pending proposals; with NAME, show their changes to that item."""
     async with connected(target) as registry:
         found = [
             each
@@ -38,7 +38,7 @@ async def proposals(target: Target, name: str) -> int:
         documents = [document(each.name, each.version) | {"base": each.base} for each in found]
         print_json({"proposals": documents})
     elif not found:
-        click.echo("Nothing waits to be approved.", err=True)
+        click.echo("No proposals are pending.", err=True)
     elif not name:
         rows = [
             (
@@ -55,7 +55,7 @@ async def proposals(target: Target, name: str) -> int:
 
 
 async def _show(target: Target, registry: Registry, proposal: ConfigProposal) -> None:
-    """Print a proposal with the difference that it makes."""
+    """Print a proposal and its diff."""
     configuration, group = registry.configuration, target.group_name
     name, version = proposal.name, proposal.version
     said = f"proposal {proposal.number} by {version.author}, {when(version)}: {what(version)}"
@@ -77,7 +77,7 @@ async def _show(target: Target, registry: Registry, proposal: ConfigProposal) ->
 @click.argument("number", type=click.IntRange(min=1))
 @client_command
 async def approve(target: Target, name: str, number: int) -> int:
-    """Publish proposal NUMBER of somebody else."""
+    """Approve and publish another user's proposal NUMBER."""
     async with connected(target) as registry:
         version = await registry.configuration.approve(name, number, group=target.group_name)
     say_published(target, name, version, None)
@@ -87,10 +87,10 @@ async def approve(target: Target, name: str, number: int) -> int:
 @click.command()
 @click.argument("name")
 @click.argument("number", type=click.IntRange(min=1))
-@click.option("-c", "--comment", default="", help="Why, for the audit.")
+@click.option("-c", "--comment", default="", help="Comment for the audit log.")
 @client_command
 async def refuse(target: Target, name: str, number: int, comment: str) -> int:
-    """Forget proposal NUMBER."""
+    """Reject and discard proposal NUMBER."""
     async with connected(target) as registry:
         await registry.configuration.refuse(name, number, group=target.group_name, comment=comment)
     if target.json:

@@ -1,7 +1,7 @@
-"""Make items what something else says: files, a zip file, or the items of another namespace.
+"""Brings items to a desired state, for `config apply`, `import` and `copy`.
 
-Knows none of these: each says what it wants. Contents are read one at a time. Invariants: the
-difference is shown before anything is done; an item that somebody changed meanwhile stays.
+The caller supplies the desired items, whose contents are read one at a time. Invariants: each diff
+is shown before it is applied; an item that was changed concurrently is not overwritten.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 class Wanted(NamedTuple):
-    """What an item is to be. What is None stays as it is."""
+    """The desired state of an item. Fields that are None are left unchanged."""
 
     checksum: str
     """SHA-256 of its content, in hexadecimal."""
@@ -37,7 +37,7 @@ class Wanted(NamedTuple):
     secret: bool | None = None
 
     def equals(self, present: ConfigVersion) -> bool:
-        """Tell whether a version is that already."""
+        """Whether a version already has this state."""
         return (
             self.checksum == present.checksum
             and self.type in (None, present.type)
@@ -47,17 +47,17 @@ class Wanted(NamedTuple):
 
 
 class Change(NamedTuple):
-    """What is to be done with one item; without `wanted` it is deleted."""
+    """A planned change to one item; a deletion if `wanted` is None."""
 
     name: str
     wanted: Wanted | None
     present: ConfigVersion | None
     force: bool = False
-    """It is a schema, and the item that it is for is changed, too."""
+    """Set for a schema whose item changes too, so that the old item need not match it."""
 
     @property
     def verb(self) -> str:
-        """What is done, in one word. Only a publish tells whether a secret changes."""
+        """The action's label. Whether a secret differs is known only after publishing it."""
         if self.wanted is None:
             return "delete"
         if self.present is None:
@@ -66,7 +66,7 @@ class Change(NamedTuple):
 
     @property
     def is_secret(self) -> bool:
-        """Whether nothing of it may be shown."""
+        """Whether the content must not be shown."""
         is_secret = self.wanted is not None and self.wanted.secret is True
         return is_secret or (self.present is not None and self.present.secret)
 
@@ -74,7 +74,7 @@ class Change(NamedTuple):
 def changes(
     wanted: Mapping[str, Wanted], present: Mapping[str, ConfigVersion], *, prune: bool = False
 ) -> Iterator[Change]:
-    """Yield what makes items what is wanted: schemas before what has to fit them."""
+    """Yield the changes that lead to the desired state, schemas first."""
     changed = [
         name
         for name, each in wanted.items()
@@ -87,7 +87,7 @@ def changes(
 
 
 class Changing:
-    """Shows what is to be done in groups of a namespace, and does it."""
+    """Shows and applies the changes to groups of one namespace."""
 
     def __init__(
         self,
@@ -98,7 +98,7 @@ class Changing:
         dry_run: bool,
         comment: str = "",
     ) -> None:
-        """`source`: what the new versions are called in a difference."""
+        """`source` labels the new side of each diff."""
         self._target = target
         self._configuration = configuration
         self._source = source
@@ -106,9 +106,9 @@ class Changing:
         self._comment = comment
         self._looked_at = 0
         self.done: list[tuple[str, Change]] = []
-        """With their groups."""
+        """(group, change) pairs processed so far."""
         self.proposed: dict[tuple[str, str], int] = {}
-        """Numbers of proposals, by group and item: somebody else has to approve these."""
+        """Proposal numbers of the changes that need approval, by (group, item)."""
         self._refused = 0
 
     async def make(
@@ -119,7 +119,7 @@ class Changing:
         prune: bool = False,
         release: str | None = None,
     ) -> None:
-        """Make the items of a group what is wanted: one by one, or all as a release."""
+        """Bring a group's items to the desired state, one by one or as one release."""
         released: dict[str, ToRelease] = {}
         items = await self._configuration.items(group=group)
         present = {each.name: each.version for each in items}
@@ -145,7 +145,7 @@ class Changing:
             await self._configuration.release_versions(release, released, group=group)
 
     def say(self) -> int:
-        """Say what was done, or would be; return the exit code."""
+        """Print a summary and return the exit code."""
         if self._target.json:
             documents = [
                 {
@@ -158,7 +158,7 @@ class Changing:
             ]
             print_json({"changes": documents, "applied": not self._dry_run})
         elif not self.done:
-            click.echo(f"Nothing to change: {counted(self._looked_at, 'item')} are so already.")
+            click.echo(f"Nothing to change: {counted(self._looked_at, 'item')} already up to date.")
         elif self._dry_run:
             click.echo(f"{counted(len(self.done), 'change')} not made: --dry-run.", err=True)
         return EXIT_FAILED if self._refused else EXIT_OK
@@ -175,21 +175,21 @@ class Changing:
             show_difference(old, new, change.name, str(number), self._source)
 
     async def _check(self, group: str, change: Change, content: bytes) -> None:
-        """Say if a node would refuse it."""
-        assert change.wanted is not None, "it has a content"
+        """Report a change that a node would reject."""
+        assert change.wanted is not None, "a change with content is not a deletion"
         try:
             await self._configuration.check(
                 change.name, content, group=group, type=change.wanted.type, force=change.force
             )
         except PermissionDeniedError:
-            # Who may only read sees what would change.
+            # A read-only user cannot run the check, but still gets the diff.
             return
         except InvalidArgumentError as error:
             click.echo(f"Would be refused: {error.message}", err=True)
             self._refused += 1
 
     async def _publish(self, group: str, change: Change, content: bytes | None) -> ConfigVersion:
-        """Publish or delete, if the item is what was compared."""
+        """Publish or delete, on condition that the item is still at the compared version."""
         name, wanted, present = change.name, change.wanted, change.present
         number = 0 if present is None else present.version
         if wanted is None or content is None:
@@ -211,7 +211,7 @@ class Changing:
         )
 
     def _to_release(self, change: Change, content: bytes | None) -> ToRelease:
-        """Return the same for a release."""
+        """Convert a change to a member of a release, with the same version condition."""
         wanted, present = change.wanted, change.present
         number = 0 if present is None else present.version
         if wanted is None or content is None:
@@ -228,7 +228,7 @@ class Changing:
 
 
 def _described(wanted: Wanted, present: ConfigVersion | None) -> tuple[str, Mapping[str, str]]:
-    """Return description and labels, as they are if nothing is said of them."""
+    """Return the desired description and labels, defaulting to the current ones."""
     description, labels = wanted.description, wanted.labels
     if description is None:
         description = "" if present is None else present.description

@@ -57,7 +57,7 @@ Examples:
   ss-govern config history orders.yaml
   ss-govern config restore orders.yaml 3      publish version 3 again
 \b
-Programs read it with `await registry.config("orders.yaml", Settings)` and are told of every change.
+Programs read it with `await registry.config("orders.yaml", Settings)` and receive every change.
 """
 
 
@@ -84,7 +84,7 @@ for each_command in (
 
 @config.command("list")
 @click.argument("prefix", default="")
-@click.option("--search", default="", metavar="TEXT", help="Only those that have it in them.")
+@click.option("--search", default="", metavar="TEXT", help="Only items that contain this text.")
 @client_command
 async def list_items(target: Target, prefix: str, search: str) -> int:
     """List items, or those whose names start with PREFIX."""
@@ -99,7 +99,7 @@ async def list_items(target: Target, prefix: str, search: str) -> int:
         if lines:
             print_table(("ITEM", "LINE", "FOUND"), lines, right=("LINE",))
         else:
-            click.echo(f"No item has {visible(search)!r} in it.", err=True)
+            click.echo(f"No item contains {visible(search)!r}.", err=True)
         return EXIT_OK if lines else EXIT_FAILED
     if not found:
         where = f"namespace {target.namespace}, group {target.group_name}"
@@ -107,7 +107,7 @@ async def list_items(target: Target, prefix: str, search: str) -> int:
         if prefix and target.group_name in groups:
             said = f"No item in {where} has a name that starts with {visible(prefix)}."
         elif others:
-            said = f"Nothing in {where}. There are items in the groups {others}: say -g GROUP."
+            said = f"Nothing in {where}. There are items in the groups {others}: pass -g GROUP."
         else:
             said = f"Nothing in {where}. Publish a file: ss-govern config publish orders.yaml"
         click.echo(said, err=True)
@@ -147,7 +147,7 @@ async def get(target: Target, name: str, version: int | None) -> int:
 
 
 def audience_options(function: Callable[P, T]) -> Callable[P, T]:
-    """Give a command the options that choose some of the programs."""
+    """Add the options that select a trial's audience to a command."""
     for option in reversed(
         (
             click.option(
@@ -155,19 +155,27 @@ def audience_options(function: Callable[P, T]) -> Callable[P, T]:
                 "names",
                 multiple=True,
                 metavar="NAME",
-                help="Only hosts or clients so named.",
+                help="Only hosts or clients with this name.",
             ),
-            click.option("--to-zone", "zones", multiple=True, metavar="ZONE", help="Only in it."),
+            click.option(
+                "--to-zone",
+                "zones",
+                multiple=True,
+                metavar="ZONE",
+                help="Only programs in this zone.",
+            ),
             click.option(
                 "--to-label",
                 "audience_labels",
                 multiple=True,
                 callback=pairs,
                 metavar="KEY=VALUE",
-                help="Only programs that say so of themselves.",
+                help="Only programs with this label.",
             ),
             click.option(
-                "--percent", type=click.IntRange(1, 100), help="Of these, so many in a hundred."
+                "--percent",
+                type=click.IntRange(1, 100),
+                help="Only this percentage of the matching programs.",
             ),
         )
     ):
@@ -178,7 +186,7 @@ def audience_options(function: Callable[P, T]) -> Callable[P, T]:
 def _audience(
     names: tuple[str, ...], zones: tuple[str, ...], labels: dict[str, str], percent: int | None
 ) -> Audience | None:
-    """Return whom the options choose; None: all."""
+    """Return the audience that the options select, or None for all programs."""
     percent = percent or 100
     if percent == 100 and not (names or zones or labels):
         return None
@@ -187,9 +195,9 @@ def _audience(
 
 @config.command()
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True))
-@click.option("--as", "name", help="Name of the item.  [default: that of the file]")
+@click.option("--as", "name", help="Name of the item.  [default: the file name]")
 @click.option("--type", "type_", help="text, json, yaml, toml, properties or xml.")
-@click.option("-c", "--comment", default="", help="Why, for the history.")
+@click.option("-c", "--comment", default="", help="Comment for the history.")
 @click.option("--description", default="", help="What the item is for.")
 @click.option(
     "-l",
@@ -201,12 +209,14 @@ def _audience(
     help="Repeatable.",
 )
 @click.option(
-    "--if-version", type=click.IntRange(min=0), help="Only if this is the present one; 0: none is."
+    "--if-version",
+    type=click.IntRange(min=0),
+    help="Only if this is the current version; 0: only if the item does not exist.",
 )
 @click.option(
     "--secret/--no-secret",
     default=None,
-    help="Kept encrypted and shown to who has the right config-read-secret.  [default: as before]",
+    help="Store it encrypted; reading requires config-read-secret.  [default: unchanged]",
 )
 @audience_options
 @click.option(
@@ -214,9 +224,9 @@ def _audience(
     "wait_s",
     type=click.FloatRange(min=0.0),
     metavar="SECONDS",
-    help="Return when every program that follows it has it, or after so long with exit code 1.",
+    help="Wait until every subscriber has applied it; exit code 1 on timeout.",
 )
-@click.option("--force", is_flag=True, help="A schema: also if its item does not fit it.")
+@click.option("--force", is_flag=True, help="Publish a schema even if its item does not match it.")
 @client_command
 async def publish(
     target: Target,
@@ -237,10 +247,11 @@ async def publish(
 ) -> int:
     """Publish FILE as a new version; `-` reads standard input.
 
-    To some programs only, it is on trial there until `promote`, `abandon` or the next version.
+    A version published to only some programs is on trial until `promote`, `abandon` or the next
+    version.
     """
     if file == "-" and name is None:
-        raise InvalidArgumentError("standard input has no name: say --as NAME", field="name")
+        raise InvalidArgumentError("standard input has no name: pass --as NAME", field="name")
     name = name or Path(file).name
     raw = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
     text = checked_text(file, raw, type_ or type_of(name))
@@ -295,7 +306,7 @@ async def followers(target: Target, name: str) -> int:
 
 @config.command()
 @click.argument("name")
-@click.option("-c", "--comment", default="", help="Why, for the history.")
+@click.option("-c", "--comment", default="", help="Comment for the history.")
 @audience_options
 @client_command
 async def promote(
@@ -307,7 +318,7 @@ async def promote(
     audience_labels: dict[str, str],
     percent: int | None,
 ) -> int:
-    """Publish the version that is on trial to all programs, or to others than now."""
+    """Publish the trial version to all programs, or to a different audience."""
     async with connected(target) as registry:
         version = await registry.configuration.promote(
             name,
@@ -321,10 +332,10 @@ async def promote(
 
 @config.command()
 @click.argument("name")
-@click.option("-c", "--comment", default="", help="Why, for the history.")
+@click.option("-c", "--comment", default="", help="Comment for the history.")
 @client_command
 async def abandon(target: Target, name: str, comment: str) -> int:
-    """End a trial: all programs go on with the version that the others have."""
+    """End a trial and return its audience to the current version."""
     async with connected(target) as registry:
         version = await registry.configuration.abandon(
             name, group=target.group_name, comment=comment
@@ -335,7 +346,7 @@ async def abandon(target: Target, name: str, comment: str) -> int:
 
 @config.command()
 @click.argument("name")
-@click.option("-c", "--comment", default="", help="Why, for the history.")
+@click.option("-c", "--comment", default="", help="Comment for the history.")
 @client_command
 async def edit(target: Target, name: str, comment: str) -> int:
     """Open an item in your editor, show the difference, and publish it."""
@@ -423,7 +434,7 @@ async def history(target: Target, name: str) -> int:
     columns = ("VERSION", "PUBLISHED", "BY", "SIZE", "COMMENT")
     print_table(columns, rows, right=("VERSION", "SIZE"))
     if found[-1].version > 1:
-        kept = "config.versions_kept and days_kept say how many are"
+        kept = "see config.versions_kept and days_kept"
         click.echo(f"Versions before {found[-1].version} are not kept any more: {kept}.", err=True)
     return EXIT_OK
 
@@ -434,7 +445,7 @@ async def history(target: Target, name: str) -> int:
 @click.argument("newer", type=click.IntRange(min=1), required=False)
 @client_command
 async def diff(target: Target, name: str, older: int, newer: int | None) -> int:
-    """Show what changed from version OLDER to NEWER, or to the present one."""
+    """Show the diff from version OLDER to NEWER, or to the current version."""
     async with connected(target) as registry:
         configuration = registry.configuration
         before = await configuration.get(name, older, group=target.group_name, masked=True)
@@ -449,10 +460,10 @@ async def diff(target: Target, name: str, older: int, newer: int | None) -> int:
 @config.command()
 @click.argument("name")
 @click.argument("version", type=click.IntRange(min=1))
-@click.option("-c", "--comment", default="", help="Why, for the history.")
+@click.option("-c", "--comment", default="", help="Comment for the history.")
 @client_command
 async def restore(target: Target, name: str, version: int, comment: str) -> int:
-    """Publish an earlier VERSION of an item again, also of one that was deleted."""
+    """Publish an earlier VERSION again, even of a deleted item."""
     async with connected(target) as registry:
         before = await _present(registry, target, name)
         restored = await registry.configuration.restore(
@@ -464,7 +475,7 @@ async def restore(target: Target, name: str, version: int, comment: str) -> int:
 
 @config.command()
 @click.argument("name")
-@click.option("-c", "--comment", default="", help="Why, for the history.")
+@click.option("-c", "--comment", default="", help="Comment for the history.")
 @client_command
 async def delete(target: Target, name: str, comment: str) -> int:
     """Delete an item. Its versions stay, and `restore` brings one back."""
@@ -475,7 +486,7 @@ async def delete(target: Target, name: str, comment: str) -> int:
     if target.json or not version.version:
         say_published(target, name, version, None)
     else:
-        click.echo(f"deleted {visible(name)}; `ss-govern config history` shows what it was")
+        click.echo(f"deleted {visible(name)}; `ss-govern config history` shows its versions")
     return EXIT_OK
 
 
@@ -485,7 +496,7 @@ async def delete(target: Target, name: str, comment: str) -> int:
 async def watch(target: Target, name: str) -> int:
     """Show the content of an item, and again whenever it changes.
 
-    'shop/*' are all items whose names start with shop/.
+    'shop/*' matches all items whose names start with shop/.
     """
     prefix, star, rest = name.partition("*")
     if rest:
@@ -500,7 +511,7 @@ async def watch(target: Target, name: str) -> int:
 async def _show(registry: Registry, target: Target, name: str) -> None:
     item = await registry.config(name, bytes, group=target.group_name)
     while True:
-        assert item.version is not None, "there is no default"
+        assert item.version is not None, "an item without a default always has a version"
         _show_version(target, name, item.version)
         await item.changed()
 

@@ -1,7 +1,7 @@
-"""Files that are what items of the configuration are.
+"""Mirrors configuration items to local files.
 
-Invariants: a file is replaced as a whole, and only if it would be another; while no node answers
-the one that is there stays.
+Invariants: a file is replaced atomically, and only if its content changes; the existing file stays
+while no node is reachable.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _AGAIN_S = 2.0
 
 
 class ConfigFile(NamedTuple):
-    """An item and where its text is written to."""
+    """An item and the path it is written to."""
 
     name: str
     path: Path
@@ -38,16 +38,16 @@ def config_files(
         name, colon, path = value.partition(":")
         if not (name and colon and path):
             raise click.BadParameter(
-                f"{value!r} is not ITEM:FILE, as orders.yaml:/etc/orders.yaml", ctx, param
+                f"{value!r} is not ITEM:FILE, such as orders.yaml:/etc/orders.yaml", ctx, param
             )
         found.append(ConfigFile(name, Path(path)))
     return found
 
 
 def write_file(path: Path, text: str, *, secret: bool = False) -> bool:
-    """Put a file in place of the one that is there, if it would be another; return whether.
+    """Replace a file atomically if its content differs; return whether it did.
 
-    A new one with a secret is for its owner only.
+    A new file with a secret is readable only by its owner.
     """
     if path.exists() and path.read_bytes() == text.encode():
         return False
@@ -65,7 +65,7 @@ def write_file(path: Path, text: str, *, secret: bool = False) -> bool:
 
 
 class ConfigFiles:
-    """Writes items to their files, and again whenever they change. `async with` it."""
+    """An async context manager that writes items to their files and keeps them updated."""
 
     def __init__(
         self,
@@ -75,7 +75,7 @@ class ConfigFiles:
         tell: Callable[[str], None],
         on_written: Callable[[], None],
     ) -> None:
-        """`on_written`: a file is another than it was when `async with` began."""
+        """`on_written` is called when a file changes after the context was entered."""
         self._registry = registry
         self._group = group
         self._files = files
@@ -90,7 +90,7 @@ class ConfigFiles:
             except (NotFoundError, UnavailableError) as error:
                 if not each.path.exists():
                     raise
-                self._tell(f"{error.message}: the program starts with the {each.path} there is")
+                self._tell(f"{error.message}: the program starts with the existing {each.path}")
                 self._later.append(asyncio.create_task(self._follow_later(each)))
         return self
 

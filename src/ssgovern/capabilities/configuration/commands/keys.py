@@ -16,22 +16,22 @@ from ssgovern.cli.output import counted, print_json
 
 _KEY_BYTES = 32
 _HELP = """\b
-To change the key of running nodes, which read their files again by themselves:
-  1. Make a new one, and add its line to the end of the file on every node.
+To change the key of running nodes, which reload their key files automatically:
+  1. Create a new key and append its line to the file on every node.
   2. Move the line to the top of the file on every node: new content is encrypted with it.
   3. ss-govern config rotate-key
-  4. Remove the old line. Backups from before still need it.
+  4. Remove the old line. Older backups still need it.
 """
 
 
 @click.command("new-key", epilog=_HELP)
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 def new_key(file: Path) -> int:
-    """Write a new key for secret items to FILE, for its owner only."""
+    """Write a new key for secret items to FILE, readable only by its owner."""
     write_new(file, f"{secrets.token_hex(_KEY_BYTES)}\n", mode=0o600)
     click.echo(
-        f"{file}: give it to every node, and name it as config.keys_file. Keep a copy: without it "
-        "nobody can read what it encrypted"
+        f"{file}: copy it to every node and set config.keys_file. Keep a backup: without it secret"
+        " items cannot be decrypted"
     )
     return EXIT_OK
 
@@ -39,7 +39,7 @@ def new_key(file: Path) -> int:
 @click.command("rotate-key", epilog=_HELP)
 @client_command
 async def rotate_key(target: Target) -> int:
-    """Encrypt every secret item, of all namespaces, with the first key of the nodes."""
+    """Re-encrypt all secret items, in all namespaces, with the nodes' first key."""
 
     def tell(done: int) -> None:
         if not target.json and sys.stderr.isatty():
@@ -50,7 +50,9 @@ async def rotate_key(target: Target) -> int:
     if target.json:
         print_json({"versions": done})
     elif done:
-        click.echo(f"\r{counted(done, 'version')} encrypted anew. Other keys are not needed now.")
+        click.echo(f"\r{counted(done, 'version')} re-encrypted. Other keys are no longer needed.")
     else:
-        click.echo("Nothing to do: the first key encrypted everything. Others are not needed.")
+        click.echo(
+            "Nothing to do: everything is encrypted with the first key. Others are not needed."
+        )
     return EXIT_OK

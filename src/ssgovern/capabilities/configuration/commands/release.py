@@ -1,4 +1,4 @@
-"""`config release`: several files as one publication."""
+"""`config release`: publish several files atomically."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ssgovern.errors import InvalidArgumentError
 _HELP = """\b
 Examples:
   ss-govern config release 2026-12-21 orders.yaml limits.yaml
-  ss-govern config release 2026-12-21                          what was in it
+  ss-govern config release 2026-12-21                          list its items
   ss-govern config release back --roll-back 2026-12-21
 Programs that use several of the items see all of a release or none.
 """
@@ -28,14 +28,16 @@ Programs that use several of the items see all of a release or none.
 @click.argument("name")
 @click.argument("files", nargs=-1, type=click.Path(exists=True, dir_okay=False))
 @click.option(
-    "--roll-back", metavar="RELEASE", help="Instead of files: what its items were before it."
+    "--roll-back",
+    metavar="RELEASE",
+    help="Instead of FILES, restore the items of RELEASE to their state before it.",
 )
-@click.option("-c", "--comment", default="", help="Why, for the history.")
+@click.option("-c", "--comment", default="", help="Comment for the history.")
 @client_command
 async def release(
     target: Target, name: str, files: tuple[str, ...], roll_back: str | None, comment: str
 ) -> int:
-    """Publish FILES as one, as the release NAME; without any, show what is in it."""
+    """Publish FILES atomically as release NAME; without FILES, show that release."""
     if files and roll_back:
         raise InvalidArgumentError("--roll-back takes no files", field="FILES")
     contents: dict[str, str | bytes | None] = {}
@@ -57,7 +59,7 @@ async def release(
 
 
 def show_release(target: Target, release: ConfigRelease, *, published: bool) -> None:
-    """Print what is in a release."""
+    """Print the items of a release."""
     if target.json:
         members = [
             {

@@ -1,8 +1,7 @@
-"""`config render`: a file made from a template, kept as configuration and services are.
+"""`config render`: keep a file rendered from a template of configuration items and services.
 
-For programs that read files and know no registry, nginx for example. Invariants: the file is
-replaced as a whole and only if it would be another; while something is missing or wrong the last
-good one stays.
+For programs such as nginx that only read files. Invariants: the file is replaced atomically, and
+only if its content changes; the last good file stays while rendering fails.
 """
 
 from __future__ import annotations
@@ -33,18 +32,18 @@ _HELP = """\b
 Examples:
   ss-govern config render nginx.conf.j2 --out /etc/nginx/nginx.conf --reload 'nginx -s reload'
   ss-govern config render app.ini.j2 --out app.ini --once
-A template (Jinja) reads items and services, and the file follows all that it has read:
+A template (Jinja) reads items and services, and is rendered again when they change:
   {% for each in service("payments") %}server {{ each.address }};{% endfor %}
   workers {{ config("shop.yaml").workers }};    text("banner.txt") is the text of an item
-service() has the instances that take calls.
+service() returns the available instances.
 """
 
 _SETTLE_S = 0.2
-"""After a change others often follow at once: they make one file."""
+"""Debounce interval, so that a burst of changes causes one write."""
 
 
 class _MissingError(Exception):
-    """A template reads something for the first time."""
+    """The template read an item or service that is not subscribed to yet."""
 
     def __init__(self, kind: str, name: str) -> None:
         super().__init__(name)
@@ -52,7 +51,7 @@ class _MissingError(Exception):
 
 
 class Sources:
-    """What a template has read so far, followed from then on."""
+    """Subscriptions to the items and services that a template has read."""
 
     def __init__(self, registry: Registry, group: str) -> None:
         self._registry = registry
@@ -63,7 +62,7 @@ class Sources:
         self.changed = asyncio.Event()
 
     def config(self, name: str) -> Any:
-        """Return what an item holds."""
+        """Return an item's parsed value."""
         return self._item("config", name)
 
     def text(self, name: str) -> str:
@@ -71,7 +70,7 @@ class Sources:
         return str(self._item("text", name))
 
     def service(self, name: str) -> list[Instance]:
-        """Return the instances of a service that take calls."""
+        """Return the available instances of a service."""
         if name not in self._services:
             raise _MissingError("service", name)
         return [each for each in self._services[name].instances if each.available]
@@ -82,7 +81,7 @@ class Sources:
         return self._items[kind, name].value
 
     async def render(self, template: Template) -> str:
-        """Return the text of a template, when all that it reads is there."""
+        """Render a template, subscribing to each missing source and retrying."""
         while True:
             try:
                 return template.render(config=self.config, text=self.text, service=self.service)
@@ -112,19 +111,19 @@ class Sources:
         return any(version is not None and version.secret for version in versions)
 
     def close(self) -> None:
-        """Follow nothing any more."""
+        """Stop listening for changes of services."""
         for task in self._followers:
             task.cancel()
 
 
 @click.command(epilog=_HELP)
 @click.argument("template", type=click.Path(exists=True, dir_okay=False))
-@click.option("--out", required=True, metavar="FILE", help="Written when it would be another.")
+@click.option("--out", required=True, metavar="FILE", help="Rewritten when its content changes.")
 @click.option("--reload", "command", metavar="COMMAND", help="Run by a shell after each change.")
-@click.option("--once", is_flag=True, help="Write it and leave.")
+@click.option("--once", is_flag=True, help="Write the file once and exit.")
 @client_command
 async def render(target: Target, template: str, out: str, command: str | None, once: bool) -> int:
-    """Keep FILE what TEMPLATE makes of configuration and services, until Ctrl-C."""
+    """Render TEMPLATE to FILE whenever its items or services change, until Ctrl-C."""
     made = _template(Path(template))
     path = Path(out)
     connection = ConnectionReport("the file stays as it is")
@@ -153,7 +152,7 @@ async def render(target: Target, template: str, out: str, command: str | None, o
 
 
 def template_error() -> type[Exception]:
-    """Return what a template fails with."""
+    """Return Jinja's base exception, imported lazily because Jinja is optional."""
     from jinja2 import TemplateError
 
     return TemplateError
@@ -171,13 +170,13 @@ def _template(path: Path) -> Template:
         from jinja2 import Environment, FileSystemLoader, StrictUndefined, TemplateSyntaxError
     except ImportError:
         raise click.ClickException(
-            "templates take the package jinja2: pip install 'ss-govern[server]'"
+            "templates require the package jinja2: pip install 'ss-govern[server]'"
         ) from None
     environment = Environment(
         loader=FileSystemLoader(path.parent),
         undefined=StrictUndefined,
         keep_trailing_newline=True,
-        # It makes files of any kind, not pages.
+        # The output is an arbitrary file, not HTML.
         autoescape=False,
     )
     try:
@@ -187,7 +186,7 @@ def _template(path: Path) -> Template:
 
 
 async def _write(path: Path, text: str, command: str | None, sources: Sources) -> None:
-    """Replace the file if it would be another, and run the command."""
+    """If the content has changed, replace the file and run the command."""
     if not write_file(path, text, secret=sources.have_secret):
         return
     _say(f"wrote {path}")

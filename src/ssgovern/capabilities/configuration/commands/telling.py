@@ -1,4 +1,4 @@
-"""Versions of items in the words of the command line, and as documents for programs."""
+"""Formats item versions for the command line, as text and as JSON."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 def say_published(
     target: Target, name: str, version: ConfigVersion, before: ConfigVersion | None
 ) -> None:
-    """Say what came of a change."""
+    """Print the result of a publication."""
     if target.json:
         print_json(document(name, version))
     elif not version.version:
@@ -29,7 +29,7 @@ def say_published(
 
 
 def _place(target: Target) -> str:
-    """Return the options by which somebody else finds the same place."""
+    """Return the options that select this namespace and group."""
     options = (
         ("-n", target.namespace, DEFAULT_NAMESPACE),
         ("-g", target.group_name, DEFAULT_GROUP),
@@ -38,7 +38,7 @@ def _place(target: Target) -> str:
 
 
 def what(version: ConfigVersion) -> str:
-    """Return in words what a version is."""
+    """Describe a version for the comment column."""
     said = "deleted" if version.deleted else ""
     said = f"version {version.restores} again" if version.restores else said
     approved = f"approved by {version.approved_by}" if version.approved_by else ""
@@ -48,7 +48,7 @@ def what(version: ConfigVersion) -> str:
 
 
 def whom(audience: Audience) -> str:
-    """Return an audience in words."""
+    """Describe an audience."""
     said = [*audience.names, *(f"zone {zone}" for zone in audience.zones)]
     said += [f"{name}={value}" for name, value in audience.labels.items()]
     share = "" if audience.percent == 100 else f"{audience.percent} %"
@@ -61,13 +61,13 @@ def when(version: ConfigVersion) -> str:
 
 
 def item_document(item: ConfigItem) -> dict[str, object]:
-    """Return a line of a list for programs."""
+    """Return the JSON object for one item of a listing."""
     said = document(item.name, item.version) | {"trial": item.trial or None}
     return said | ({"line": item.line, "found": item.found} if item.line else {})
 
 
 def document(name: str, version: ConfigVersion) -> dict[str, object]:
-    """Return what is said of a version for programs."""
+    """Return the JSON object for a version."""
     return {
         "name": name,
         "version": version.version,

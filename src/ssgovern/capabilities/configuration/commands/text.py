@@ -1,4 +1,4 @@
-"""Files of configuration as people save them, and what changed between two of them."""
+"""Decodes and checks configuration files, and prints diffs."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from ssgovern.text import decode_text, looks_like
 
 
 def checked_text(file: str, raw: bytes, type_: str) -> str:
-    """Return the text of a file as UTF-8 has it; raise if it is not what its type says."""
+    """Decode a file and normalize line endings; raise if it is invalid for its type."""
     try:
         text = decode_text(raw)
     except UnicodeDecodeError as error:
         raise InvalidArgumentError(
-            f"{file}: byte {error.start + 1} is no UTF-8, this looks like {looks_like(raw)}:"
-            " save it as UTF-8",
+            f"{file}: byte {error.start + 1} is not UTF-8, this looks like {looks_like(raw)}: save"
+            " it as UTF-8",
             field="content",
         ) from error
     text = text.replace("\r\n", "\n").replace("\r", "\n")

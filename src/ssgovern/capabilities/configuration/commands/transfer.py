@@ -27,7 +27,7 @@ _FAULTS_SHOWN = 20
 dry_run_option = click.option(
     "--dry-run", is_flag=True, help="Show what would change, and change nothing."
 )
-comment_option = click.option("-c", "--comment", default="", help="Why, for the history.")
+comment_option = click.option("-c", "--comment", default="", help="Comment for the history.")
 
 _COPY_HELP = """\b
 Examples:
@@ -55,13 +55,14 @@ async def copy(
 ) -> int:
     """Copy items to another namespace or group; the difference is shown first."""
     if bool(names) == every:
-        raise InvalidArgumentError("name the items, or say --all", field="NAME")
+        raise InvalidArgumentError("name the items, or pass --all", field="NAME")
     there = replace(
         target, namespace=to_namespace or target.namespace, group=to_group or target.group_name
     )
     if (there.namespace, there.group) == (target.namespace, target.group_name):
         raise InvalidArgumentError(
-            "that is where they are: say --to-namespace or --to-group", field="to-namespace"
+            "source and destination are the same: pass --to-namespace or --to-group",
+            field="to-namespace",
         )
     async with connected(target) as registry, connected(there) as other:
         source = registry.configuration
@@ -93,7 +94,7 @@ def _copied(source: Configuration, group: str, item: ConfigItem) -> Wanted:
         version.type,
         version.description,
         version.labels,
-        # One that is secret where it goes stays so.
+        # An item that is secret at the destination stays secret.
         True if version.secret else None,
     )
 
@@ -108,8 +109,8 @@ def _copied(source: Configuration, group: str, item: ConfigItem) -> Wanted:
 async def export_items(target: Target, file: Path, prefix: str) -> int:
     """Write the items of a group to the zip FILE, or those whose names start with PREFIX.
 
-    In the layout of Nacos: GROUP/ITEM, and types and descriptions in .metadata.yml. Without secret
-    items.
+    Uses the Nacos layout: GROUP/ITEM, with types and descriptions in .metadata.yml. Secret items
+    are left out.
     """
     if not file.parent.is_dir():
         raise InvalidArgumentError(f"there is no folder {file.parent}", field="FILE")
@@ -140,8 +141,8 @@ _IMPORT_HELP = """\b
 Examples:
   ss-govern config import nacos_config_export.zip -n prod --dry-run
   ss-govern config import apollo_config_export.zip --from apollo --env PRO -n prod
-Of Nacos, groups stay what they are; of Apollo, each application becomes a group, and a cluster that
-is not its default one a group APPLICATION+CLUSTER. With -g all items go to that group.
+Nacos groups are kept. Each Apollo application becomes a group, and each non-default cluster a
+group APPLICATION+CLUSTER. With -g all items go to that group.
 """
 
 
@@ -151,10 +152,10 @@ is not its default one a group APPLICATION+CLUSTER. With -g all items go to that
     "--from",
     "layout",
     type=click.Choice(("nacos", "apollo")),
-    help="Whose layout it has.  [default: as it looks]",
+    help="Layout of the archive.  [default: detected]",
 )
-@click.option("--env", "environment", default="", help="Which environment of Apollo's.")
-@click.option("--invalid-as-text", is_flag=True, help="What is not of its type becomes a text.")
+@click.option("--env", "environment", default="", help="The Apollo environment to import.")
+@click.option("--invalid-as-text", is_flag=True, help="Import items with invalid syntax as text.")
 @dry_run_option
 @comment_option
 @client_command
@@ -167,7 +168,7 @@ async def import_items(
     dry_run: bool,
     comment: str,
 ) -> int:
-    """Make items what the zip FILE has; others stay. The difference is shown first."""
+    """Import the items in the zip FILE, showing each diff first. Other items stay."""
     with file.open("rb") as opened:
         archive = Archive(opened, layout or "", environment)
         groups: dict[str, dict[str, Wanted]] = {}
@@ -182,7 +183,7 @@ async def import_items(
                 faults.append(f"{group}/{item.name}: {error.message}")
                 continue
             if item.name in groups.setdefault(group, {}):
-                faults.append(f"{group}/{item.name} is there twice")
+                faults.append(f"{group}/{item.name} appears twice")
             groups[group][item.name] = wanted
         if faults:
             more = f"\n… and {len(faults) - _FAULTS_SHOWN} more" * (len(faults) > _FAULTS_SHOWN)
@@ -202,7 +203,7 @@ async def import_items(
 
 
 def _packed(archive: Archive, item: Packed, *, invalid_as_text: bool) -> Wanted:
-    """Return what an item of a zip file is to be; its content is read again when it is needed."""
+    """Return an archive item's desired state; its content is read again on demand."""
     content, type_ = archive.content(item), item.type
     try:
         check_syntax(content, type_)

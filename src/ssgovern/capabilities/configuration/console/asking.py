@@ -1,4 +1,4 @@
-"""What pages of the configuration ask nodes for, and keep for a moment (`Recalled.recall`)."""
+"""Cached queries for the configuration pages (see `QueryCache`)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 
 def of_versions(key: ServiceKey) -> tuple[object, ...]:
-    """Return the question for the versions of an item, which is forgotten when it is changed."""
+    """Return the cache key of an item's versions, which a change must invalidate."""
     return "config-versions", key
 
 
@@ -32,7 +32,7 @@ async def items_of(
 
 
 async def versions_of(call: Call, key: ServiceKey) -> items.History | SsGovernError:
-    """Return what is said of the newest versions of an item."""
+    """Return the metadata of an item's newest versions."""
 
     async def ask() -> items.History:
         return await items.versions_of(call.recalled.gateway, key)
@@ -46,7 +46,7 @@ async def version_of(
     number: int,
     shown: Callable[[pb.ConfigVersion], T],
 ) -> T | SsGovernError:
-    """Return what pages show of a version, which never changes."""
+    """Return `shown(version)`. Versions are immutable, so the result never goes stale."""
 
     async def ask() -> T:
         return shown(await items.version_of(call.recalled.gateway, key, number))
@@ -61,7 +61,7 @@ async def difference_of(
     new: int,
     shown: Callable[[str, str], Awaitable[T]],
 ) -> T | SsGovernError:
-    """Return what pages show of the difference between two versions."""
+    """Return `shown(old text, new text)` for two versions, cached like `version_of`."""
 
     async def ask() -> T:
         texts = [

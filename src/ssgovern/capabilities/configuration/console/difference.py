@@ -1,7 +1,7 @@
-"""What changed between two texts, line by line. Pure.
+"""A line-based diff of two texts. Pure.
 
-Invariant: what it costs is bounded. Lines that both have at the beginning and at the end are cut
-off first; if there is more left than can be compared, all of that is shown as replaced.
+Invariant: the cost is bounded. The common prefix and suffix are stripped first; if the rest is too
+long to compare, all of it is shown as replaced.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import NamedTuple
 _CONTEXT = 3
 """Lines shown before and after a change."""
 _COMPARED_MAX = 5_000
-"""Lines of either text that are compared."""
+"""Maximum number of lines compared per text."""
 _LINES_MAX = 1_000
-"""Lines of a difference that are shown."""
+"""Maximum number of diff lines shown."""
 _LINE_CHARS_MAX = 1_000
 
 
 class Line(NamedTuple):
-    """A line, with its numbers in both texts; 0: it is not in that one."""
+    """A diff line with its old and new line numbers; 0 where it is absent."""
 
     sign: str
     """+, - or a space; @ stands for lines that are left out."""
@@ -29,11 +29,11 @@ class Line(NamedTuple):
     new: int
     text: str
     ends: bool = True
-    """False: it is the last, and the text ends without an end of line."""
+    """False for a last line without a newline."""
 
 
 class Compared(NamedTuple):
-    """What a page shows of a difference."""
+    """A diff, truncated for display."""
 
     lines: Sequence[Line]
     more: int
@@ -44,9 +44,9 @@ _Step = tuple[str, int, int, int, int]
 
 
 def difference(old: str, new: str, compared_max: int = _COMPARED_MAX) -> list[Line]:
-    """Return the changed lines with some around them; nothing if the texts are the same.
+    """Return the changed lines with context; empty if the texts are equal.
 
-    More than `compared_max` lines of either text are not compared with each other.
+    A changed region longer than `compared_max` lines is shown as replaced.
     """
     before, after = old.splitlines(keepends=True), new.splitlines(keepends=True)
     head = _alike(before, after)
@@ -70,7 +70,7 @@ def difference(old: str, new: str, compared_max: int = _COMPARED_MAX) -> list[Li
 
 
 def shown_difference(old: str, new: str) -> Compared:
-    """Return as much of a difference as a page shows."""
+    """Return a diff, truncated for display."""
     lines, most = difference(old, new), _LINE_CHARS_MAX
     shown = [
         each if len(each.text) <= most else each._replace(text=each.text[:most] + "…")
@@ -80,7 +80,7 @@ def shown_difference(old: str, new: str) -> Compared:
 
 
 def _replaced(a: int, b: int, head: int, tail: int) -> list[_Step]:
-    """Return the steps between two texts that have only their beginning and end in common."""
+    """Return the difflib opcodes for texts that share only a prefix and a suffix."""
     i, j = a - tail, b - tail
     return [
         ("equal", 0, head, 0, head),

@@ -1,4 +1,4 @@
-"""What templates of the configuration call."""
+"""Functions that the configuration templates call."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _NAMES_SHOWN = 5
-"""Of each kind in an audience: a history has a hundred of them."""
+"""Names shown per kind in an audience; a history page may list a hundred audiences."""
 
 
 def helpers(look: Look) -> dict[str, object]:
-    """Return them by their names."""
+    """Return the template globals by name."""
     return {
         "audience": lambda audience: audience_text(look, audience),
         "config_url": config_url,
@@ -19,12 +19,12 @@ def helpers(look: Look) -> dict[str, object]:
 
 
 def config_url(key: ServiceKey) -> str:
-    """Return the address of the page of an item of the configuration."""
+    """Return the URL of an item's page."""
     return f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
 
 
 def audience_text(look: Look, audience: pb.ConfigAudience) -> str:
-    """Return in words which programs are in an audience."""
+    """Describe an audience in the page's language."""
     share = audience.percent or 100
     said = look.say("to_all" if share == 100 else "to_share", n=share)
     labels = [f"{name}={value}" for name, value in sorted(audience.labels.items())]

@@ -1,8 +1,8 @@
-"""Pages of the configuration: items, their versions, what changed, and the form that edits.
+"""The configuration pages: item list, versions, diffs and the editor.
 
-Knows forms and pages; what asks and changes is `api.http.configuration`. Invariants: what is
-published was compared with the present version before, and is refused if there is another by then;
-what takes long, reading a syntax and comparing, is done beside the loop.
+Reads and writes go through `configuration.http`. Invariants: a publication was first compared with
+the current version, and is rejected if that has changed since; syntax checks and diffs run outside
+the event loop.
 """
 
 from __future__ import annotations
@@ -63,21 +63,21 @@ _COMMA = re.compile("[,，、]")
 
 
 class Listing(NamedTuple):
-    """Which items a page lists."""
+    """The filter and cursor of the item list."""
 
     ns: str
     group: str
     q: str
     text: str
-    """What is searched for in contents."""
+    """Text to search for in the contents."""
     after: str
 
 
 class Content(NamedTuple):
-    """What a page shows of a content."""
+    """An item's content, truncated for display."""
 
     text: str | None
-    """None: it is no text."""
+    """None for binary content."""
     is_cut: bool
 
 
@@ -136,7 +136,7 @@ class ConfigPages:
         return view
 
     def of_items(self, call: Call) -> dict[str, object]:
-        """What the page of the list shows besides."""
+        """Return the extra template values of the list page."""
         may_publish = self._access is None or not self._access.enforced
         if not may_publish and call.who is not None:
             may_publish = "config-publish" in (*call.who.everywhere, *call.who.somewhere)
@@ -145,7 +145,7 @@ class ConfigPages:
     # --- an item ---------------------------------------------------------------------------
 
     async def item(self, call: Call) -> View:
-        """An item: a version or the difference between two, the one on trial, and the history."""
+        """An item's page: a version or a diff, any trial, and the history."""
         key, look, view = key_of(call), call.look, View()
         self._check(call, "config-read", key)
         may_approve = self._access is None or self._access.allows(call.who, "config-approve", key)
@@ -198,7 +198,7 @@ class ConfigPages:
         return view
 
     async def _trial(self, call: Call, key: ServiceKey, found: History, may_publish: bool) -> str:
-        """Return what is shown of a version on trial: with whom it is, and what it changes."""
+        """Render a trial's audience and diff."""
         look = call.look
         if not found.trial:
             return look.piece("config_no_trial")
@@ -217,13 +217,13 @@ class ConfigPages:
         return compared, ""
 
     def of_item(self, call: Call) -> dict[str, object]:
-        """What the page of an item shows besides."""
+        """Return the extra template values of an item's page."""
         return {"key": key_of(call)}
 
     # --- editing ---------------------------------------------------------------------------
 
     async def form(self, call: Call) -> Response:
-        """Return the form that edits an item, or makes one."""
+        """Return the form that edits or creates an item."""
         asked = listing_of(call)
         key = valid_key(asked.ns, asked.group, call.query.get("item", "").strip())
         self._check_edit(call, key)
@@ -242,7 +242,7 @@ class ConfigPages:
         return self._site.whole(call, "config_edit", "config", values)
 
     async def review(self, call: Call) -> Response:
-        """Return what publishing a form would change, with the button that does it."""
+        """Return the diff for a submitted form, with the publish button."""
         key, look = key_of(call), call.look
         self._check_edit(call, key)
         form = await _form(call)
@@ -305,7 +305,7 @@ class ConfigPages:
                 self._backend, call.scope, key, wanted, Condition(at), secret=secret
             )
         except RefusedError as refused:
-            # Said in the page's language, as other errors are.
+            # Unwrap it, so that the console translates it like other errors.
             raise refused.error from None
         call.recalled.forget(of_versions(key))
         number = answer.version.version
@@ -334,9 +334,9 @@ class ConfigPages:
         return await self._aside.do(_ASKER, shown_difference, old, new)
 
     async def _present(self, call: Call, key: ServiceKey) -> pb.ConfigVersion:
-        """Return the version that an edit begins with; one with the number 0 if there is none.
+        """Return the version to edit, or an empty version 0 for a new item.
 
-        Raises RevisionConflictError while another is on trial, which the edit would end unseen.
+        Raises RevisionConflictError during a trial, which the edit would silently end.
         """
         try:
             found = await read_version(self._backend.gateway, key)
@@ -356,7 +356,7 @@ class ConfigPages:
             self._access.check(call.who, action, *key)
 
     def _check_edit(self, call: Call, key: ServiceKey) -> None:
-        """Who edits sees what there is, too."""
+        """Require both rights, because the editor shows the current content."""
         self._check(call, "config-read", key)
         self._check(call, "config-publish", key)
 
@@ -368,7 +368,7 @@ class ConfigPages:
 
 
 def listing_of(call: Call) -> Listing:
-    """Return which items an address asks for."""
+    """Parse the item list's query."""
     said = {
         name: call.query.get(name, "").strip()[: limits.NAME_CHARS_MAX]
         for name in ("ns", "group", "q", "text", "after")
@@ -388,13 +388,13 @@ def _said(form: Mapping[str, Sequence[str]], name: str) -> str:
 
 
 def _secret_of(form: Mapping[str, Sequence[str]]) -> bool | None:
-    """Return whether a form wants an item to be secret; None: as it is."""
+    """Return the form's secret flag, or None to leave it unchanged."""
     said = _said(form, "secret")
     return said == "yes" if said else None
 
 
 def _version_of(form: Mapping[str, Sequence[str]]) -> pb.ConfigVersion:
-    """Return what a form wants to be published. Browsers may end lines as Windows does."""
+    """Return the version that a form submits, normalizing the browser's CRLF line endings."""
     labels = {}
     for line in filter(None, map(str.strip, _said(form, "labels").splitlines())):
         name, is_pair, value = line.partition("=")
@@ -411,7 +411,7 @@ def _version_of(form: Mapping[str, Sequence[str]]) -> pb.ConfigVersion:
 
 
 def _audience_of(look: Look, form: Mapping[str, Sequence[str]]) -> pb.ConfigAudience:
-    """Return with which programs a form wants a version to be on trial."""
+    """Return the trial audience that a form selects."""
     names, zones = (
         [each.strip() for each in _COMMA.split(_said(form, name)) if each.strip()]
         for name in ("names", "zones")
@@ -428,7 +428,7 @@ def _share_of(look: Look, form: Mapping[str, Sequence[str]]) -> int:
 
 
 def _marks(version: pb.ConfigVersion) -> str:
-    """Return what is equal for versions that say the same, whatever was said of why."""
+    """Hash a version's type, content, description and labels, but not its comment."""
     said = (version.type, version.content, version.description, sorted(version.labels.items()))
     return hashlib.sha256(repr(said).encode()).hexdigest()
 
@@ -441,6 +441,6 @@ def _number(text: str) -> int:
 
 
 def _content_of(version: pb.ConfigVersion) -> Content:
-    """Return as much of a content as a page shows: it is told again and again."""
+    """Truncate a version's content, because live updates may send it repeatedly."""
     text, most = text_of(version), limits.CONFIG_TOLD_BYTES_MAX
     return Content(None if text is None else text[:most], text is not None and len(text) > most)

@@ -1,4 +1,4 @@
-"""What waits to be approved, on the pages of the configuration."""
+"""Pending proposals, for the configuration pages."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ Compare = Callable[[str, str], Awaitable[Compared]]
 
 
 class Shown(NamedTuple):
-    """A proposal and what it would change."""
+    """A proposal with its diff."""
 
     version: pb.ConfigVersion
     base: int
@@ -28,19 +28,19 @@ class Shown(NamedTuple):
 
     @property
     def person(self) -> str:
-        """Who proposed it, whichever token they used."""
+        """The proposing user, even if they used a token."""
         return person_of(self.version.author)
 
 
 def of_proposals(namespace: str, group: str, reach: Reach | None = None) -> tuple[object, ...]:
-    """Return the question for what waits in a group, which is forgotten when it is changed."""
+    """Return the cache key of a group's proposals, which a change must invalidate."""
     return "config-proposals", namespace, group, reach
 
 
 async def waiting_in(
     call: Call, namespace: str, group: str, reach: Reach | None = None
 ) -> list[pb.ConfigProposal]:
-    """Return what waits in a group; nothing while nodes cannot be asked, which the page says."""
+    """Return a group's proposals; empty on an error, which the rest of the page reports."""
 
     async def ask() -> list[pb.ConfigProposal]:
         return await proposals_of(call.recalled.gateway, namespace, group, reach)
@@ -50,7 +50,7 @@ async def waiting_in(
 
 
 async def waiting_for(call: Call, key: ServiceKey, compare: Compare) -> list[Shown]:
-    """Return what waits for one item."""
+    """Return one item's proposals with their diffs."""
     found = await waiting_in(call, key.namespace, key.group)
     return [
         await _shown(call, key, each, compare) for each in found if each.item.service == key.service

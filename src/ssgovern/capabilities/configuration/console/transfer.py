@@ -1,8 +1,8 @@
-"""Zip files with items in the console: one is made of a group, and one is published.
+"""Zip export and import of items in the console.
 
-Knows no layout; `zips` does. Invariants: what is published was shown, item by item, and is refused
-if anything is another by then; a file is unpacked beside the node's loop, and as long as there is
-room for it.
+The `zips` module knows the archive layouts. Invariants: an import publishes exactly the changes
+that were previewed, and is rejected if any has changed since; archives are unpacked outside the
+event loop, up to a size limit.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
 _COMPARED_MAX = 20
-"""Differences that are shown; other changes are named."""
+"""Maximum number of diffs shown; further changes are only listed."""
 
 
 Form = Mapping[str, str]
@@ -57,7 +57,7 @@ class Shown(NamedTuple):
 
 
 class Transfers:
-    """The pages about zip files."""
+    """The export and import pages."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
@@ -90,7 +90,7 @@ class Transfers:
         return Response(file.getvalue(), media_type="application/zip", headers=headers)
 
     async def form(self, call: Call) -> Response:
-        """Return the form that takes a file."""
+        """Return the upload form."""
         namespace = call.query.get("ns") or DEFAULT_NAMESPACE
         values: dict[str, object] = {
             "ns": namespace,
@@ -99,7 +99,7 @@ class Transfers:
         return self._site.whole(call, "config_import", "config", values)
 
     async def review(self, call: Call) -> Response:
-        """Return what a file would change, with the button that does it."""
+        """Return a preview of an import, with the publish button."""
         changes = await self._changes(call, await _form(call))
         keys = {each.key for each in changes}
         shown: list[Shown] = []
@@ -117,7 +117,7 @@ class Transfers:
         return html(call.look.piece("config_import_review", shown, is_wrong, _marks(changes)))
 
     async def act(self, call: Call) -> Response:
-        """Publish what was shown."""
+        """Publish the previewed changes."""
         form = await _form(call)
         changes = await self._changes(call, form)
         if form.get("seen") != _marks(changes) or any(each.fault for each in changes):
@@ -126,7 +126,7 @@ class Transfers:
         for each in changes:
             version = _version(each.item, call.look.say("config_imported"))
             condition = Condition(each.present)
-            # It need not fit what is published next.
+            # The old item need not match a new schema if it is about to be replaced too.
             force = each.key in schemas
             try:
                 await change(self._backend, call.scope, each.key, version, condition, force=force)
@@ -134,10 +134,10 @@ class Transfers:
                 raise refused.error from None
         return told(call.look.say("did_config_import", n=len(changes)))
 
-    # --- what a file would change ----------------------------------------------------------
+    # --- planning an import ----------------------------------------------------------------
 
     async def _changes(self, call: Call, form: Form) -> list[Shown]:
-        """Return what differs from the present items, schemas first, if all of it is allowed."""
+        """Return the archive's changed items, schemas first. Raises if any right is missing."""
         try:
             raw = b64decode(form.get("file", ""), validate=True)
         except ValueError:
@@ -162,7 +162,7 @@ class Transfers:
         return list(found.values())
 
     async def _items(self, call: Call, namespace: str, group: str) -> dict[str, ConfigItem]:
-        """Return the items of a group that somebody may read."""
+        """Return the items of a group that the caller may read."""
         reach = None if self._access is None else self._access.reach(call.who, "config-read")
         request = pb.ListConfigRequest(
             namespace=namespace, group=group, page_size=limits.LIST_PAGE_MAX
@@ -219,6 +219,6 @@ def _version(item: Unpacked, comment: str = "") -> pb.ConfigVersion:
 
 
 def _marks(changes: Sequence[Shown]) -> str:
-    """Return what is equal for changes that were shown."""
+    """Hash the changes, to verify that the published ones are those previewed."""
     said = [(each.key, each.present, each.item) for each in changes]
     return hashlib.sha256(repr(said).encode()).hexdigest()

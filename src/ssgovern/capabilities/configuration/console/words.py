@@ -1,4 +1,4 @@
-"""Words of the pages about configuration. See `api.http.console.words`."""
+"""Texts of the configuration pages. See `api.http.console.texts`."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ WORDS: dict[str, tuple[str, str]] = {
     "role_is_config_publisher": ("also publishes configuration", "还可发布配置"),
     "config": ("Configuration", "配置"),
     "config_text": (
-        "What programs run with. Every change is a version; earlier ones can be restored.",
+        "Settings for your programs. Every change is a version; earlier ones can be restored.",
         "程序运行所用的配置。每次更改都是一个版本，早先的版本可以恢复。",
     ),
-    "config_search": ("Search items: the beginning of a name", "搜索配置项：名称的开头"),
-    "config_search_text": ("Text in them", "内容中的文本"),
+    "config_search": ("Search items by name prefix", "搜索配置项：名称的开头"),
+    "config_search_text": ("Search in contents", "内容中的文本"),
     "config_export": ("Export as zip", "导出为 zip"),
     "config_import": ("Import a zip", "导入 zip"),
     "config_imported": ("imported in the console", "在控制台导入"),
@@ -19,8 +19,8 @@ WORDS: dict[str, tuple[str, str]] = {
     "done_config_import": ("Import configuration", "导入配置"),
     "zip_text": (
         (
-            "A file that this console, Nacos or Apollo exported. Items that it does not have stay "
-            "as they are. Longer files: ss-govern config import."
+            "A file exported by this console, Nacos or Apollo. Items not in the file are left "
+            "unchanged. For larger files, use ss-govern config import."
         ),
         (
             "由本控制台、Nacos 或 Apollo 导出的文件。文件中没有的配置项保持不变。"
@@ -29,21 +29,21 @@ WORDS: dict[str, tuple[str, str]] = {
     ),
     "zip_file": ("Zip file, up to {size}", "zip 文件，最大 {size}"),
     "zip_group": ("Into this group", "导入到此分组"),
-    "zip_group_hint": ("as the file says", "以文件为准"),
-    "zip_env": ("Environment of Apollo's", "Apollo 的环境"),
+    "zip_group_hint": ("as in the file", "以文件为准"),
+    "zip_env": ("Apollo environment", "Apollo 的环境"),
     "zip_missing": ("choose a zip file first", "请先选择 zip 文件"),
     "zip_too_long": (
-        "the group is too long for the console: ss-govern config export writes it",
+        "the group is too large for the console: use ss-govern config export",
         "该分组对控制台来说过大：请用 ss-govern config export 导出",
     ),
-    "zip_same": ("All items are so already.", "所有配置项均已如此。"),
+    "zip_same": ("All items are already up to date.", "所有配置项均已如此。"),
     "zip_new": ("new", "新"),
     "zip_publish": ("Publish all ({n})", "全部发布（{n}）"),
     "config_none": ("No items", "没有配置项"),
     "config_none_text": (
         (
-            "Nothing in this namespace and group fits. Make an item with the form below, or from a "
-            "shell: ss-govern config publish FILE"
+            "No matching items in this namespace and group. Create one with the form below, or "
+            "from a shell: ss-govern config publish FILE"
         ),
         (
             "该命名空间和分组中没有符合条件的配置项。可用下面的表单新建，或在终端执行："
@@ -52,14 +52,14 @@ WORDS: dict[str, tuple[str, str]] = {
     ),
     "config_first": ("First page", "第一页"),
     "config_new": ("New item", "新建配置项"),
-    "config_new_name": ("Name of the new item, as orders.yaml", "新配置项的名称，如 orders.yaml"),
+    "config_new_name": ("Name of the new item, e.g. orders.yaml", "新配置项的名称，如 orders.yaml"),
     "type": ("Type", "类型"),
     "size": ("Size", "大小"),
     "description": ("Description", "说明"),
     "labels": ("Labels", "标签"),
-    "labels_hint": ("one a line: team=shop", "每行一个：team=shop"),
+    "labels_hint": ("one per line: team=shop", "每行一个：team=shop"),
     "comment": ("Comment", "备注"),
-    "comment_hint": ("why, for the history", "原因，记入历史"),
+    "comment_hint": ("reason for the change", "原因，记入历史"),
     "content": ("Content", "内容"),
     "author": ("Published by", "发布者"),
     "published": ("Published", "发布时间"),
@@ -70,7 +70,7 @@ WORDS: dict[str, tuple[str, str]] = {
     ),
     "history_compare": ("Compare", "比较"),
     "history_with": ("with", "与"),
-    "no_line_end": ("no end of line", "行尾无换行"),
+    "no_line_end": ("no newline at end", "行尾无换行"),
     "edit": ("Edit", "编辑"),
     "restore": ("Restore", "恢复"),
     "delete": ("Delete", "删除"),
@@ -80,8 +80,8 @@ WORDS: dict[str, tuple[str, str]] = {
     "trial_n": ("Version {n} is on trial", "版本 {n} 正在试用"),
     "trial_text": (
         (
-            "Tried by {who}; the others have version {present}. To edit the item, promote or "
-            "abandon this version first."
+            "On trial with {who}; the others have version {present}. To edit the item, promote or"
+            " abandon this version first."
         ),
         "试用范围：{who}；其余程序使用版本 {present}。要编辑该配置项，请先推广或放弃此版本。",
     ),
@@ -132,13 +132,16 @@ WORDS: dict[str, tuple[str, str]] = {
     "difference_none": ("The contents are the same.", "内容相同。"),
     "difference_more": ("{n} more lines", "还有 {n} 行"),
     "content_elsewhere": (
-        "The beginning of {size}. The rest is in the raw content.",
+        "Showing the beginning of {size}. See the raw content for the rest.",
         "仅显示开头，共 {size}。其余见原始内容。",
     ),
-    "content_binary": ("This is no text. It can be had raw.", "内容不是文本，可获取原始内容。"),
+    "content_binary": (
+        "This content is binary and available only in raw form.",
+        "内容不是文本，可获取原始内容。",
+    ),
     "raw": ("Raw", "原始内容"),
     "restore_ask": (
-        "Publish version {n} of {name} again? Programs that follow it run with it at once.",
+        "Publish version {n} of {name} again? Subscribed programs apply it immediately.",
         "重新发布 {name} 的版本 {n}？关注它的程序会立即使用。",
     ),
     "delete_ask": (
@@ -150,36 +153,36 @@ WORDS: dict[str, tuple[str, str]] = {
     ),
     "review": ("Check and show the difference", "检查并显示差异"),
     "publish": ("Publish", "发布"),
-    "review_same": ("Nothing is changed.", "没有任何更改。"),
+    "review_same": ("No changes.", "没有任何更改。"),
     "review_meanwhile": (
         (
-            "{who} published version {n} since you began. The difference is to that one: what it "
-            "removes is not in your text."
+            "{who} published version {n} while you were editing. The diff is against that "
+            "version: lines shown as removed are missing from your text."
         ),
         "您开始编辑后，{who} 发布了版本 {n}。差异以该版本为准：其中被删除的内容不在您的文本中。",
     ),
     "review_deleted": (
-        "The item was deleted since you began. Publishing makes it again.",
+        "The item was deleted while you were editing. Publishing recreates it.",
         "您开始编辑后，该配置项已被删除。发布将重新创建它。",
     ),
     "review_again": (
-        "the text was changed after the difference was shown: look at it again",
+        "the text was changed after the difference was shown: review it again",
         "显示差异后文本又有更改：请重新查看差异",
     ),
-    "proposals": ("Waits to be approved", "等待批准"),
+    "proposals": ("Awaiting approval", "等待批准"),
     "proposal_n": ("Proposal {n}", "提议 {n}"),
     "proposal_by": ("by {who}", "提议者：{who}"),
     "proposal_delete": ("deletes the item", "删除该配置项"),
     "proposal_new": ("Not published yet.", "尚未发布。"),
     "approved_by": ("approved by {who}", "批准者：{who}"),
     "approve": ("Approve", "批准"),
-    "withdraw": ("Take it back", "撤回"),
+    "withdraw": ("Withdraw", "撤回"),
     "refuse": ("Refuse", "拒绝"),
     "approve_ask": (
-        "Publish this version of {name}? Programs that follow it run with it at once.",
+        "Publish this version of {name}? Subscribed programs apply it immediately.",
         "发布 {name} 的这个版本？关注它的程序会立即使用。",
     ),
-    "refuse_ask": ("Forget this proposal for {name}?", "放弃对 {name} 的这个提议？"),
+    "refuse_ask": ("Discard this proposal for {name}?", "放弃对 {name} 的这个提议？"),
     "did_config_propose": (
         "Proposed: somebody else has to approve {name}",
         "已提议：{name} 须由他人批准",
@@ -187,7 +190,7 @@ WORDS: dict[str, tuple[str, str]] = {
     "did_config_refuse": ("The proposal for {name} is refused", "对 {name} 的提议已拒绝"),
     "secret_item": ("secret", "密文"),
     "secret_text": (
-        "The content is secret. Who looks at it is in the audit.",
+        "The content is secret. Viewing it is recorded in the audit log.",
         "内容是密文。查看者会记入审计。",
     ),
     "secret_show": ("Show it", "显示"),
@@ -196,7 +199,7 @@ WORDS: dict[str, tuple[str, str]] = {
         "内容是密文：不显示差异。",
     ),
     "secret_edit": (
-        "The content is secret and not shown here: write all of it anew.",
+        "The content is secret and not shown here: enter the complete new content.",
         "内容是密文，此处不显示：请重新填写全部内容。",
     ),
     "secret_begin": (
@@ -228,7 +231,7 @@ WORDS: dict[str, tuple[str, str]] = {
     "done_config_reveal": ("Show the secret {service}", "查看密文 {service}"),
     "done_config_delete": ("Delete {service}", "删除 {service}"),
     "done_config_review": ("Compare {service}", "比较 {service}"),
-    "done_rotate_key_config": ("Encrypt secret configuration anew", "重新加密密文配置"),
+    "done_rotate_key_config": ("Re-encrypt secret configuration", "重新加密密文配置"),
     "done_publish_config": ("Publish {name}", "发布 {name}"),
     "done_delete_config": ("Delete {name}", "删除 {name}"),
     "done_read_config": ("Read {name}", "读取 {name}"),

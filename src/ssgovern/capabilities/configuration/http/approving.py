@@ -1,7 +1,7 @@
-"""Proposals over HTTP: what waits, what it would change, and the decision of who may approve.
+"""Proposals over HTTP: list, read, approve and refuse.
 
-Each function asks the primary of the item's shard, as `items` does; a list is put together from
-those of all primaries. Invariant: what is decided says who decided, whichever node was asked.
+As in `items`, requests go to the primary of the item's shard, and listings are merged from all
+primaries. Invariant: a decision records the original caller, whichever node received it.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 async def proposals(context: ApiContext, request: ApiRequest) -> Answer:
-    """Return what waits to be approved in a group."""
+    """Return a group's pending proposals."""
     found = await proposals_of(
         context.backend.gateway, request.path["namespace"], request.path["group"], request.reach
     )
@@ -37,7 +37,7 @@ async def proposals(context: ApiContext, request: ApiRequest) -> Answer:
 async def proposals_of(
     gateway: Gateway, namespace: str, group: str, reach: Reach | None
 ) -> list[pb.ConfigProposal]:
-    """Return what waits in a group, by item; of very many those of the first shards."""
+    """Return a group's proposals, sorted by item. If there are too many, later shards are cut."""
     if reach is not None:
         reach = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
 
@@ -56,7 +56,7 @@ async def proposals_of(
 async def proposal(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a proposal with its content, if that is not secret."""
     query = request.query
-    assert isinstance(query, asks.ConfigProposalQuery), "the operation says what is asked"
+    assert isinstance(query, asks.ConfigProposalQuery), "parsed as the operation declares"
     found = await proposal_of(context.backend.gateway, item_of(request), query.number)
     content = None if found.version.secret else text_of(found.version)
     said = _body(found).model_dump()
@@ -81,7 +81,7 @@ async def proposal_of(gateway: Gateway, key: ServiceKey, number: int) -> pb.Conf
 async def decision(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish a proposal, or refuse it."""
     body = request.body
-    assert isinstance(body, asks.ConfigDecisionAsk), "the operation says what is asked"
+    assert isinstance(body, asks.ConfigDecisionAsk), "parsed as the operation declares"
     found = await decide(
         context.backend.gateway,
         request.scope,
@@ -110,7 +110,7 @@ async def decide(
     approve: bool,
     comment: str = "",
 ) -> pb.PublishConfigResponse:
-    """Publish or refuse a proposal for who asks, and note it for the audit."""
+    """Approve or refuse a proposal on the caller's behalf, and record it for the audit log."""
     principal: Principal | None = scope.get(WHO)
     request = pb.DecideConfigRequest(
         item=key_to_wire(key),

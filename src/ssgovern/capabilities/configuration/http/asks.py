@@ -12,27 +12,31 @@ from ssgovern.capabilities.configuration.http.bodies import ConfigAudience, Conf
 
 
 class ConfigItemsQuery(PageQuery):
-    """Which items of the configuration."""
+    """Filters for the list of items."""
 
-    prefix: Name = Field(default="", description="of the item's name")
+    prefix: Name = Field(default="", description="prefix of the item name")
     search: str = Field(
         default="",
         max_length=limits.CONFIG_SEARCH_CHARS_MAX,
-        description="only items with this text in their present version, in any letter case; a "
-        "page may then be short",
+        description=(
+            "only items whose current version contains this text, ignoring case; pages may then "
+            "be short"
+        ),
     )
 
 
 class ConfigQuery(Query):
-    """Which version of an item, and how."""
+    """Selects a version of an item and the form of the response."""
 
-    version: int = Field(default=0, ge=0, le=limits.REVISION_MAX, description="0: the present one")
+    version: int = Field(
+        default=0, ge=0, le=limits.REVISION_MAX, description="0: the current version"
+    )
     raw: bool = Field(default=False, description="only the content, as it was published")
     after: int | None = Field(
         default=None,
         ge=0,
         le=limits.REVISION_MAX,
-        description="the version that you have, 0: none; with `wait`, answer when there is another",
+        description="the version you have, or 0; with `wait`, respond when the current one differs",
     )
     wait: str = Field(
         default="",
@@ -47,26 +51,26 @@ class ConfigQuery(Query):
 
 
 class ConfigVersionsQuery(Query):
-    """Which versions of an item."""
+    """Selects a page of an item's versions."""
 
     page_size: int = Field(
         default=limits.CONFIG_VERSIONS_PAGE_MAX,
         ge=1,
         le=limits.CONFIG_VERSIONS_PAGE_MAX,
-        description="at most",
+        description="maximum number of versions",
     )
     page_token: str = Field(
-        default="", pattern=r"^([1-9][0-9]{0,17})?$", description="from the page before"
+        default="", pattern=r"^([1-9][0-9]{0,17})?$", description="from the previous page"
     )
 
 
 Comment = Annotated[
-    str, Field(max_length=limits.CONFIG_COMMENT_BYTES_MAX, description="why, for the history")
+    str, Field(max_length=limits.CONFIG_COMMENT_BYTES_MAX, description="comment for the history")
 ]
 
 
 class ConfigDeletionQuery(Query):
-    """What is said of a deletion."""
+    """Parameters of a deletion."""
 
     comment: Comment = ""
 
@@ -77,14 +81,15 @@ Audience = Annotated[
     ConfigAudience | None,
     Field(
         description=(
-            "on trial with these programs, until the next version for all; left out: for all"
+            "publish as a trial to these programs, until the next version for all; default: all "
+            "programs"
         )
     ),
 ]
 
 
 class ConfigAsk(Ask):
-    """A version of an item to publish. It replaces all that the present one says."""
+    """A version to publish. It replaces every field of the current version."""
 
     # The content may hold a secret.
     in_audit = False
@@ -92,7 +97,7 @@ class ConfigAsk(Ask):
     content: str = Field(
         description=f"at most {limits.CONFIG_CONTENT_BYTES_MAX >> 10} KiB of UTF-8"
     )
-    type: ConfigType | None = Field(default=None, description="left out: as the name ends")
+    type: ConfigType | None = Field(default=None, description="default: from the name's extension")
     comment: Comment = ""
     description: str = Field(
         default="", max_length=limits.CONFIG_COMMENT_BYTES_MAX, description="what the item is for"
@@ -100,53 +105,54 @@ class ConfigAsk(Ask):
     labels: dict[str, str] = Field(default={}, max_length=limits.CONFIG_LABELS_MAX)
     audience: Audience = None
     force: bool = Field(
-        default=False, description="of a schema: also if the item that it is for does not fit"
+        default=False, description="publish a schema even if its item does not match it"
     )
     secret: bool | None = Field(
         default=None,
-        description="whether its content is kept encrypted and shown to nobody unasked; left out: "
-        "as the item is",
+        description="encrypt the content and show it only on request; default: unchanged",
     )
 
 
 class ConfigSecretAsk(Ask):
-    """Which version of a secret item to read."""
+    """Selects the version of a secret item to read."""
 
-    version: int = Field(default=0, ge=0, le=limits.REVISION_MAX, description="0: the present one")
+    version: int = Field(
+        default=0, ge=0, le=limits.REVISION_MAX, description="0: the current version"
+    )
 
 
 class ConfigProposalQuery(Query):
-    """Which proposal for an item."""
+    """Selects one of an item's proposals."""
 
     number: int = Field(
-        default=0, ge=0, le=limits.REVISION_MAX, description="0: the one that waits longest"
+        default=0, ge=0, le=limits.REVISION_MAX, description="0: the oldest proposal"
     )
 
 
 class ConfigDecisionAsk(Ask):
-    """What becomes of a proposal."""
+    """The approval or refusal of a proposal."""
 
-    proposal: int = Field(ge=1, le=limits.REVISION_MAX, description="its number")
-    approve: bool = Field(description="false: it is refused")
+    proposal: int = Field(ge=1, le=limits.REVISION_MAX, description="the proposal's number")
+    approve: bool = Field(description="false refuses the proposal")
     comment: Comment = ""
 
 
 class ConfigReleaseItem(Ask):
-    """What an item is to be."""
+    """The new state of one item in a release."""
 
     name: Name = Field(min_length=1)
     content: str | None = Field(description="null: the item is deleted")
-    type: ConfigType | None = Field(default=None, description="left out: as the name ends")
+    type: ConfigType | None = Field(default=None, description="default: from the name's extension")
     if_version: int | None = Field(
         default=None,
         ge=0,
         le=limits.REVISION_MAX,
-        description="only if this is its newest version, 0: only if it has none",
+        description="only if this is the item's newest version; 0: only if it has none",
     )
 
 
 class ConfigReleaseAsk(Ask):
-    """Items to publish as one."""
+    """Items to publish atomically."""
 
     # The contents may hold secrets.
     in_audit = False
@@ -155,7 +161,7 @@ class ConfigReleaseAsk(Ask):
     roll_back: str = Field(
         default="",
         max_length=limits.NAME_CHARS_MAX,
-        description="instead of items: a release, to publish what its items were before it",
+        description="instead of `items`: a release whose items are restored to their earlier state",
     )
     comment: Comment = ""
 

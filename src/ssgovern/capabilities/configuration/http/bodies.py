@@ -1,4 +1,4 @@
-"""The documents about items that the open API answers with, see `api.http.bodies`."""
+"""Response bodies for configuration items; see `api.http.bodies`."""
 
 from __future__ import annotations
 
@@ -12,29 +12,31 @@ ConfigType = Literal["text", "json", "yaml", "toml", "properties", "xml"]
 
 
 class ConfigAudience(Body):
-    """Some of the programs that follow an item: all that is said must hold."""
+    """A subset of an item's subscribers. A program must match every given field."""
 
     names: list[str] = Field(
-        default=[], description="of hosts or clients, or what programs call themselves: one of them"
+        default=[], description="matches any of these host, client or program names"
     )
-    zones: list[str] = Field(default=[], description="one of them")
+    zones: list[str] = Field(default=[], description="matches any of these zones")
     labels: dict[str, str] = Field(
-        default={}, description="programs that say all of these of themselves"
+        default={}, description="matches programs with all of these labels"
     )
-    percent: int = Field(default=100, ge=1, le=100, description="of these, so many in a hundred")
+    percent: int = Field(
+        default=100, ge=1, le=100, description="percentage of the matching programs"
+    )
 
 
 class ConfigMember(Body):
     """An item in a release."""
 
     name: str
-    version: int = Field(description="the one it has by the release")
-    before: int | None = Field(description="the one that was present before; null: none was")
+    version: int = Field(description="the item's version in the release")
+    before: int | None = Field(description="the previous version; null if there was none")
     deleted: bool = Field(description="the release deleted it")
 
 
 class ConfigRelease(Body):
-    """Several items that were published as one."""
+    """Several items that were published atomically."""
 
     name: str
     items: list[ConfigMember]
@@ -51,17 +53,19 @@ class ConfigVersion(Body):
         description="SHA-256 of the content, in hexadecimal; empty: it is secret and not shown"
     )
     published_at_ms: int
-    author: str = Field(description="empty: access was not controlled")
+    author: str = Field(description="empty if access control was off")
     comment: str
     description: str
     labels: dict[str, str]
-    secret: bool = Field(description="its content is kept encrypted and shown to nobody unasked")
-    proposal: int | None = Field(description="its number, if it had to be approved")
-    approved_by: str = Field(description="who let it be published, if it had to be approved")
+    secret: bool = Field(
+        description="the content is stored encrypted and shown only on explicit request"
+    )
+    proposal: int | None = Field(description="the proposal's number, if approval was required")
+    approved_by: str = Field(description="the approver, if approval was required")
     deleted: bool = Field(description="the item was deleted with this version")
-    restores: int | None = Field(description="the earlier version whose content it has again")
+    restores: int | None = Field(description="the earlier version that this one restores")
     audience: ConfigAudience | None = Field(
-        description="the programs that it was or is on trial with; null: it was published to all"
+        description="the audience of its trial; null if it was published to all programs"
     )
     release: str | None = Field(description="the release that it was published with")
 
@@ -69,29 +73,25 @@ class ConfigVersion(Body):
 class ConfigContent(ConfigVersion):
     """A version with its content."""
 
-    content: str | None = Field(
-        description="null: it is secret, or not UTF-8 and to be read with `raw`"
-    )
+    content: str | None = Field(description="null if secret, or if not UTF-8 (read it with `raw`)")
     trial: int | None = Field(
         description=(
-            "the version that is on trial beside the present one, and the ETag while it is; "
-            "null: none is, or a version was asked for by its number"
+            "the version on trial, which is then also the ETag; null if there is no trial or a "
+            "specific version was requested"
         )
     )
 
 
 class ConfigItem(ConfigVersion):
-    """The present version of an item, without its content."""
+    """The current version of an item, without its content."""
 
-    trial: int | None = Field(
-        description="the version that is on trial beside the present one; null: none is"
-    )
-    line: int | None = Field(description="where the text is first that was searched for")
+    trial: int | None = Field(description="the version on trial; null if there is no trial")
+    line: int | None = Field(description="number of the first line that matches the search")
     found: str | None = Field(description="that line, or a part of it")
 
 
 class ConfigItems(Body):
-    """A page of the items of a group, by name, each with its present version."""
+    """A page of a group's items, sorted by name, each with its current version."""
 
     namespace: str
     group: str
@@ -102,7 +102,7 @@ class ConfigItems(Body):
 
 
 class ConfigVersions(Body):
-    """A page of the versions of an item that are kept, the newest first."""
+    """A page of an item's retained versions, newest first."""
 
     versions: list[ConfigVersion]
     next_page_token: str | None = Field(
@@ -111,9 +111,9 @@ class ConfigVersions(Body):
 
 
 class ConfigProposal(ConfigVersion):
-    """A version that waits until somebody else approves it; its `version` is 0."""
+    """A version that awaits approval by a second person; its `version` is 0."""
 
-    base: int = Field(description="the version that it takes the place of; 0: there is none")
+    base: int = Field(description="the version that it would replace; 0 if there is none")
 
 
 class ConfigProposalContent(ConfigProposal):
@@ -123,47 +123,49 @@ class ConfigProposalContent(ConfigProposal):
 
 
 class ConfigProposals(Body):
-    """What waits to be approved in a group, by item."""
+    """A group's pending proposals, sorted by item."""
 
     proposals: list[ConfigProposal]
 
 
 class ConfigPublished(Body):
-    """What an item is after a change."""
+    """The result of a change to an item."""
 
     version: int = Field(
-        description="its newest version, which is its ETag, too; 0: the change is a proposal"
+        description="the item's newest version, and its ETag; 0 if the change became a proposal"
     )
     proposal: int | None = Field(
-        description="number of the proposal that somebody else has to approve; null: it is done"
+        description="number of the proposal that awaits approval; null if none is needed"
     )
-    changed: bool = Field(description="false: it was so before, and there is no new version")
+    changed: bool = Field(description="false if no new version was created")
     epoch: int
     revision: int
 
 
 class ConfigTold(ConfigVersion):
-    """A version as it is told when it is published."""
+    """A version in a change notification."""
 
     content: str | None = Field(
-        description="null: it is longer than 32 KiB or not UTF-8, read the item"
+        description="null if longer than 32 KiB or not UTF-8; read the item instead"
     )
 
 
 class ConfigChange(Body):
-    """What became of an item."""
+    """A change to one item."""
 
     name: str
     shard: int
-    present: ConfigTold | None = Field(description="its present version; null: it is deleted")
+    present: ConfigTold | None = Field(
+        description="the current version; null if the item was deleted"
+    )
 
 
 class ConfigChanges(Body):
-    """What changed in items of the configuration since a position."""
+    """The changes to configuration items since a position."""
 
     reset: list[int] = Field(
-        description="shards told anew: forget the items of these that are not among `items`"
+        description="shards sent in full: discard your items in them that are not in `items`"
     )
     items: list[ConfigChange]
     position: str = Field(description="`after` of the next request")
-    more: bool = Field(description="there is more already: ask again at once")
+    more: bool = Field(description="more changes are ready: send the next request immediately")

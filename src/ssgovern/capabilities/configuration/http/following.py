@@ -1,9 +1,9 @@
-"""Follows items over HTTP: one answer when something changes, or a stream of events.
+"""Follows items over HTTP, by long poll or event stream.
 
-All of a prefix as services are followed; one item by what the node's own client hears of it, read
-at the primary each time. Tells what holds for all: who follows over HTTP takes part in no trial.
-Invariant: a reader that names the last version it was told misses no later one, and is told of
-several that come close together as of one.
+A prefix is followed in the same way as services. For a single item, the node's own client
+subscribes and rereads it from the primary on each change. HTTP clients never take part in trials.
+Invariant: a client that sends its last version always gets the newest one; versions published in
+quick succession may be coalesced.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 async def changes(context: ApiContext, request: ApiRequest) -> Answer | Stream:
-    """Return what changed in the items of a prefix: since a position, or as a stream."""
+    """Return the changes to the items of a prefix, since a position or as a stream."""
     return await follow(context, request, CONFIG, _Items())
 
 
 class _Items:
-    """Tells of items."""
+    """Formats item changes as a response or as stream events."""
 
     def answer(self, found: Changes, position: str, *, more: bool) -> bodies.ConfigChanges:
         return bodies.ConfigChanges(
@@ -56,7 +56,7 @@ class _Items:
 
 
 def _present_in(change: ServiceChange) -> Iterator[bodies.ConfigChange]:
-    """Yield what became of the present version; nothing, if only others have another one."""
+    """Yield the change to the current version; nothing if only a trial version changed."""
     told = (pb.ConfigVersion.FromString(each) for each in change.upserted)
     present = next((each for each in told if each.id == PRESENT), None)
     if present is not None or not change.since or PRESENT in change.removed:
@@ -78,9 +78,9 @@ def _told(topic: ServiceKey, present: pb.ConfigVersion | None) -> bodies.ConfigC
 
 
 async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
-    """Return an item: now, when it changes, or as a stream, as it is asked for."""
+    """Return an item immediately, after a long poll, or as a stream."""
     query = request.query
-    assert isinstance(query, asks.ConfigQuery), "the operation says what is asked"
+    assert isinstance(query, asks.ConfigQuery), "parsed as the operation declares"
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         if query.model_fields_set:
             raise InvalidArgumentError("a stream has no parameters", field="query")
@@ -90,7 +90,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
         return await items.item(context, request)
     if query.after is None or query.version:
         raise InvalidArgumentError(
-            "wait until it is newer than what? Say after=, the version that you have, and no other",
+            "wait requires after=, the version that you have, and cannot be combined with version=",
             field="after",
         )
     wait_s = seconds_of(query.wait)
@@ -113,19 +113,20 @@ async def _hearing(
         try:
             yield news
         finally:
-            # A client that waits again soon does not make the nodes send the item again.
+            # Keep the subscription for a while, so that the next poll does not fetch the item
+            # again.
             context.lingering.keep(topic, news)
 
 
 async def _other_than(
     context: ApiContext, key: ServiceKey, known: int, news: RemoteChanges, until_s: float
 ) -> int | None:
-    """Wait until an item has another present version and return its number, 0: it has none.
+    """Wait until an item's current version differs from `known`, and return it (0 if absent).
 
-    None: the time is over.
+    Returns None on timeout or shutdown.
     """
     while True:
-        # The number shows earlier changes; `news` notices all later ones.
+        # Clear before reading: the read covers earlier changes, the subscription later ones.
         news.take()
         try:
             number = (await items.versions_of(context.backend.gateway, key, before=1)).present
@@ -164,4 +165,4 @@ async def _events(
         # The status is sent already, so the error is an event; the reader then connects again.
         yield failure(error)
     if context.watches.stopping:
-        yield failure(ShuttingDownError("this node is stopping: ask another"))
+        yield failure(ShuttingDownError("this node is stopping: try another"))

@@ -1,8 +1,8 @@
 """Items of the configuration over HTTP.
 
-Each function asks the primary of the item's shard, which decides, and returns its answer; a list
-is put together from those of all primaries. Knows no sockets. Invariants: what is published says
-who asked for it, whichever node that was; a content is in no audit, as it may hold a secret.
+Requests go to the primary of the item's shard, and listings are merged from all primaries.
+Invariants: a publication records the original caller as its author, whichever node received it;
+content never enters the audit log, because it may hold a secret.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ANY = (1 << 64) - 1
-"""No item ever has so many versions: as a condition it is refused, with the version there is."""
+"""An unreachable version number. As a condition it fails, and the error has the actual one."""
 
 
 def item_of(request: ApiRequest) -> ServiceKey:
@@ -49,7 +49,7 @@ def item_of(request: ApiRequest) -> ServiceKey:
 async def items(context: ApiContext, asked: ApiRequest) -> Answer:
     """Return a page of the items of a group."""
     query = asked.query
-    assert isinstance(query, asks.ConfigItemsQuery), "the operation says what is asked"
+    assert isinstance(query, asks.ConfigItemsQuery), "parsed as the operation declares"
     request = pb.ListConfigRequest(
         namespace=asked.path["namespace"],
         group=asked.path["group"],
@@ -64,9 +64,9 @@ async def items(context: ApiContext, asked: ApiRequest) -> Answer:
 async def page_of_items(
     gateway: Gateway, request: pb.ListConfigRequest, reach: Reach | None
 ) -> bodies.ConfigItems:
-    """Return a page of the items that somebody may read, from all shards.
+    """Return a page of the items within `reach`, from all shards.
 
-    One that searches goes on for a while until something is found.
+    A search skips a bounded number of empty pages.
     """
     if reach is not None:
         reach = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
@@ -89,7 +89,7 @@ async def _next_page(
 
     asking = Primaries(gateway, MessageType.CAPABILITY, pb.ListConfigResponse)
     pages = await asking.pages(of_shards)
-    # No further than the page that was looked at least far.
+    # Stop at the smallest cursor, because that node has not scanned beyond it.
     end = min((page.next_page_token for page in pages if page.next_page_token), default="")
     found = sorted(
         (each for page in pages for each in page.items if not end or each.item.service <= end),
@@ -118,11 +118,10 @@ def _item_body(item: pb.ConfigItem) -> bodies.ConfigItem:
 async def item(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a version of an item with its content.
 
-    The tag is the number that a change has to name: of the version itself, or of one that is on
-    trial beside the present one.
+    The ETag is the number to send in If-Match: the trial's version if there is one, else this one.
     """
     query = request.query
-    assert isinstance(query, asks.ConfigQuery), "the operation says what is asked"
+    assert isinstance(query, asks.ConfigQuery), "parsed as the operation declares"
     key = item_of(request)
     response = await read_version(context.backend.gateway, key, query.version)
     [found] = response.versions
@@ -138,7 +137,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer:
             raise NotFoundError(
                 f"{key.service} was deleted with version {found.version}", name=key.service
             )
-        # Never as what a browser would run, whatever is in it.
+        # Never use a media type that a browser would execute.
         media_type = "application/octet-stream" if text is None else "text/plain; charset=utf-8"
         return Answer(found.content, tag, media_type=media_type)
     said = version_body(key.service, found).model_dump()
@@ -148,7 +147,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer:
 async def secret(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a version of a secret item with its content."""
     body = request.body
-    assert isinstance(body, asks.ConfigSecretAsk), "the operation says what is asked"
+    assert isinstance(body, asks.ConfigSecretAsk), "parsed as the operation declares"
     key = item_of(request)
     found = await secret_of(context.backend, key, body.version)
     said = version_body(key.service, found).model_dump()
@@ -156,7 +155,7 @@ async def secret(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def secret_of(backend: Backend, key: ServiceKey, number: int = 0) -> pb.ConfigVersion:
-    """Return a version with its content, also of a secret. Who asks must have the right."""
+    """Return a version with its decrypted content. The caller must have checked access."""
     request = pb.ReadConfigRequest(item=key_to_wire(key), version=number)
     [found] = (await _read(backend.gateway, key, request)).versions
     keys: Keys = backend.services[CONFIG].keys
@@ -165,7 +164,7 @@ async def secret_of(backend: Backend, key: ServiceKey, number: int = 0) -> pb.Co
 
 
 async def version_of(gateway: Gateway, key: ServiceKey, number: int = 0) -> pb.ConfigVersion:
-    """Return a version with its content, if that is not secret; 0: the present one.
+    """Return a version (0: the current one), with its content unless it is secret.
 
     Raises NotFoundError.
     """
@@ -174,7 +173,7 @@ async def version_of(gateway: Gateway, key: ServiceKey, number: int = 0) -> pb.C
 
 
 async def read_version(gateway: Gateway, key: ServiceKey, number: int = 0) -> pb.ReadConfigResponse:
-    """Return a version as `version_of`, beside what the item is. Raises NotFoundError."""
+    """Like `version_of`, but return the whole response. Raises NotFoundError."""
     request = pb.ReadConfigRequest(item=key_to_wire(key), version=number)
     response = await _read(gateway, key, request)
     [found] = response.versions
@@ -184,7 +183,7 @@ async def read_version(gateway: Gateway, key: ServiceKey, number: int = 0) -> pb
 
 
 def text_of(version: pb.ConfigVersion) -> str | None:
-    """Return the content of a version; None: it is no text."""
+    """Return a version's content as text, or None if it is not UTF-8."""
     try:
         return version.content.decode()
     except UnicodeDecodeError:
@@ -194,7 +193,7 @@ def text_of(version: pb.ConfigVersion) -> str | None:
 async def versions(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the versions of an item, without their contents."""
     query = request.query
-    assert isinstance(query, asks.ConfigVersionsQuery), "the operation says what is asked"
+    assert isinstance(query, asks.ConfigVersionsQuery), "parsed as the operation declares"
     key = item_of(request)
     before = int(query.page_token or _ANY)
     found = await versions_of(context.backend.gateway, key, before, query.page_size)
@@ -206,15 +205,15 @@ async def versions(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 class History(NamedTuple):
-    """What is said of some versions of an item, the newest first."""
+    """A page of an item's version metadata, newest first."""
 
     versions: list[pb.ConfigVersion]
     more: bool
-    """There are earlier ones."""
+    """Whether older versions exist."""
     present: int
-    """The version that holds for all; 0: the item is deleted."""
+    """The version published to all programs; 0 if the item is deleted."""
     trial: int
-    """The version that is on trial; 0: none is."""
+    """The version on trial, or 0."""
 
 
 async def versions_of(
@@ -223,7 +222,7 @@ async def versions_of(
     before: int = _ANY,
     size: int = limits.CONFIG_VERSIONS_PAGE_MAX,
 ) -> History:
-    """Return what is said of versions before a number."""
+    """Return the metadata of the versions older than `before`."""
     request = pb.ReadConfigRequest(item=key_to_wire(key), before=before)
     response = await _read(gateway, key, request)
     found = list(response.versions)[:size]
@@ -244,7 +243,7 @@ async def _read(
 
 
 def version_body(name: str, version: pb.ConfigVersion) -> bodies.ConfigVersion:
-    """Return what is said of a version."""
+    """Convert a version's metadata to its response body."""
     return bodies.ConfigVersion(
         name=name,
         version=version.version,
@@ -283,18 +282,18 @@ def _audience_of(body: bodies.ConfigAudience | None) -> pb.ConfigAudience | None
 
 
 class Condition(NamedTuple):
-    """What an item has to be for a change."""
+    """The precondition of a change."""
 
     version: int | None = None
-    """This has to be its newest version, 0: there must be none; None: whatever it is."""
+    """The required newest version; 0 requires that there is none, None accepts any."""
     any: bool = False
-    """There has to be one."""
+    """Whether the item must exist."""
 
 
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish a version of an item."""
     body = request.body
-    assert isinstance(body, asks.ConfigAsk), "the operation says what is asked"
+    assert isinstance(body, asks.ConfigAsk), "parsed as the operation declares"
     key = item_of(request)
     version = pb.ConfigVersion(
         type=body.type or type_of(key.service),
@@ -310,7 +309,7 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
 async def restore(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish an earlier version of an item again."""
     body = request.body
-    assert isinstance(body, asks.ConfigRestoreAsk), "the operation says what is asked"
+    assert isinstance(body, asks.ConfigRestoreAsk), "parsed as the operation declares"
     version = pb.ConfigVersion(
         restores=body.version, comment=body.comment, audience=_audience_of(body.audience)
     )
@@ -318,9 +317,9 @@ async def restore(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def delete(context: ApiContext, request: ApiRequest) -> Answer:
-    """Delete an item, which is a version, too."""
+    """Delete an item. The deletion is recorded as a version."""
     query = request.query
-    assert isinstance(query, asks.ConfigDeletionQuery), "the operation says what is asked"
+    assert isinstance(query, asks.ConfigDeletionQuery), "parsed as the operation declares"
     version = pb.ConfigVersion(deleted=True, comment=query.comment)
     return await _changed(context, request, item_of(request), version)
 
@@ -357,7 +356,7 @@ def _condition(request: ApiRequest) -> Condition:
         return Condition(0 if absent else None)
     if absent:
         raise InvalidArgumentError(
-            "If-Match says that there is one, If-None-Match that there is none: say one",
+            "If-Match and If-None-Match contradict each other: send only one",
             field="if-none-match",
         )
     number = wanted_revision(request.headers)
@@ -389,9 +388,9 @@ async def change(
     secret: bool | None = None,
     force: bool = False,
 ) -> pb.PublishConfigResponse:
-    """Make a new version of an item for who asks, and note it for the audit.
+    """Publish a version on the caller's behalf, and record it for the audit log.
 
-    `secret`: whether the item is to be so; None: as it is.
+    `secret` sets whether the item is secret; None leaves that unchanged.
     """
     check_size(version.content)
     gateway = backend.gateway
@@ -411,7 +410,7 @@ async def change(
                 MessageType.CAPABILITY,
                 request_to(CONFIG, "publish", request),
                 pb.PublishConfigResponse,
-                # What is so already makes no other version.
+                # Safe to retry: publishing the same content creates no new version.
                 repeatable=True,
                 key=topic_of(CONFIG, key),
             )
@@ -423,7 +422,7 @@ async def change(
             if not there:
                 missing = NotFoundError(f"there is no {key.service}", name=key.service)
                 raise RefusedError(missing, 412) from None
-            # Any will do: this one, unless somebody publishes at this moment.
+            # Any version is acceptable, so retry with the current one.
             request.if_version = there
     if not answer.unchanged:
         note_changed(scope, [(each.name, each.before, each.after) for each in answer.changes])
@@ -433,14 +432,14 @@ async def change(
 async def seal_if_secret(
     backend: Backend, key: ServiceKey, version: pb.ConfigVersion, secret: bool | None = None
 ) -> None:
-    """Encrypt a content that is to be secret: the way to the primary may be a network."""
+    """Encrypt secret content before it crosses the network to the primary."""
     if secret or (secret is None and version.type and await _is_secret(backend.gateway, key)):
         keys: Keys = backend.services[CONFIG].keys
         keys.seal(topic_of(CONFIG, key), version)
 
 
 async def _is_secret(gateway: Gateway, key: ServiceKey) -> bool:
-    """Tell whether the next version of an item is to be secret if nobody says otherwise."""
+    """Whether an item's newest version is secret, which the next one inherits by default."""
     try:
         found = await versions_of(gateway, key, size=1)
     except NotFoundError:

@@ -1,4 +1,4 @@
-"""The operations of the open API that are about items of the configuration."""
+"""The HTTP API operations on configuration items."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ OPERATIONS = (
     Operation(
         "listConfigItems",
         GROUP,
-        "The items of the configuration of a group, each with its present version, in pages",
+        "The configuration items of a group, each with its current version, in pages",
         bodies.ConfigItems,
         items.items,
         asks.ConfigItemsQuery,
@@ -34,9 +34,9 @@ OPERATIONS = (
     Operation(
         "getConfigItem",
         ITEM,
-        "The present version of an item, or another one. The ETag is for If-Match of a change: the "
-        "version's number, or that of the one on trial beside the present. With `wait`, when it "
-        "changes; as text/event-stream, all its changes",
+        "The current or a given version of an item. The ETag, for If-Match, is the version's "
+        "number, or the trial's if there is one. Long-polls with `wait`; streams changes as "
+        "text/event-stream",
         bodies.ConfigContent,
         following.item,
         asks.ConfigQuery,
@@ -50,8 +50,8 @@ OPERATIONS = (
     Operation(
         "followConfig",
         f"{PREFIX}/namespaces/{{namespace}}/config-changes",
-        "What changed in all items of a group whose names start with a prefix: since a position, "
-        "with `wait` when something does, or as text/event-stream",
+        "Changes since a position to a group's items, optionally filtered by prefix. Long-polls "
+        "with `wait`; streams as text/event-stream",
         bodies.ConfigChanges,
         following.changes,
         ChangesQuery,
@@ -64,7 +64,7 @@ OPERATIONS = (
     Operation(
         "listConfigProposals",
         f"{PREFIX}/namespaces/{{namespace}}/config-proposals/{{group}}",
-        "What waits to be approved in a group",
+        "The pending proposals of a group",
         bodies.ConfigProposals,
         approving.proposals,
         errors=FORWARDED,
@@ -84,8 +84,8 @@ OPERATIONS = (
     Operation(
         "decideConfigProposal",
         f"{ITEM}/proposal",
-        "Publish what somebody else proposed, or refuse it. It is published only if the item is "
-        "still what it was when this was proposed",
+        "Approve or refuse another user's proposal. It is published only if the item has not "
+        "changed since it was proposed",
         bodies.ConfigPublished,
         approving.decision,
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
@@ -96,8 +96,8 @@ OPERATIONS = (
     Operation(
         "readConfigSecret",
         f"{ITEM}/secret",
-        "A version of a secret item with its content, which nothing else shows. Who asked for it "
-        "is in the audit",
+        "A version of a secret item with its content, which no other operation returns. The "
+        "request is audited",
         bodies.ConfigContent,
         items.secret,
         errors=(*FORWARDED, ErrorCode.NOT_FOUND, ErrorCode.CONFIG),
@@ -108,7 +108,7 @@ OPERATIONS = (
     Operation(
         "listConfigVersions",
         f"{ITEM}/versions",
-        "The versions of an item that are kept, without their contents, the newest first",
+        "The retained versions of an item, without content, newest first",
         bodies.ConfigVersions,
         items.versions,
         asks.ConfigVersionsQuery,
@@ -118,8 +118,8 @@ OPERATIONS = (
     Operation(
         "publishConfigItem",
         ITEM,
-        "Publish a version of an item, to all programs or on trial to some. What is the same as "
-        "the present one makes no new one",
+        "Publish a version of an item, to all programs or as a trial to some. Publishing the "
+        "current content again creates no version",
         bodies.ConfigPublished,
         items.publish,
         errors=(*CHANGING, ErrorCode.REVISION_CONFLICT, ErrorCode.CONFIG),
@@ -134,9 +134,9 @@ OPERATIONS = (
     Operation(
         "restoreConfigItem",
         f"{ITEM}/restore",
-        "Publish an earlier version of an item again, as a new one, also after it was deleted. "
-        "The version on trial: promotes it; the present one: abandons the trial. Send the ETag of "
-        "the item as If-Match with both",
+        "Publish an earlier version as a new one, even of a deleted item. Restoring the trial "
+        "version promotes it; restoring the current one abandons the trial. For both, send the "
+        "item's ETag as If-Match",
         bodies.ConfigPublished,
         items.restore,
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
@@ -150,7 +150,7 @@ OPERATIONS = (
     Operation(
         "getConfigRelease",
         RELEASE,
-        "The items that were published as one under this name",
+        "The items of a release",
         bodies.ConfigRelease,
         releases.release,
         errors=(*FORWARDED, ErrorCode.NOT_FOUND),
@@ -159,8 +159,8 @@ OPERATIONS = (
     Operation(
         "publishConfigRelease",
         RELEASE,
-        "Publish several items as one, under a new name: programs see all of it or none. It takes "
-        "the right to an item of that name, too",
+        "Publish several items atomically as a new release: programs see all or none. Also "
+        "requires the right to publish an item with the release's name",
         bodies.ConfigRelease,
         releases.publish,
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
@@ -174,7 +174,7 @@ OPERATIONS = (
     Operation(
         "deleteConfigItem",
         ITEM,
-        "Delete an item. That is a version, too: earlier ones are kept and can be restored",
+        "Delete an item. The deletion is a version: earlier ones are kept and can be restored",
         bodies.ConfigPublished,
         items.delete,
         asks.ConfigDeletionQuery,

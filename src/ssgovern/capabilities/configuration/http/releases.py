@@ -1,7 +1,7 @@
-"""Several items of the configuration published as one, over HTTP.
+"""Atomic releases of several items, over HTTP.
 
-Published by the node's own client as by every other one. Invariant: who asks has the right to every
-item in it, as the client itself may do everything.
+The node's own SDK client publishes them. That client has all rights, so this module checks the
+caller's right to every item.
 """
 
 from __future__ import annotations
@@ -23,18 +23,18 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 async def release(context: ApiContext, request: ApiRequest) -> Answer:
-    """Return what was published as a release."""
+    """Return the items of a release."""
     key = item_of(request)
     registry = await context.backend.gateway.registry(key.namespace)
     return Answer(_body(await registry.configuration.released(key.service, group=key.group)))
 
 
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
-    """Publish items as one, or what the items of another release were before that."""
+    """Publish items atomically, or roll back another release."""
     body = request.body
-    assert isinstance(body, asks.ConfigReleaseAsk), "the operation says what is asked"
+    assert isinstance(body, asks.ConfigReleaseAsk), "parsed as the operation declares"
     if bool(body.items) == bool(body.roll_back):
-        raise InvalidArgumentError("say items, or the release to roll back", field="items")
+        raise InvalidArgumentError("give either items or a release to roll back", field="items")
     key = item_of(request)
     configuration = (await context.backend.gateway.registry(key.namespace)).configuration
     if body.roll_back:

@@ -1,5 +1,5 @@
-// Lines over the last minutes, as SVG. Colours are the page's own, values are read by pointing or
-// with the arrow keys.
+// SVG line charts of the last few minutes. Colours come from the stylesheet; hovering or the arrow keys show
+// values.
 (() => {
   "use strict";
   const NS = "http://www.w3.org/2000/svg", SPAN_MS = 300000;
@@ -86,7 +86,7 @@
   }
   function redraw() {
     for (const box of document.querySelectorAll("[data-chart]")) {
-      // Who reads a value is not disturbed.
+      // Do not redraw a chart while the user is inspecting it.
       if (!box.dataset.pointed && !box.contains(document.activeElement)) draw(box);
     }
   }

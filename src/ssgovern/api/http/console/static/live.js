@@ -1,5 +1,5 @@
-// Keeps a page live. The node sends what changed: pieces of HTML by their ids, tables as lists of
-// ids, points of charts. What is shown while the node is not heard is marked as old.
+// Keeps a page live. The node streams changes: HTML fragments by id, tables as lists of row ids, and chart
+// points. While the stream is down, the page is marked as stale.
 (() => {
   "use strict";
   const FOCUSED = "a, button, summary, input, [tabindex]";
@@ -29,7 +29,7 @@
     }
   }
 
-  // --- putting pieces in their places
+  // --- applying updates
   function made(html) {
     const t = document.createElement("template");
     t.innerHTML = html;
@@ -74,7 +74,7 @@
       let el = byId(id);
       if (!el && pieces[id]) {
         el = made(pieces[id]);
-        // What was held back is of the one before it.
+        // A deferred update belongs to an earlier element with this id.
         held.delete(id);
         if (isNews) el.classList.add("arrived");
         list.insertBefore(el, at);
@@ -133,10 +133,10 @@
     clearTimeout(retry);
     if (source) { source.close(); source = null; }
   }
-  // Whoever logged in may be nobody by now: then it is no connection that is lost.
+  // The stream may have failed because the login ended. If so, reload to get the login page.
   async function askWhy() {
     const answer = await fetch(location.href, { headers: { accept: "text/html" }, redirect: "manual" }).catch(() => null);
-    // The page itself is not wanted: on a slow line it would be in the way of what is.
+    // Only the status matters; the body would compete with the stream on a slow connection.
     answer?.body?.cancel();
     if (answer && (answer.type === "opaqueredirect" || answer.status === 403)) location.reload();
   }
@@ -153,26 +153,26 @@
     if (!address || document.hidden) return;
     begun = Date.now();
     const next = new URL(address, location.href);
-    // What the page has is named once; after that, and after a failure, everything is told.
+    // The token names the page's current content and works once. Without it the node sends everything.
     if (token !== null) next.searchParams.set("token", token);
     token = "";
     const mine = source = new EventSource(next);
     mine.addEventListener("set", (e) => { if (mine === source) { good(); apply(JSON.parse(e.data)); } });
     mine.addEventListener("tick", () => { if (mine === source) good(); });
-    // The node ends each stream after a while: the next follows without a pause.
+    // The node ends each stream after a while; reconnect immediately.
     mine.addEventListener("again", (e) => { if (mine === source) { token = JSON.parse(e.data).token; open(); } });
     mine.onerror = () => { if (mine === source) fail(); };
     heard = Math.max(heard, lostAt ? heard : begun);
   }
   setInterval(() => {
     if (!source || Date.now() - Math.max(heard, begun) <= patience) return;
-    // It may be the line that is slow: what is on its way is seen only when all of it is here.
+    // Double the timeout: on a slow connection, a large event is delivered only once it is complete.
     patience = Math.min(patience * 2, SLOW_MS);
     fail();
   }, 1000);
 
   document.addEventListener("visibilitychange", () => {
-    // A hidden page costs its node nothing.
+    // Close the stream while the page is hidden, to spare the node.
     if (document.hidden) { close(); } else { heard = Date.now(); open(); }
   });
   addEventListener("online", open);
@@ -180,7 +180,7 @@
   addEventListener("pageshow", (e) => { if (e.persisted) location.reload(); });
   document.addEventListener("htmx:afterSettle", () => { times(document); showPicked(); if (wanted() !== address) open(); });
 
-  // --- actions: asked before, told after
+  // --- actions: confirmation dialog and result toast
   function toast(text, kind) {
     const el = document.createElement("div");
     el.className = "toast " + kind;
@@ -188,7 +188,7 @@
     byId("toasts").append(el);
     setTimeout(() => el.remove(), kind === "bad" ? 12000 : 5000);
   }
-  // Asks; for what takes instances out of traffic it says if none would be left.
+  // Asks for confirmation, with a warning if the action would leave no instance in traffic.
   function ask(button, text, rows, go) {
     const dialog = byId("ask"), yes = dialog.querySelector("[value=yes]"), warning = byId("ask-warning");
     byId("ask-text").textContent = text;
@@ -205,8 +205,8 @@
     }, { once: true });
     dialog.showModal();
   }
-  // For the page and not for the button: that may be replaced by now, or before the answer, and
-  // htmx asks nothing for what is not there.
+  // Send from the body, not the button: a live update may replace the button at any time, and htmx ignores
+  // detached elements.
   const send = (address, values) => htmx.ajax("POST", address, { source: document.body, swap: "none", values });
   document.addEventListener("htmx:confirm", (e) => {
     const asking = e.target.closest("[data-ask]");
@@ -215,7 +215,7 @@
     ask(asking, asking.dataset.ask, [asking.closest("tr")].filter(Boolean), () => send(asking.getAttribute("hx-post")));
   });
 
-  // --- several instances at once: those chosen stay so while their rows change
+  // --- bulk actions: the selection survives row updates
   const picked = new Set();
   function showPicked() {
     const bar = byId("picked");
@@ -230,7 +230,7 @@
     const count = bar.querySelector("[data-count]");
     count.textContent = count.dataset.count.replace("{n}", picked.size);
   }
-  // A file goes with its form as text.
+  // Submit a chosen file as base64 in a hidden field.
   document.addEventListener("change", (e) => {
     const { into, most } = e.target.dataset;
     if (into === undefined) return;
@@ -260,7 +260,7 @@
     ask(button, text, rows, () => send(button.dataset.all, { id: ids }));
   });
 
-  // --- a row is the link it holds, except where something is to be pressed or marked
+  // --- clicking a row follows its link, except on a control or while selecting text
   document.addEventListener("click", (e) => {
     const row = e.target.closest("tr.goes");
     if (!row || e.target.closest("a, button, input, label, summary") || !getSelection().isCollapsed) return;
@@ -271,16 +271,16 @@
   document.addEventListener("htmx:beforeSend", (e) => {
     const { xhr, elt, requestConfig } = e.detail;
     if (requestConfig.verb === "get") return;
-    // Listened to here and not through the page: what was acted on may be gone by then.
+    // Listen on the XHR, because the triggering element may be gone when the response arrives.
     xhr.addEventListener("loadend", () => {
       let said = {};
-      try { said = JSON.parse(xhr.responseText); } catch { /* nothing is told */ }
+      try { said = JSON.parse(xhr.responseText); } catch { /* not JSON: no message to show */ }
       if (xhr.status >= 200 && xhr.status < 300) {
         if (elt.dataset.then) location.href = elt.dataset.then;
         if (said.told && !said.secret) toast(said.told, said.failed ? "bad" : "good");
         return;
       }
-      // Forms say it beside their fields.
+      // Dialog forms show errors next to their fields.
       if (elt.closest("#sheet")) return;
       toast(said.detail || (xhr.status ? `HTTP ${xhr.status}` : words().lost || ""), "bad");
       if (elt.matches("input[type=range]")) {
@@ -290,7 +290,7 @@
     });
   });
   document.addEventListener("htmx:beforeSwap", (e) => {
-    // A page that says why it failed is shown as what it is, not in the place of a table.
+    // On 401, reload the whole page instead of swapping an error into a table.
     if (e.detail.xhr.status === 401) location.reload();
   });
 
@@ -302,7 +302,7 @@
     }
   });
 
-  // --- keys, squares
+  // --- keyboard shortcuts and shard squares
   document.addEventListener("keydown", (e) => {
     if (e.key === "/" && !e.ctrlKey && !e.metaKey && !e.target.matches("input, textarea, select")) {
       const search = document.querySelector("[data-slash]");

@@ -1,5 +1,5 @@
-// Forms in a dialog: fetched when they are asked for, faults said beside their fields. A secret
-// that was made is shown once, and is gone from the page with the dialog.
+// Forms in a dialog: fetched on demand, with errors shown next to their fields. A generated secret is shown once
+// and removed from the page when the dialog closes.
 (() => {
   "use strict";
   const sheet = document.getElementById("sheet");
@@ -16,7 +16,7 @@
     sheet.replaceChildren();
     document.getElementById(opener)?.focus();
   });
-  // Esc must not lose what is shown only once.
+  // Ignore Esc while a one-time secret is shown.
   sheet.addEventListener("cancel", (e) => { if (sheet.querySelector(".secret")) e.preventDefault(); });
 
   function blame(said, status) {
@@ -42,7 +42,7 @@
     const { xhr, elt, requestConfig } = e.detail;
     if (!sheet.contains(elt) || requestConfig.verb === "get") return;
     let said = {};
-    try { said = JSON.parse(xhr.responseText); } catch { /* it is blamed without words */ }
+    try { said = JSON.parse(xhr.responseText); } catch { /* not JSON: show the HTTP status instead */ }
     if (!e.detail.successful) blame(said, xhr.status);
     else if (said.secret) show(said.told, said.secret);
     else sheet.close();
@@ -70,7 +70,7 @@
     if (button.dataset.copy !== undefined) {
       const code = sheet.querySelector(".secret code");
       getSelection().selectAllChildren(code);
-      // Without TLS browsers have no clipboard for pages: it is selected, to be copied by hand.
+      // The clipboard API needs TLS. Without it, the text stays selected for manual copying.
       if (!navigator.clipboard) return;
       await navigator.clipboard.writeText(code.textContent);
       button.textContent = button.dataset.copy;

@@ -1,4 +1,4 @@
-// Before anything is drawn: the theme that was chosen, else the system's.
+// Applies the saved theme, or else the system's, before the first paint.
 (() => {
   const root = document.documentElement;
   const dark = matchMedia("(prefers-color-scheme: dark)");
