@@ -17,10 +17,11 @@ from web import Site
 
 from ssgovern import limits
 from ssgovern.api.http.console import live
+from ssgovern.api.http.console.brought import brought
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.console.live import difference
 from ssgovern.api.http.console.look import View, count, dom_id, size, span
-from ssgovern.api.http.console.words import LANGUAGES, WORDS, language_of
+from ssgovern.api.http.console.words import LANGUAGES, OWN_WORDS, WORDS, language_of
 from ssgovern.api.http.port.app import Front
 from ssgovern.client.registry import Registry
 from ssgovern.errors import UnavailableError
@@ -429,3 +430,9 @@ def test_pages_about_many_services_show_what_may_be_read(page: str) -> None:
         assert "/services/prod/default/cart" in answer.text
     assert ("data-chart" in ask(site, page, headers=HTML).text) is (page == "/")
     assert "data-chart" not in answer.text
+
+
+def test_capabilities_replace_no_text() -> None:
+    """Texts share one table, so a key used twice would show one page's text on another."""
+    keys = [*OWN_WORDS, *(key for _, each in brought() for key in each.words)]
+    assert sorted(keys) == sorted(WORDS)

@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Literal
 
 from ssgovern.api.http.console.brought import brought
-from ssgovern.api.http.console.words_people import PEOPLE
 
 Language = Literal["en", "zh"]
 
@@ -44,7 +43,7 @@ def say(language: Language, key: str, **gaps: object) -> str:
     return text.format(**gaps) if gaps else text
 
 
-WORDS: dict[str, tuple[str, str]] = {
+OWN_WORDS: dict[str, tuple[str, str]] = {
     # --- frame
     "overview": ("Overview", "总览"),
     "services": ("Services", "服务"),
@@ -428,6 +427,352 @@ WORDS: dict[str, tuple[str, str]] = {
         "点击方格查看分片由谁持有。",
     ),
     "nobody": ("nobody", "无"),
-    **PEOPLE,
-    **{key: texts for _, each in brought() for key, texts in each.words.items()},
+    # --- sessions
+    "sessions_text": (
+        (
+            "A session is a client's identity across reconnects. It owns the client's instances "
+            "and expires when heartbeats stop."
+        ),
+        "会话是客户端跨重连的身份，拥有其注册的实例；长时间没有消息即结束。",
+    ),
+    "sessions_none": ("No sessions", "没有会话"),
+    "sessions_none_text": (
+        "Clients open one when they connect.",
+        "客户端连接时会打开会话。",
+    ),
+    "connected": ("Connected", "已连接"),
+    "last_heard": ("Last seen", "最近消息"),
+    "kind": ("Kind", "类型"),
+    "kind_lease": ("HTTP lease", "HTTP 租约"),
+    "protected": ("protected", "受保护"),
+    "closing": ("connection closed", "连接已关闭"),
+    "find_session": ("Filter: client or session id", "筛选：客户端或会话 id"),
+    # --- events
+    "events_text": (
+        "Recent events, newest first. Nodes keep them in memory until they restart.",
+        "各节点启动以来记录的事件，最新在前。",
+    ),
+    "find_event": ("Filter: service or instance", "筛选：服务或实例"),
+    "events_kind": ("Event type", "事件类型"),
+    "events_": ("All services", "全部服务事件"),
+    "events_came": ("Registered", "注册"),
+    "events_gone": ("Gone", "离开"),
+    "events_expired": ("Expired", "过期"),
+    "events_changed": ("Changed", "变更"),
+    "events_cluster": ("Nodes and shards", "节点与分片"),
+    "events_all": ("Everything", "全部"),
+    "from": ("From", "从"),
+    "to": ("To", "到"),
+    "show_more": ("Show up to {n}", "最多显示 {n} 条"),
+    "shards_many": ("{n} shards", "{n} 个分片"),
+    "shards_named": ("shard {names}", "分片 {names}"),
+    "fact_other": ("{shards} changed", "{shards}有变更"),
+    "fact_founded": ("The cluster was founded", "集群已建立"),
+    "fact_settings": ("The cluster settings changed", "集群设置已更改"),
+    "fact_node_came": ("{nodes} is up", "{nodes} 已上线"),
+    "fact_node_gone": ("{nodes} is down", "{nodes} 已失联"),
+    "fact_node_lost": (
+        "{nodes} has been down too long: its shards are being copied elsewhere",
+        "{nodes} 长时间失联：其分片将复制到其他节点",
+    ),
+    "fact_node_leaves": ("{nodes} was asked to leave", "已要求 {nodes} 移出集群"),
+    "fact_node_stays": ("The removal of {nodes} was cancelled", "{nodes} 继续保留"),
+    "fact_node_removed": ("{nodes} has left the cluster", "{nodes} 已移出集群"),
+    "fact_access": ("Access was changed: {names}", "访问控制已更改：{names}"),
+    "fact_placed": ("{shards} placed on {nodes}", "{shards} 已放置到 {nodes}"),
+    "fact_primary": (
+        "{nodes} is primary of {shards}, instead of {before}",
+        "{shards} 的主副本由 {before} 变为 {nodes}",
+    ),
+    "fact_no_primary": ("{shards} lost its primary {before}", "{shards} 失去主副本 {before}"),
+    "fact_handing_over": ("Handing over {shards} to {nodes}", "{shards} 正在移交给 {nodes}"),
+    "fact_in_sync": ("{nodes} caught up in {shards}", "{nodes} 已追上 {shards}"),
+    "fact_behind": ("{nodes} fell behind in {shards}", "{nodes} 在 {shards} 上落后"),
+    "fact_copying": ("Copying {shards} to {nodes}", "{shards} 正在复制到 {nodes}"),
+    "fact_copy_added": ("{nodes} has a copy of {shards}", "{nodes} 已持有 {shards} 的副本"),
+    "fact_copy_dropped": ("{nodes} dropped its copy of {shards}", "{nodes} 已删除 {shards} 的副本"),
+    "events_none": ("Nothing has happened yet", "还没有事件"),
+    "events_none_text": (
+        "Registrations, changes and expiries appear here as they happen.",
+        "注册、变更与过期会实时出现在这里。",
+    ),
+    "what": ("What", "内容"),
+    "when": ("When", "时间"),
+    "who": ("Who", "谁"),
+    "audit_text": (
+        "Who changed what, and who was refused.",
+        "谁更改了什么，谁被拒绝。",
+    ),
+    "audit_none": ("No operator has changed anything yet", "还没有操作记录"),
+    "of_everybody": ("show all users", "显示所有人的"),
+    "without": ("{nodes} did not answer", "{nodes} 没有应答"),
+    "older": ("Older", "更早"),
+    "newest": ("Newest", "最新"),
+    "outcome": ("Outcome", "结果"),
+    "event_registered": ("{id} registered at {address}", "{id} 注册于 {address}"),
+    "event_replaced": ("{id} registered again at {address}", "{id} 重新注册于 {address}"),
+    "event_deregistered": ("{id} was deregistered", "{id} 已注销"),
+    "event_updated": ("{id} changed", "{id} 已变更"),
+    "event_expired": (
+        "{id} expired: its heartbeats stopped",
+        "{id} 已过期",
+    ),
+    "event_left": ("{id} left with its session", "{id} 随会话离开"),
+    "event_unhealthy": ("{id} became unhealthy", "{id} 变为不健康"),
+    "event_out_of_service": ("{id} was taken out of service", "{id} 已停用"),
+    "event_in_service": ("{id} is in service again", "{id} 已重新启用"),
+    "event_missed": (
+        "Some events are no longer available",
+        "发生了一些节点已不记得的事件",
+    ),
+    "sessions_more": ("the first {n}; filter to see others", "前 {n} 个；请筛选查看其他"),
+    "sessions_shown": ("{n} sessions", "{n} 个会话"),
+    # --- access
+    "users": ("Users", "用户"),
+    "users_text": (
+        "People who log in to this console with a password.",
+        "用密码登录本控制台的人。",
+    ),
+    "users_none": ("No users.", "没有用户。"),
+    "tokens": ("Tokens", "令牌"),
+    "tokens_text": (
+        "Credentials for programs: services, scripts, Prometheus.",
+        "程序使用的凭证：服务、脚本、Prometheus。",
+    ),
+    "tokens_none": ("No tokens.", "没有令牌。"),
+    "roles": ("Roles", "角色"),
+    "roles_text": (
+        "Roles allow actions on services. Assign them to users and tokens.",
+        "可以对哪些服务做什么。将角色授予用户和令牌。",
+    ),
+    "add_users": ("Add user", "添加用户"),
+    "add_tokens": ("New token", "新建令牌"),
+    "add_roles": ("New role", "新建角色"),
+    "grants": ("Allows", "允许"),
+    "grants_text": (
+        (
+            "read: view services. register: manage own instances. write: change any instance. "
+            "config-…: configuration; enter an item name in the service field. Items covered by a"
+            " role with config-approve need a second person's approval to publish. admin: manage "
+            "the cluster and access. In patterns, * matches anything."
+        ),
+        (
+            "read：查看服务。register：注册自己的实例。write：更改他人的实例。"
+            "config-…：配置，配置项的名称写在服务名的位置。"
+            "某个角色拥有 config-approve 之处，发布须经他人批准。"
+            "admin：管理集群与访问控制。模式中的 * 匹配任意内容。"
+        ),
+    ),
+    "group_service": ("Service, or group/service", "服务，或 分组/服务"),
+    "add_grant": ("Add row", "再加一行"),
+    "role_is_reader": ("sees everything, changes nothing", "查看全部，不能更改"),
+    "role_is_registrar": (
+        "for services: registers its own instances",
+        "供服务使用：注册自己的实例",
+    ),
+    "role_is_operator": ("can also change any instance", "还可更改他人的实例"),
+    "role_is_admin": (
+        "everything, including the cluster and access",
+        "全部权限，包括集群与访问控制",
+    ),
+    "owner": ("Owner", "所有者"),
+    "owner_nobody": ("none (service token)", "无：程序自用"),
+    "owner_text": (
+        "An owned token stops working with its user, and has at most that user's rights.",
+        "指定所有者后，令牌随该用户失效，权限也不会超过该用户。",
+    ),
+    "roles_of_owner": ("same as the owner", "与所有者相同"),
+    "token_note": ("Purpose", "用途"),
+    "made_at": ("Created", "创建时间"),
+    "expires": ("Expires", "过期"),
+    "in_days": ("after {n} days", "{n} 天后"),
+    "disabled": ("disabled", "已禁用"),
+    "expired": ("expired", "已过期"),
+    "revoked": ("revoked", "已吊销"),
+    "active": ("active", "有效"),
+    "built_in": ("built in", "内置"),
+    "you": ("you", "您"),
+    "remove": ("Remove", "删除"),
+    "change": ("Change", "更改"),
+    "save": ("Save", "保存"),
+    "make": ("Create", "创建"),
+    "reveal": ("Show", "显示"),
+    "copy": ("Copy", "复制"),
+    "copied": ("Copied", "已复制"),
+    "kept_it": ("I have saved it", "我已保存"),
+    "shown_once": (
+        "Save this now: it is shown only once and cannot be retrieved later.",
+        "请立即保存：仅显示这一次，之后无法再查看。",
+    ),
+    "secret_text": (
+        "Programs pass a token as SS_GOVERN_TOKEN, --token, or Authorization: Bearer.",
+        "程序通过 SS_GOVERN_TOKEN、--token 或 Authorization: Bearer 出示令牌。",
+    ),
+    "new_password": ("New password", "新密码"),
+    "password_made": ("leave empty to generate one", "留空则自动生成"),
+    "password_text": (
+        "All logins made with the old password will end.",
+        "使用旧密码登录的人需要重新登录。",
+    ),
+    "find_access": ("Filter: name, note, owner", "筛选：名称、用途、所有者"),
+    "more_filter": ("and {n} more: filter to see them", "另有 {n} 项：请筛选查看"),
+    "choose_days": ("choose when it expires", "请选择过期时间"),
+    "choose_roles": (
+        "choose a role, or an owner to inherit roles from",
+        "请选择角色，或指定所有者",
+    ),
+    "not_yourself": (
+        "this would lock you out: have another admin do it",
+        "这会使您无法再管理：请由其他管理员操作",
+    ),
+    "sheet_users_add": ("Add a user", "添加用户"),
+    "sheet_users_roles": ("Roles of {name}", "{name} 的角色"),
+    "sheet_users_password": ("New password for {name}", "{name} 的新密码"),
+    "sheet_tokens_add": ("New token", "新建令牌"),
+    "sheet_roles_add": ("New role", "新建角色"),
+    "sheet_roles_set": ("Role {name}", "角色 {name}"),
+    "first_user_text": (
+        (
+            "This is the first user: an admin. Afterwards everybody has to log in, and programs "
+            "need a token: connections without one are closed."
+        ),
+        "这是第一个用户，即管理员。此后所有人都必须登录，程序必须使用令牌：没有令牌的连接会被断开。",
+    ),
+    "user_disable_ask": (
+        "Disable {name}? The user cannot log in any more, and their tokens are rejected.",
+        "禁用 {name}？该用户将无法登录，其令牌也会被拒绝。",
+    ),
+    "user_enable_ask": ("Let {name} log in again?", "重新启用 {name}？"),
+    "user_remove_ask": (
+        "Remove {name} and all their tokens? Programs that use them are rejected within a second.",
+        "删除 {name} 及其全部令牌？使用这些令牌的程序将在一秒内被拒绝。",
+    ),
+    "role_remove_ask": ("Remove role {name}?", "删除角色 {name}？"),
+    "revoke": ("Revoke", "吊销"),
+    "revoke_ask": (
+        "Revoke token {id}? Clients that use it are rejected within a second.",
+        "吊销令牌 {id}？使用者将在一秒内被拒绝。",
+    ),
+    "revoke_ends": ("{sessions} will end now.", "{sessions}将立即结束。"),
+    "revoke_used": ("It was used {time}.", "最近使用：{time}。"),
+    "revoke_idle": ("It was not used in the last {time}.", "最近 {time} 内未使用。"),
+    "last_used": ("Last used", "最近使用"),
+    "used_by": ("now: {sessions}", "正在使用：{sessions}"),
+    "not_used": ("not in the last {time}", "最近 {time} 内未使用"),
+    "session_shown": ("{n} session", "{n} 个会话"),
+    "did_user_add": ("{name} can log in", "{name} 可以登录了"),
+    "did_user_password": ("{name} has a new password", "{name} 的密码已更换"),
+    "did_user_roles": ("Roles of {name} changed", "{name} 的角色已更改"),
+    "did_user_disable": ("{name} is disabled", "{name} 已禁用"),
+    "did_user_enable": ("{name} can log in again", "{name} 已启用"),
+    "did_user_remove": ("{name} is removed", "{name} 已删除"),
+    "did_token_add": ("Token created; it expires: {until}", "令牌已创建，过期时间：{until}"),
+    "did_token_revoke": ("Token {name} is revoked", "令牌 {name} 已吊销"),
+    "did_role_add": ("Role {name} created", "角色 {name} 已创建"),
+    "did_role_set": ("Role {name} changed", "角色 {name} 已更改"),
+    "did_role_remove": ("Role {name} is removed", "角色 {name} 已删除"),
+    "access_off": ("Access control is off", "访问控制已关闭"),
+    "access_off_text": (
+        (
+            "This node listens on this machine only, and every local user has full access. Add an"
+            " admin user to require a log-in."
+        ),
+        "本节点只监听本机，本机上的任何人都可以执行任何操作。添加一个管理员用户后，所有人都必须登录。",
+    ),
+    "access_text": (
+        "Users and tokens have roles; roles allow actions on services.",
+        "谁可以做什么：用户与令牌拥有角色，角色允许对服务的操作。",
+    ),
+    # --- the audit
+    "outcome_ok": ("done", "完成"),
+    "outcome_permission_denied": ("permission denied", "无权限"),
+    "outcome_unauthenticated": ("not authenticated", "未认证"),
+    "outcome_too_many_attempts": ("too many attempts", "尝试过多"),
+    "outcome_invalid_argument": ("invalid request", "请求无效"),
+    "outcome_not_found": ("not found", "不存在"),
+    "done_read": ("Read {target}", "读取 {target}"),
+    "done_ask": ("Request {what}", "请求 {what}"),
+    "done_log_in": ("Log in", "登录"),
+    "done_log_out": ("Log out", "退出"),
+    "done_hello": ("Connect", "连接"),
+    "done_register": ("Register instances", "注册实例"),
+    "done_subscribe": ("Subscribe to services", "订阅服务"),
+    "done_get": ("Read a service", "读取服务"),
+    "done_list_services": ("List services", "列出服务"),
+    "done_find_instances": ("Search instances", "搜索实例"),
+    "done_sessions": ("List sessions", "列出会话"),
+    "done_events": ("Read events", "读取事件"),
+    "done_audit": ("Read the audit log", "读取审计"),
+    "done_access": ("Read users, tokens and roles", "读取用户、令牌与角色"),
+    "done_back_up_access": ("Back up users, tokens and roles", "备份用户、令牌与角色"),
+    "done_set_user": ("Create or change user {name}", "创建或更改用户 {name}"),
+    "done_remove_user": ("Remove user {name}", "删除用户 {name}"),
+    "done_create_token": ("Create token {name}", "创建令牌 {name}"),
+    "done_revoke_token": ("Revoke token {name}", "吊销令牌 {name}"),
+    "done_set_role": ("Create or change role {name}", "创建或更改角色 {name}"),
+    "done_remove_role": ("Remove role {name}", "删除角色 {name}"),
+    "done_users_add": ("Add a user", "添加用户"),
+    "done_users_roles": ("Change the roles of {name}", "更改 {name} 的角色"),
+    "done_users_password": ("Give {name} a new password", "更换 {name} 的密码"),
+    "done_users_disable": ("Disable user {name}", "禁用用户 {name}"),
+    "done_users_enable": ("Enable user {name}", "启用用户 {name}"),
+    "done_users_remove": ("Remove user {name}", "删除用户 {name}"),
+    "done_tokens_add": ("Create a token", "创建令牌"),
+    "done_tokens_revoke": ("Revoke token {name}", "吊销令牌 {name}"),
+    "done_roles_add": ("Create a role", "创建角色"),
+    "done_roles_set": ("Change role {name}", "更改角色 {name}"),
+    "done_roles_remove": ("Remove role {name}", "删除角色 {name}"),
+    "done_own_password": ("Change own password", "修改自己的密码"),
+    "done_instance_register": ("Register {id} of {service}", "注册 {service} 的 {id}"),
+    "done_instances_register": ("Register an instance of {service}", "注册 {service} 的实例"),
+    "done_instance_change": ("Change {id} of {service}", "更改 {service} 的 {id}"),
+    "done_instance_remove": ("Remove {id} of {service}", "移除 {service} 的 {id}"),
+    "done_instance_weight": (
+        "Set the weight of {id} of {service}",
+        "调整 {service} 的 {id} 的权重",
+    ),
+    "done_instance_enable": ("Enable {id} of {service}", "启用 {service} 的 {id}"),
+    "done_instance_disable": ("Disable {id} of {service}", "停用 {service} 的 {id}"),
+    "done_instance_drain": ("Drain {id} of {service}", "排空 {service} 的 {id}"),
+    "done_instances_enable": ("Enable instances of {service}", "启用 {service} 的多个实例"),
+    "done_instances_disable": ("Disable instances of {service}", "停用 {service} 的多个实例"),
+    "done_instances_drain": ("Drain instances of {service}", "排空 {service} 的多个实例"),
+    "done_node_leave": ("Remove node {node}", "将节点 {node} 移出集群"),
+    "done_node_stay": ("Cancel the removal of node {node}", "保留节点 {node}"),
+    "done_node_controller": ("Make node {node} controller", "将节点 {node} 设为控制器"),
+    "done_shard_transfer": (
+        "Make node {node} primary of shard {shard}",
+        "将节点 {node} 设为分片 {shard} 的主副本",
+    ),
+    "done_cluster_leave": ("Remove a node", "将节点移出集群"),
+    "done_cluster_stay": ("Cancel the removal of a node", "保留节点"),
+    "done_cluster_transfer": ("Make a node primary of a shard", "更换分片的主副本"),
+    "done_cluster_transfer_controller": ("Make a node controller", "更换控制器"),
+    "done_cluster_settings": ("Change settings of the cluster", "更改集群设置"),
+    "done_cluster_candidates": ("Change which nodes vote", "更改候选节点"),
+    "done_cluster_unclean": (
+        "Promote a node that may lack writes",
+        "提升可能缺少写入的节点",
+    ),
+    # --- names of changed fields
+    "field_weight": ("weight", "权重"),
+    "field_enabled": ("enabled", "启用"),
+    "field_healthy": ("healthy", "健康"),
+    "field_ephemeral": ("ephemeral", "临时"),
+    "field_status": ("status", "状态"),
+    "field_address": ("address", "地址"),
+    "field_host": ("host", "主机"),
+    "field_port": ("port", "端口"),
+    "field_zone": ("zone", "可用区"),
+    "field_version": ("version", "版本"),
+    "field_name": ("name", "名称"),
+    "field_note": ("note", "用途"),
+    "field_owner": ("owner", "所有者"),
+    "field_roles": ("roles", "角色"),
+    "field_grants": ("grants", "授权"),
+    "field_password": ("password", "密码"),
+    "field_instances": ("instances", "实例"),
 }
+
+WORDS = OWN_WORDS | {key: texts for _, each in brought() for key, texts in each.words.items()}
+"""The console's own texts and those of all capabilities."""

@@ -189,7 +189,7 @@ WORDS: dict[str, tuple[str, str]] = {
     ),
     "did_config_refuse": ("The proposal for {name} is refused", "对 {name} 的提议已拒绝"),
     "secret_item": ("secret", "密文"),
-    "secret_text": (
+    "secret_hidden": (
         "The content is secret. Viewing it is recorded in the audit log.",
         "内容是密文。查看者会记入审计。",
     ),
