@@ -5,10 +5,10 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.sim.world.streams import RECEIVE_BUFFER_BYTES, ReceiveStream, Segment, SendStream
+from ssgovern.sim.world.streams import RECEIVE_BUFFER_BYTES, ReceiveStream, SendStream, TcpSegment
 
 
-def segments_of(chunks: list[bytes]) -> list[Segment]:
+def segments_of(chunks: list[bytes]) -> list[TcpSegment]:
     stream = SendStream(1)
     segments = []
     for chunk in chunks:
@@ -18,7 +18,7 @@ def segments_of(chunks: list[bytes]) -> list[Segment]:
     return segments + _sendable(stream)
 
 
-def _sendable(stream: SendStream) -> list[Segment]:
+def _sendable(stream: SendStream) -> list[TcpSegment]:
     segments = []
     while (segment := stream.next_segment()) is not None:
         segments.append(segment)

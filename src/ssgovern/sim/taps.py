@@ -86,4 +86,4 @@ class Taps:
 def current_process() -> Process | None:
     """Return the simulated process whose code is running."""
     loop = asyncio._get_running_loop()
-    return loop.process if isinstance(loop, SimLoop) else None
+    return loop.process if isinstance(loop, SimLoop) and isinstance(loop.process, Process) else None

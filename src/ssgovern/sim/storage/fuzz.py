@@ -37,6 +37,7 @@ from ssgovern.model import ORIGIN, LogPosition
 from ssgovern.runtime import Disk
 from ssgovern.sim.cores.walks import WalkReport, Walks
 from ssgovern.sim.storage.mutants import HONEST, MUTANTS, Mutant
+from ssgovern.sim.storage.pauses import pause
 from ssgovern.sim.storage.truth import (
     Fact,
     ShardTruth,
@@ -46,7 +47,6 @@ from ssgovern.sim.storage.truth import (
     facts_of,
 )
 from ssgovern.sim.world.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
-from ssgovern.sim.world.pauses import pause
 from ssgovern.storage import (
     EPOCH,
     LogEntry,

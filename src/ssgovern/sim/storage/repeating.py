@@ -14,8 +14,8 @@ from typing import Final
 
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, LogPosition
+from ssgovern.sim.storage.pauses import pause
 from ssgovern.sim.storage.truth import ShardTruth, Truth
-from ssgovern.sim.world.pauses import pause
 from ssgovern.storage import LogEntry, Wal
 
 _EVERYTHING: Final = LogPosition(1 << 32, 1 << 64)

@@ -14,7 +14,7 @@ from typing import Any, Final
 _ATTEMPTS_MAX: Final = 100
 
 
-class _Buried(BaseException):
+class _Unwind(BaseException):
     """Thrown into a coroutine to unwind it from its innermost await outwards.
 
     `close()` is not enough: if an inner coroutine awaits while closing, the outer one ends first
@@ -22,18 +22,20 @@ class _Buried(BaseException):
     """
 
 
-def bury_coroutine(coroutine: Coroutine[Any, Any, object] | Generator[Any, Any, object]) -> None:
+def finalize_coroutine(
+    coroutine: Coroutine[Any, Any, object] | Generator[Any, Any, object],
+) -> None:
     """Unwind a coroutine even if its `finally` blocks await; discard their exceptions."""
     for _ in range(_ATTEMPTS_MAX):
         try:
-            coroutine.throw(_Buried())
+            coroutine.throw(_Unwind())
         except KeyboardInterrupt:
             raise
         except BaseException:  # noqa: BLE001 - any exception means that it has ended
             return
 
 
-def bury_async_generator(generator: AsyncGenerator[object, object]) -> None:
+def close_async_generator(generator: AsyncGenerator[object, object]) -> None:
     """End an asynchronous generator outside of any loop."""
     closing = generator.aclose()
     try:
@@ -42,4 +44,4 @@ def bury_async_generator(generator: AsyncGenerator[object, object]) -> None:
         raise
     except BaseException:  # noqa: BLE001 - any exception means that it has ended
         return
-    bury_coroutine(closing)
+    finalize_coroutine(closing)

@@ -5,13 +5,21 @@ Creating and running handles is more than half of a simulation's work.
 
 from __future__ import annotations
 
-from asyncio import Handle, TimerHandle
+from asyncio import AbstractEventLoop, Handle, TimerHandle
 from collections.abc import Callable
 from contextvars import Context, copy_context
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from ssgovern.sim.world.loop_network import LoopNetwork
+
+class HandleLoop(AbstractEventLoop):
+    """The base of a loop that runs these handles."""
+
+    def _signal(self, handle: SimHandle) -> None:
+        """Queue a reader or writer that the kernel found ready."""
+        raise NotImplementedError
+
+    def on_timer_cancelled(self) -> None:
+        """Report a cancelled timer, which is still in the scheduler's heap."""
+        raise NotImplementedError
 
 
 class SimHandle(Handle):
@@ -26,7 +34,7 @@ class SimHandle(Handle):
         self,
         callback: Callable[..., object],
         args: tuple[object, ...],
-        loop: LoopNetwork,
+        loop: HandleLoop,
         context: Context | None,
     ) -> None:
         self._callback = callback
@@ -51,7 +59,7 @@ class SimTimer(SimHandle, TimerHandle):
         when: float,
         callback: Callable[..., object],
         args: tuple[object, ...],
-        loop: LoopNetwork,
+        loop: HandleLoop,
         context: Context | None,
     ) -> None:
         SimHandle.__init__(self, callback, args, loop, context)

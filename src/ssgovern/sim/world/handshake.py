@@ -7,13 +7,12 @@ An unanswered SYN is retransmitted; a port without a listener refuses the connec
 from __future__ import annotations
 
 import errno
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from ssgovern.sim.world.links import LinkLayer
+from ssgovern.sim.world.scheduler import Scheduler
 from ssgovern.sim.world.tcp import Endpoint
 from ssgovern.sim.world.trace import TraceKind
-
-if TYPE_CHECKING:
-    from ssgovern.sim.world.world import World
 
 # As in Linux: seven packets, and a timeout after 127 seconds.
 SYN_RETRIES: Final = 6
@@ -22,8 +21,9 @@ SYN_RETRIES: Final = 6
 class Handshake:
     """The opening of one connection, from the client's first packet."""
 
-    def __init__(self, world: World, client: Endpoint) -> None:
+    def __init__(self, world: Scheduler, network: LinkLayer, client: Endpoint) -> None:
         self._world = world
+        self._network = network
         self._client = client
         self._server: Endpoint | None = None
 
@@ -35,14 +35,14 @@ class Handshake:
         if attempt > SYN_RETRIES:
             client.fail(errno.ETIMEDOUT)
             return
-        arrival = self._world.network.transit_or_lose(client.link)
+        arrival = self._network.transit_or_lose(client.link)
         if arrival is not None:
             self._world.at(arrival, self._on_syn)
         self._world.after(float(1 << attempt), self.send_syn, attempt + 1)
 
     def _on_syn(self) -> None:
         """Handle the SYN at the server's machine."""
-        client, network = self._client, self._world.network
+        client, network = self._client, self._network
         machine = client.remote_machine
         if client.link.cut or not machine.powered:
             return
@@ -58,13 +58,14 @@ class Handshake:
                 return
             self._server = Endpoint(
                 self._world,
+                network,
                 machine,
                 client.machine,
                 client.remote,
                 client.local,
                 listener=listener,
             )
-            self._server.meet(client)
+            self._server.set_peer(client)
         arrival = network.transit_or_lose(client.return_link)
         if arrival is not None:
             self._world.at(arrival, self._on_syn_ack, self._server)
@@ -87,8 +88,8 @@ class Handshake:
                 client.remote_machine.number,
                 client.number,
             )
-            client.meet(server)
+            client.set_peer(server)
             client.on_established()
         elif client.is_gone():
-            client.meet(server)
+            client.set_peer(server)
             client.abort()

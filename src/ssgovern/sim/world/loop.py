@@ -16,18 +16,14 @@ import asyncio
 import collections
 from asyncio import events
 from collections.abc import Callable, Coroutine, Generator
+from concurrent.futures import Executor
 from contextvars import Context
-from typing import TYPE_CHECKING, Any, Final, TypeVar, TypeVarTuple
+from typing import Any, Final, TypeVar, TypeVarTuple
 
-from ssgovern.sim.world.cleanup import bury_coroutine
+from ssgovern.sim.world.cleanup import finalize_coroutine
 from ssgovern.sim.world.handles import SimHandle, SimTimer
-from ssgovern.sim.world.loop_network import LoopNetwork
+from ssgovern.sim.world.loop_network import LoopNetwork, LoopProcess
 from ssgovern.sim.world.trace import TraceKind
-
-if TYPE_CHECKING:
-    from concurrent.futures import Executor
-
-    from ssgovern.sim.world.process import Process
 
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
@@ -80,7 +76,7 @@ class SimFuture(asyncio.Future[T]):
 class SimLoop(LoopNetwork):
     """The loop of one incarnation of a process. Made by `Process.start()`."""
 
-    def __init__(self, process: Process) -> None:
+    def __init__(self, process: LoopProcess) -> None:
         super().__init__()
         self.process = process
         self._world = process.world
@@ -173,9 +169,9 @@ class SimLoop(LoopNetwork):
 
     def _schedule(self) -> None:
         self._scheduled = True
-        self._world.at(self._next_turn(), self._run)
+        self._world.at(self._next_wakeup(), self._run)
 
-    def _next_turn(self) -> float:
+    def _next_wakeup(self) -> float:
         """Return the virtual time at which this runnable process next gets the CPU."""
         world = self._world
         when = world.now + world.sched_rng.random() * world.wake_jitter
@@ -192,8 +188,8 @@ class SimLoop(LoopNetwork):
             if not ready:
                 self._scheduled = False
                 return
-            when = self._next_turn()
-            if not world.go_on(when):
+            when = self._next_wakeup()
+            if not world.try_advance(when):
                 world.at(when, self._run)
                 return
 
@@ -257,8 +253,8 @@ class SimLoop(LoopNetwork):
         task = SimTask(coro, loop=self, name=name, context=context)
         self._tasks.append(task)
         if len(self._tasks) > self._tasks_limit:
-            # Keep tasks with an unretrieved exception for `report_unseen`.
-            self._tasks = [task for task in self._tasks if not task.done() or _is_unseen(task)]
+            # Keep tasks with an unretrieved exception for `report_unretrieved`.
+            self._tasks = [task for task in self._tasks if not task.done() or _is_unretrieved(task)]
             self._tasks_limit = 2 * len(self._tasks) + _TASKS_SLACK
         return task
 
@@ -338,20 +334,20 @@ class SimLoop(LoopNetwork):
         self._ready.clear()
         self._overdue.clear()
 
-    def report_unseen(self) -> None:
+    def report_unretrieved(self) -> None:
         """Report tasks whose exception was never retrieved. Call before `die`."""
         for task in self._tasks:
-            if task.done() and _is_unseen(task):
+            if task.done() and _is_unretrieved(task):
                 error = None if task.cancelled() else task.exception()
                 name = task.get_name()
                 self._world.record_error(
                     self.process.name, f"unretrieved exception in task {name}", error
                 )
 
-    def bury(self) -> None:
+    def finalize(self) -> None:
         """Finalize a dead loop's sockets and coroutines. Called only by `World.close()`."""
         assert self._dead, "only a dead loop can be finalized"
-        self._bury_sockets()
+        self._finalize_sockets()
         while self._tasks:
             tasks, self._tasks = self._tasks, []
             for task in tasks:
@@ -360,12 +356,12 @@ class SimLoop(LoopNetwork):
                     task._log_destroy_pending = False  # type: ignore[attr-defined]
                     coroutine = task.get_coro()
                     if coroutine is not None:
-                        bury_coroutine(coroutine)
+                        finalize_coroutine(coroutine)
                 task._log_traceback = False
 
 
 _ExceptionHandler = Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object]
 
 
-def _is_unseen(task: asyncio.Task[Any]) -> bool:
+def _is_unretrieved(task: asyncio.Task[Any]) -> bool:
     return bool(task._log_traceback)

@@ -13,14 +13,14 @@ import socket
 from asyncio import base_events
 from collections.abc import Callable
 from contextvars import Context
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import Final, Protocol, TypeVar, cast
 
 from ssgovern.sim.world.handles import SimHandle
-from ssgovern.sim.world.sockets import Descriptor, ListeningSocket, StreamSocket
+from ssgovern.sim.world.machine import Machine
+from ssgovern.sim.world.network import Network
+from ssgovern.sim.world.scheduler import Scheduler
+from ssgovern.sim.world.sockets import Descriptor, DescriptorLoop, ListeningSocket, StreamSocket
 from ssgovern.sim.world.transport import SimTransport
-
-if TYPE_CHECKING:
-    from ssgovern.sim.world.process import Process
 
 ProtocolT = TypeVar("ProtocolT", bound=asyncio.BaseProtocol)
 
@@ -31,23 +31,33 @@ _HARMLESS_OPTIONS: Final = frozenset(
 )
 
 
-class LoopNetwork(asyncio.AbstractEventLoop):
+class LoopProcess(Protocol):
+    """A process, as its loop sees it."""
+
+    world: Scheduler
+    network: Network
+    machine: Machine
+    name: str
+    number: int
+    incarnation: int
+    clock_rate: float
+    slowness: float
+    paused: bool
+
+    def next_descriptor(self) -> int: ...
+
+    def on_exit(self, cause: BaseException | None) -> None: ...
+
+
+class LoopNetwork(DescriptorLoop):
     """Readiness and connection set-up of one loop."""
 
-    process: Process
+    process: LoopProcess
 
     def __init__(self) -> None:
         self._descriptors: dict[int, Descriptor] = {}
         # asyncio's transports register themselves here.
         self._transports: dict[int, SimTransport] = {}
-
-    def _signal(self, handle: SimHandle) -> None:
-        """Queue a reader or writer that the kernel found ready."""
-        raise NotImplementedError
-
-    def on_timer_cancelled(self) -> None:
-        """Report a cancelled timer, which is still in the scheduler's heap."""
-        raise NotImplementedError
 
     async def _end_if_dead(self) -> None:
         """Suspend forever if the process is dead, so that its unwinding code cannot do I/O."""
@@ -86,7 +96,7 @@ class LoopNetwork(asyncio.AbstractEventLoop):
         return transport, protocol
 
     async def _connect(self, host: str, port: int) -> StreamSocket:
-        network = self.process.world.network
+        network = self.process.network
         machine = network.resolve(self.process.machine, host)
         if machine is None:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
@@ -117,7 +127,7 @@ class LoopNetwork(asyncio.AbstractEventLoop):
         if host is not None and not isinstance(host, str):
             raise NotImplementedError("the simulator binds one host name or all")
         await self._end_if_dead()
-        listener = ListeningSocket(self, host, port or 0)
+        listener = ListeningSocket(self, self.process.machine.bind(host, port or 0))
         server = base_events.Server(
             self, [cast("socket.socket", listener)], protocol_factory, None, backlog, None, None
         )
@@ -193,13 +203,11 @@ class LoopNetwork(asyncio.AbstractEventLoop):
     # Descriptor table
 
     def adopt(self, descriptor: Descriptor) -> int:
-        """Register a descriptor and return its number."""
         fd = self.process.next_descriptor()
         self._descriptors[fd] = descriptor
         return fd
 
     def forget(self, fd: int) -> None:
-        """Unregister a closed descriptor."""
         self._descriptors.pop(fd, None)
         self._transports.pop(fd, None)
 
@@ -208,9 +216,9 @@ class LoopNetwork(asyncio.AbstractEventLoop):
         for descriptor in list(self._descriptors.values()):
             descriptor.release()
 
-    def _bury_sockets(self) -> None:
+    def _finalize_sockets(self) -> None:
         for transport in self._transports.values():
-            transport.bury()
+            transport.finalize()
         self._transports.clear()
         self._descriptors.clear()
 

@@ -6,55 +6,31 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ssgovern.sim.world.handshake import Handshake
+from ssgovern.sim.world.links import Link, LinkLayer
+from ssgovern.sim.world.machine import Machine
+from ssgovern.sim.world.scheduler import Scheduler
 from ssgovern.sim.world.tcp import Endpoint
 from ssgovern.sim.world.trace import TraceKind
 
-if TYPE_CHECKING:
-    from ssgovern.sim.world.machine import Machine
-    from ssgovern.sim.world.world import World
-
-# Headers of a segment on the wire.
-_HEADER_BYTES: Final = 60
 _LOOPBACK_NAMES: Final = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
-@dataclass(slots=True)
-class Link:
-    """One direction between two machines. Times are in seconds; fields may change at any time."""
-
-    latency: float = 0.0005
-    jitter: float = 0.0005
-    loss: float = 0.0
-    bytes_per_second: float = 125e6
-    cut: bool = False
-    # When the link finishes transmitting its queued packets.
-    free_at: float = 0.0
-
-
-class Network:
+class Network(LinkLayer):
     """The links between a world's machines, with fault injection."""
 
-    def __init__(self, world: World) -> None:
-        self._world = world
-        self._links: dict[tuple[str, str], Link] = {}
-        self.defaults = Link()
-        self.loopback = Link(latency=20e-6, jitter=10e-6, bytes_per_second=4e9)
-        # How often a read returns less than has arrived.
-        self.split_probability = 0.2
-        self.segments = 0
-        self._endpoints = 0
+    def __init__(self, world: Scheduler) -> None:
+        super().__init__(world)
+        self.machines: dict[str, Machine] = {}
 
-    def link(self, source: str, target: str) -> Link:
-        """Return the link from one machine to another."""
-        link = self._links.get((source, target))
-        if link is None:
-            link = replace(self.loopback if source == target else self.defaults)
-            self._links[source, target] = link
-        return link
+    def machine(self, name: str) -> Machine:
+        """Return the machine with this host name, creating it on first use."""
+        machine = self.machines.get(name)
+        if machine is None:
+            machine = self.machines[name] = Machine(self._world, name, number=len(self.machines))
+        return machine
 
     # Faults
 
@@ -101,7 +77,7 @@ class Network:
 
     def isolate(self, name: str) -> None:
         """Cut a machine off from all other machines."""
-        self.partition([name], [other for other in self._world.machines if other != name])
+        self.partition([name], [other for other in self.machines if other != name])
 
     def heal(self) -> None:
         """Restore every link that is cut. Latency, loss and bandwidth stay as they are."""
@@ -135,7 +111,7 @@ class Network:
         """Return `left`'s endpoints of its established connections with `right`."""
         return [
             endpoint
-            for endpoint in self._world.machine(left).endpoints
+            for endpoint in self.machine(left).endpoints
             if endpoint.remote_machine.name == right and endpoint.is_established()
         ]
 
@@ -145,7 +121,7 @@ class Network:
             yield self.link(target, source)
 
     def _record(self, source: str, target: str, note: str) -> None:
-        machine = self._world.machine
+        machine = self.machine
         self._world.trace.add(
             self._world.now,
             TraceKind.LINK,
@@ -160,39 +136,18 @@ class Network:
         """Resolve a host name on `source`; return None if it is unknown."""
         if host in _LOOPBACK_NAMES:
             return source
-        return self._world.machines.get(host)
+        return self.machines.get(host)
 
     def connect(self, source: Machine, target: Machine, port: int) -> Endpoint:
         """Start a handshake; the endpoint's owner is notified of the result."""
         local = (source.name, source.next_port())
-        endpoint = Endpoint(self._world, source, target, local, (target.name, port))
-        Handshake(self._world, endpoint).send_syn()
+        endpoint = Endpoint(self._world, self, source, target, local, (target.name, port))
+        Handshake(self._world, self, endpoint).send_syn()
         return endpoint
-
-    def next_endpoint(self) -> int:
-        """Return the number of a new endpoint."""
-        self._endpoints += 1
-        return self._endpoints
-
-    def transit(self, link: Link, size: int = 0) -> float | None:
-        """Return when a packet sent now arrives, or None if the link is cut."""
-        if link.cut:
-            return None
-        world = self._world
-        begins = link.free_at if link.free_at > world.now else world.now
-        link.free_at = free_at = begins + (size + _HEADER_BYTES) / link.bytes_per_second
-        return free_at + link.latency + world.net_rng.random() * link.jitter
-
-    def transit_or_lose(self, link: Link, size: int = 0) -> float | None:
-        """Return when a packet sent now arrives, or None if it never will."""
-        arrival = self.transit(link, size)
-        if link.loss > 0.0 and self._world.net_rng.random() < link.loss:
-            return None
-        return arrival
 
     def close(self) -> None:
         """Drop all endpoints, listeners and links."""
-        for machine in self._world.machines.values():
+        for machine in self.machines.values():
             machine.endpoints.clear()
             machine.listeners.clear()
         self._links.clear()

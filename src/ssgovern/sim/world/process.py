@@ -10,14 +10,16 @@ from __future__ import annotations
 import asyncio
 import signal
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, NoReturn
+from typing import NoReturn
 
+from ssgovern.runtime import Runtime
 from ssgovern.sim.world.loop import SimCrash, SimLoop
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern.sim.world.machine import Machine
+from ssgovern.sim.world.network import Network
 from ssgovern.sim.world.trace import TraceKind
 
-if TYPE_CHECKING:
-    from ssgovern.sim.world.machine import Machine
+Main = Callable[[], Coroutine[object, object, object]]
+"""One incarnation's main function, already bound to its runtime."""
 
 
 class Process:
@@ -25,17 +27,19 @@ class Process:
 
     def __init__(
         self,
+        network: Network,
         machine: Machine,
         name: str,
-        main: Callable[[SimRuntime], Coroutine[object, object, object]],
+        make_main: Callable[[SimLoop], Main],
         number: int,
         *,
         clock_rate: float,
     ) -> None:
         self.world = machine.world
+        self.network = network
         self.machine = machine
         self.name = name
-        self.main = main
+        self._make_main = make_main
         self.number = number
         self.clock_rate = clock_rate
         # How much longer than usual its callbacks take.
@@ -43,8 +47,8 @@ class Process:
         self.incarnation = 0
         self.paused = False
         self.loop: SimLoop | None = None
-        self.runtime: SimRuntime | None = None
-        self._graveyard: list[SimLoop] = []
+        self.runtime: Runtime | None = None
+        self._dead_loops: list[SimLoop] = []
         self._descriptors = 2
         machine.processes.append(self)
 
@@ -63,15 +67,12 @@ class Process:
         self.incarnation += 1
         self._record(TraceKind.START, self.incarnation, note=self.name)
         self.loop = loop = SimLoop(self)  # type: ignore[abstract]
-        self.runtime = runtime = SimRuntime(self, loop)
         # Boot in a separate event, because the caller may be a callback of another process.
-        self.world.after(0.0, self._boot, loop, runtime)
+        self.world.after(0.0, self._boot, loop, self._make_main(loop))
 
-    def _boot(self, loop: SimLoop, runtime: SimRuntime) -> None:
+    def _boot(self, loop: SimLoop, main: Main) -> None:
         if not loop.is_closed():
-            loop.create_task(self.main(runtime), name=f"{self.name}-main").add_done_callback(
-                self._on_main_done
-            )
+            loop.create_task(main(), name=f"{self.name}-main").add_done_callback(self._on_main_done)
 
     def kill(self, *, power: bool = False) -> None:
         """Kill the process like SIGKILL; with `power`, cut the power of its machine.
@@ -124,7 +125,7 @@ class Process:
         """Stop the current incarnation without closing its sockets."""
         if self.loop is not None:
             self.loop.die()
-            self._graveyard.append(self.loop)
+            self._dead_loops.append(self.loop)
             self.loop = None
             self.paused = False
 
@@ -144,10 +145,10 @@ class Process:
     def end(self) -> list[SimLoop]:
         """Report unretrieved task exceptions, stop, and return the loops of all incarnations."""
         if self.loop is not None:
-            self.loop.report_unseen()
+            self.loop.report_unretrieved()
         self.drop()
-        graves, self._graveyard = self._graveyard, []
-        return graves
+        loops, self._dead_loops = self._dead_loops, []
+        return loops
 
     def _record(self, kind: TraceKind, *values: int, note: str = "") -> None:
         self.world.trace.add(self.world.now, kind, self.number, *values, note=note)

@@ -18,7 +18,7 @@ from ssgovern.sim.world.trace import TraceKind
 
 if TYPE_CHECKING:
     from asyncio import Future
-    from collections.abc import Callable
+    from collections.abc import Callable, Mapping
 
     from ssgovern.sim.world.loop import SimLoop
     from ssgovern.sim.world.machine import Machine
@@ -32,11 +32,17 @@ Ts = TypeVarTuple("Ts")
 class SimRuntime:
     """The runtime of one incarnation."""
 
-    def __init__(self, process: Process, loop: SimLoop) -> None:
-        life = f"{process.world.seed}/{process.name}/{process.incarnation}"
+    def __init__(
+        self,
+        process: Process,
+        loop: SimLoop,
+        failpoints: Mapping[str, Callable[[Process, str], None]],
+    ) -> None:
+        stream = f"{process.world.seed}/{process.name}/{process.incarnation}"
         self.process = process
-        self.rng = random.Random(life)
-        self._bytes_rng = random.Random(f"{life}/bytes")
+        self.rng = random.Random(stream)
+        self._bytes_rng = random.Random(f"{stream}/bytes")
+        self._failpoints = failpoints
         self._loop = loop
 
     def wall_ms(self) -> int:
@@ -58,7 +64,7 @@ class SimRuntime:
         return answer
 
     def failpoint(self, name: str) -> None:
-        failpoints = self.process.world.failpoints
+        failpoints = self._failpoints
         if failpoints and name in failpoints:
             failpoints[name](self.process, name)
 
@@ -67,7 +73,7 @@ class _ProcessDisk(SimDisk):
     """One incarnation's disk handle: operations are queued, and stop when the process dies."""
 
     def __init__(self, loop: SimLoop, machine: Machine, path: str) -> None:
-        super().__init__(machine.disk(path), self._take_time)
+        super().__init__(machine.disk(path), self._delay)
         self._loop = loop
         self._machine = machine
         self._free_at = 0.0
@@ -78,7 +84,7 @@ class _ProcessDisk(SimDisk):
             raise os_error(errno.EBADF)
         super()._check_open()
 
-    async def _take_time(self, operation: str) -> None:
+    async def _delay(self, operation: str) -> None:
         machine, loop = self._machine, self._loop
         world, timing = machine.world, machine.disk_timing
         rng = world.disk_rng

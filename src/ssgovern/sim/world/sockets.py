@@ -11,15 +11,12 @@ import errno
 import socket
 from asyncio import Future
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from ssgovern.sim.world.handles import SimHandle
+from ssgovern.sim.world.handles import HandleLoop, SimHandle
 from ssgovern.sim.world.streams import Bytes
 from ssgovern.sim.world.system import Address, os_error
-from ssgovern.sim.world.tcp import Endpoint
-
-if TYPE_CHECKING:
-    from ssgovern.sim.world.loop_network import LoopNetwork
+from ssgovern.sim.world.tcp import Endpoint, Listener
 
 # Stored but without effect. Keep-alive probes are not simulated: their period is hours, and code
 # that must detect a dead peer sooner sends its own pings.
@@ -37,6 +34,18 @@ _HARMLESS_OPTIONS: Final = frozenset(
 _TCP_USER_TIMEOUT: Final = getattr(socket, "TCP_USER_TIMEOUT", 18)
 
 
+class DescriptorLoop(HandleLoop):
+    """The base of a loop that owns descriptors."""
+
+    def adopt(self, descriptor: Descriptor) -> int:
+        """Register a descriptor and return its number."""
+        raise NotImplementedError
+
+    def forget(self, fd: int) -> None:
+        """Unregister a closed descriptor."""
+        raise NotImplementedError
+
+
 class Descriptor:
     """A file descriptor that a loop can watch for readiness."""
 
@@ -44,7 +53,7 @@ class Descriptor:
     type: Final = socket.SOCK_STREAM
     proto: Final = socket.IPPROTO_TCP
 
-    def __init__(self, loop: LoopNetwork) -> None:
+    def __init__(self, loop: DescriptorLoop) -> None:
         self._loop = loop
         self._fd = loop.adopt(self)
         self._reader: SimHandle | None = None
@@ -132,7 +141,7 @@ class Descriptor:
 class StreamSocket(Descriptor):
     """A process's socket for one end of a connection."""
 
-    def __init__(self, loop: LoopNetwork, endpoint: Endpoint) -> None:
+    def __init__(self, loop: DescriptorLoop, endpoint: Endpoint) -> None:
         super().__init__(loop)
         self._endpoint = endpoint
         endpoint.owner = self
@@ -196,11 +205,10 @@ class StreamSocket(Descriptor):
 class ListeningSocket(Descriptor):
     """A bound port; connections are refused until `listen`."""
 
-    def __init__(self, loop: LoopNetwork, host: str | None, port: int) -> None:
-        # Binding may fail, and must not leave a descriptor behind.
-        self._listener = loop.process.machine.bind(host, port)
+    def __init__(self, loop: DescriptorLoop, listener: Listener) -> None:
         super().__init__(loop)
-        self._listener.owner = self
+        self._listener = listener
+        listener.owner = self
 
     def listen(self, backlog: int) -> None:
         self._listener.backlog = backlog

@@ -17,7 +17,7 @@ RECEIVE_BUFFER_BYTES: Final = 256 * 1024
 SEGMENT_BYTES_MAX: Final = 64 * 1024
 
 
-class Segment(NamedTuple):
+class TcpSegment(NamedTuple):
     """The sequence range `[start, end)` of a stream. Retransmissions never re-split it."""
 
     start: int
@@ -38,7 +38,7 @@ class SendStream:
         self._unsent = bytearray()
         self._last_queued = False
         self._last_sent = False
-        self.unacked: collections.deque[Segment] = collections.deque()
+        self.unacked: collections.deque[TcpSegment] = collections.deque()
 
     @property
     def room(self) -> int:
@@ -68,20 +68,20 @@ class SendStream:
         """Queue the FIN."""
         self._last_queued = True
 
-    def next_segment(self) -> Segment | None:
+    def next_segment(self) -> TcpSegment | None:
         """Return the next segment that fits the window, and mark it as sent."""
         start, unsent = self._next, self._unsent
         if start == 0:
-            segment = Segment(0, 1, b"")
+            segment = TcpSegment(0, 1, b"")
         elif unsent:
             size = min(len(unsent), self._limit - start, SEGMENT_BYTES_MAX)
             if size <= 0:
                 return None
-            segment = Segment(start, start + size, bytes(unsent[:size]))
+            segment = TcpSegment(start, start + size, bytes(unsent[:size]))
             del unsent[:size]
         elif self._last_queued and not self._last_sent:
             self._last_sent = True
-            segment = Segment(start, start + 1, b"", is_last=True)
+            segment = TcpSegment(start, start + 1, b"", is_last=True)
         else:
             return None
         self._next = segment.end
@@ -114,7 +114,7 @@ class ReceiveStream:
         self.is_last_received = False
         self.received = bytearray()
         # Out-of-order segments, by start.
-        self._beyond: dict[int, Segment] = {}
+        self._beyond: dict[int, TcpSegment] = {}
 
     @property
     def unread(self) -> int:
@@ -125,13 +125,13 @@ class ReceiveStream:
         """The end of the receive window, exclusive."""
         return (self.next or 1) + RECEIVE_BUFFER_BYTES - len(self.received)
 
-    def accept(self, segment: Segment) -> bool:
+    def accept(self, segment: TcpSegment) -> bool:
         """Store a segment; return whether the stream advanced."""
         if segment.start != self.next:
             if segment.start > self.next:
                 self._beyond[segment.start] = segment
             return False
-        following: Segment | None = segment
+        following: TcpSegment | None = segment
         while following is not None:
             self.next = following.end
             self.received += following.payload

@@ -17,7 +17,7 @@ class Acceptor(Protocol):
     def on_readable(self) -> None: ...
 
 
-class Owner(Acceptor, Protocol):
+class EndpointOwner(Acceptor, Protocol):
     """The socket that owns one end of a connection."""
 
     def on_connected(self, error: OSError | None) -> None: ...

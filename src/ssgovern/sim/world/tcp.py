@@ -15,19 +15,18 @@ Invariants:
 
 from __future__ import annotations
 
+import collections
 import errno
 import math
 import zlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ssgovern.sim.world import streams
-from ssgovern.sim.world.streams import Bytes, ReceiveStream, Segment, SendStream
-from ssgovern.sim.world.system import Address, Owner, os_error
+from ssgovern.sim.world.links import LinkLayer
+from ssgovern.sim.world.scheduler import Scheduler
+from ssgovern.sim.world.streams import Bytes, ReceiveStream, SendStream, TcpSegment
+from ssgovern.sim.world.system import Acceptor, Address, EndpointOwner, os_error
 from ssgovern.sim.world.trace import TraceKind
-
-if TYPE_CHECKING:
-    from ssgovern.sim.world.machine import Listener, Machine
-    from ssgovern.sim.world.world import World
 
 # Linux's defaults.
 RETRANSMIT_SECONDS: Final = 0.2
@@ -35,6 +34,77 @@ RETRANSMIT_SECONDS_MAX: Final = 120.0
 USER_TIMEOUT_SECONDS: Final = 924.0
 # Segments of one direction never arrive in the same instant.
 _SPACING_SECONDS: Final = 1e-7
+_FIRST_EPHEMERAL_PORT: Final = 32768
+_LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "::1"})
+_ANY_HOSTS: Final = frozenset({"", "0.0.0.0", "::"})
+
+
+class TcpHost:
+    """A machine as TCP sees it: a name, power, ports and endpoints."""
+
+    def __init__(self, name: str, number: int) -> None:
+        self.name = name
+        self.number = number
+        self.powered = True
+        # Kernel objects, in order of creation.
+        self.listeners: dict[int, Listener] = {}
+        self.endpoints: dict[Endpoint, None] = {}
+        self._port = _FIRST_EPHEMERAL_PORT
+
+    def next_port(self) -> int:
+        """Return a port not used before."""
+        self._port += 1
+        return self._port
+
+    def bind(self, host: str | None, port: int) -> Listener:
+        """Reserve a port, any if it is 0."""
+        loopback_only = host in _LOOPBACK_HOSTS
+        if host is not None and not loopback_only and host not in (*_ANY_HOSTS, self.name):
+            raise os_error(errno.EADDRNOTAVAIL, f"{host!r} is not an address of {self.name}")
+        port = port or self.next_port()
+        if port in self.listeners:
+            raise os_error(errno.EADDRINUSE, f"port {port} of {self.name} is in use")
+        listener = self.listeners[port] = Listener(self, port, loopback_only=loopback_only)
+        return listener
+
+    def listener(self, port: int, *, loopback: bool) -> Listener | None:
+        """Return the listener that accepts connections on a port, or None."""
+        listener = self.listeners.get(port)
+        if listener is None or not listener.backlog or (listener.loopback_only and not loopback):
+            return None
+        return listener
+
+
+class Listener:
+    """A bound port. It refuses connections until `listen` sets `backlog`."""
+
+    def __init__(self, machine: TcpHost, port: int, *, loopback_only: bool) -> None:
+        self.address: Address = (machine.name, port)
+        self.loopback_only = loopback_only
+        self.backlog = 0
+        self.queue: collections.deque[Endpoint] = collections.deque()
+        self.owner: Acceptor | None = None
+        self.is_open = True
+        self._machine = machine
+
+    def is_full(self) -> bool:
+        return len(self.queue) > self.backlog
+
+    def offer(self, endpoint: Endpoint) -> None:
+        """Queue an established connection for the process to accept."""
+        self.queue.append(endpoint)
+        if self.owner is not None:
+            self.owner.on_readable()
+
+    def close(self) -> None:
+        """Reset connections that were not accepted, and free the port."""
+        if not self.is_open:
+            return
+        self.is_open = False
+        self.owner = None
+        self._machine.listeners.pop(self.address[1], None)
+        while self.queue:
+            self.queue.popleft().abort()
 
 
 class Endpoint:
@@ -42,20 +112,20 @@ class Endpoint:
 
     def __init__(
         self,
-        world: World,
-        machine: Machine,
-        remote_machine: Machine,
+        world: Scheduler,
+        network: LinkLayer,
+        machine: TcpHost,
+        remote_machine: TcpHost,
         local: Address,
         remote: Address,
         *,
         listener: Listener | None = None,
     ) -> None:
-        network = world.network
         self.machine = machine
         self.remote_machine = remote_machine
         self.local = local
         self.remote = remote
-        self.owner: Owner | None = None
+        self.owner: EndpointOwner | None = None
         self._world = world
         self._network = network
         self.link = network.link(machine.name, remote_machine.name)
@@ -81,7 +151,7 @@ class Endpoint:
         self._last_arrival = 0.0
         # Receiving: acknowledgements are cumulative, so one on the wire at a time will do.
         self._ack_on_wire = False
-        self._limit_told = 0
+        self._limit_advertised = 0
         self.is_damaging = False
         """If set, the next read has one flipped bit, as if the TCP checksum had missed it."""
         machine.endpoints[self] = None
@@ -206,7 +276,7 @@ class Endpoint:
     def is_gone(self) -> bool:
         return self._gone
 
-    def meet(self, peer: Endpoint) -> None:
+    def set_peer(self, peer: Endpoint) -> None:
         """Set the endpoint that receives this one's packets."""
         self._peer = peer
 
@@ -243,21 +313,21 @@ class Endpoint:
         if send.is_outstanding:
             self._arm()
 
-    def _transmit(self, segment: Segment) -> bool:
+    def _transmit(self, segment: TcpSegment) -> bool:
         """Send a segment; return False if the link is cut and sending more is pointless."""
         world = self._world
         arrival = self._network.transit_or_lose(self.link, len(segment.payload))
         if arrival is not None:
             self._last_arrival = max(arrival, self._last_arrival + _SPACING_SECONDS)
             world.at(self._last_arrival, self._on_segment_at_remote, segment)
-        self._due = max(self._due, self._answer_due())
+        self._due = max(self._due, self._retransmit_deadline())
         return not self.link.cut
 
     def hold_back(self, delay_s: float) -> None:
         """Hold back new segments for `delay_s`, preserving their order."""
         self._last_arrival = max(self._last_arrival, self._world.now) + delay_s
 
-    def _answer_due(self) -> float:
+    def _retransmit_deadline(self) -> float:
         """Return the retransmission deadline for the data sent so far.
 
         That is the expected arrival of the acknowledgement, which a real kernel estimates from the
@@ -265,8 +335,8 @@ class Endpoint:
         """
         back = self.return_link
         expected = max(self._world.now, self._last_arrival, back.free_at)
-        patience = min(RETRANSMIT_SECONDS * (1 << self._backoff), RETRANSMIT_SECONDS_MAX)
-        return expected + back.latency + back.jitter + patience
+        timeout = min(RETRANSMIT_SECONDS * (1 << self._backoff), RETRANSMIT_SECONDS_MAX)
+        return expected + back.latency + back.jitter + timeout
 
     def _arm(self) -> None:
         when = max(min(self._due, self._progress_at + self._user_timeout), self._world.now)
@@ -303,7 +373,7 @@ class Endpoint:
         arrival = self._network.transit_or_lose(self.link)
         if arrival is not None:
             self._world.at(arrival, self._on_probe_at_remote)
-        self._due = self._answer_due()
+        self._due = self._retransmit_deadline()
 
     def _on_ack(self, upto: int, limit: int) -> None:
         if self._gone:
@@ -314,7 +384,7 @@ class Endpoint:
         if advanced or not self._send.unacked:
             # A peer that answers probes without opening its window is alive.
             self._progress_at = self._world.now
-            self._due = self._answer_due()
+            self._due = self._retransmit_deadline()
         self._flush()
         if advanced and self.owner is not None:
             self.owner.on_writable()
@@ -333,7 +403,7 @@ class Endpoint:
         """Return the peer, if a packet that arrives now reaches it."""
         return None if self.link.cut or not self.remote_machine.powered else self._peer
 
-    def _on_segment_at_remote(self, segment: Segment) -> None:
+    def _on_segment_at_remote(self, segment: TcpSegment) -> None:
         if (peer := self._at_remote()) is not None:
             peer._on_segment(segment)
 
@@ -348,15 +418,15 @@ class Endpoint:
     def _on_ack_at_remote(self, upto: int, limit: int) -> None:
         self._ack_on_wire = False
         if (peer := self._at_remote()) is not None:
-            if limit > self._limit_told:
-                self._limit_told = limit
+            if limit > self._limit_advertised:
+                self._limit_advertised = limit
             peer._on_ack(upto, limit)
             if self._receive.next > upto or self._window_grew():
                 self._acknowledge()
 
     # Receiving
 
-    def _on_segment(self, segment: Segment) -> None:
+    def _on_segment(self, segment: TcpSegment) -> None:
         receive, world = self._receive, self._world
         self._network.segments += 1
         world.trace.add(
@@ -395,7 +465,7 @@ class Endpoint:
             self._world.at(arrival, self._on_ack_at_remote, receive.next, receive.limit)
 
     def _window_grew(self) -> bool:
-        return self._receive.limit - self._limit_told >= streams.RECEIVE_BUFFER_BYTES // 2
+        return self._receive.limit - self._limit_advertised >= streams.RECEIVE_BUFFER_BYTES // 2
 
     def _on_reset(self) -> None:
         if self._gone:

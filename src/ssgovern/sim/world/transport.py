@@ -16,7 +16,6 @@ from ssgovern.sim.world.streams import Bytes
 if TYPE_CHECKING:
     from asyncio import base_events
 
-    from ssgovern.sim.world.loop_network import LoopNetwork
     from ssgovern.sim.world.sockets import StreamSocket
 
     class _SelectorSocketTransport(asyncio.Transport):
@@ -27,7 +26,7 @@ if TYPE_CHECKING:
 
         def __init__(
             self,
-            loop: LoopNetwork,
+            loop: asyncio.AbstractEventLoop,
             sock: StreamSocket,
             protocol: asyncio.BaseProtocol,
             waiter: asyncio.Future[None] | None = None,
@@ -62,7 +61,7 @@ class SimTransport(_SelectorSocketTransport):
         self._check_alive("abort")
         super().abort()
 
-    def bury(self) -> None:
+    def finalize(self) -> None:
         """Mark the transport closed, so that dropping it emits no ResourceWarning."""
         self._sock = None
         self._closing = True
