@@ -6,7 +6,7 @@ import pytest
 
 from ssgovern.capabilities.configuration import settling
 from ssgovern.capabilities.configuration.log import FrozenItems, Items
-from ssgovern.capabilities.configuration.preparing import Preparing
+from ssgovern.capabilities.configuration.preparing import PreparedItems
 from ssgovern.capabilities.configuration.sdk import following
 from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.model import LogPosition, Outcome
@@ -39,7 +39,7 @@ def _publishes_anyway(
 _PUBLISHED = Items._published
 
 
-def _uses_at_once(self: Preparing, at: LogPosition, entry: pb.ConfigPrepared) -> Outcome:
+def _uses_at_once(self: PreparedItems, at: LogPosition, entry: pb.ConfigPrepared) -> Outcome:
     """Forget that a version is only prepared."""
     outcome = _PREPARED(self, at, entry)
     if outcome.error is None:
@@ -51,7 +51,7 @@ def _uses_at_once(self: Preparing, at: LogPosition, entry: pb.ConfigPrepared) ->
     return outcome
 
 
-_PREPARED = Preparing._prepare
+_PREPARED = PreparedItems._prepare
 
 
 async def _never_settles(*_: object) -> None:
@@ -70,9 +70,9 @@ def test_a_bug_in_releases_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -
         case "parts are used":
             monkeypatch.setattr(following, "usable", lambda _used, pending, _: dict(pending))
         case "prepared is published":
-            monkeypatch.setattr(Preparing, "_prepare", _uses_at_once)
+            monkeypatch.setattr(PreparedItems, "_prepare", _uses_at_once)
         case "not locked":
-            monkeypatch.setattr(Preparing, "waiting", lambda *_: None)
+            monkeypatch.setattr(PreparedItems, "find_prepared", lambda *_: None)
         case _:
             monkeypatch.setattr(settling, "settle_releases", _never_settles)
     result = simulate_cluster(PUBLISHING)

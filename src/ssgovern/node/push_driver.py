@@ -1,8 +1,8 @@
 """The one task that writes to subscribers.
 
-Changes go out as they commit, in slices, so that ten thousand subscribers do not keep the loop
-from hearing heartbeats; subscribers that lack something are brought up to date between them, and
-asked what they have applied when somebody waits for it.
+Committed changes are sent in slices, so that ten thousand subscribers do not delay heartbeats.
+Between changes, the task catches up lagging subscribers and serves requests that wait for
+subscribers to apply a change.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from ssgovern.registry.topics import TopicChange
 from ssgovern.service.push import PushService
 from ssgovern.transport.signal import Signal
 
-_LOOK_S = 0.1
-"""How often who waits for subscribers is looked at, besides when something happens."""
+_CHECK_INTERVAL_S = 0.1
+"""Polling interval for requests that wait for subscribers."""
 _DELAYS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
 
 
@@ -30,46 +30,46 @@ class PushDriver:
         self._push = push
         self.clock: Callable[[], float] = asyncio.get_running_loop().time
         self.delays = Histogram(_DELAYS_S)
-        """From a commit to the sockets of those who were up to date. Others catch up later."""
+        """Time from commit to socket write, for subscribers that were up to date."""
         self.applied_delays = Histogram(_DELAYS_S)
-        """From a commit until a subscriber had applied it, of those who say so in time."""
-        self._told = 0
-        """Subscribers written to in this turn of the loop."""
-        self._looked_s = 0.0
+        """Time from commit until a subscriber applied the change, if it reports that in time."""
+        self._sent = 0
+        """Subscribers written to since the task last yielded."""
+        self._checked_s = 0.0
         self._wake = Signal()
         push.applied.wake = self._wake.set
         push.applied.on_delay = self.applied_delays.observe
 
     def wake(self) -> None:
-        """There is something to tell somebody."""
+        """Signal that there is something to push."""
         self._wake.set()
 
     def offer(self, changes: list[TopicChange]) -> None:
-        """Take committed changes."""
+        """Queue committed changes."""
         if self._push.offer(changes, self.clock()):
             self._wake.set()
 
     async def run(self, server: NativeServer) -> None:
-        """Tell, for ever."""
+        """Push until cancelled."""
         loop = asyncio.get_running_loop()
         while True:
-            await self._woken()
-            while await self._tell_change() or await self._catch_up(server):
-                # There may be something to tell for as long as services change.
-                if loop.time() - self._looked_s >= _LOOK_S:
-                    await self._look(server)
-            await self._look(server)
+            await self._wait_for_work()
+            while await self._push_change() or await self._catch_up(server):
+                # Under constant changes this loop never ends, so check the waits here too.
+                if loop.time() - self._checked_s >= _CHECK_INTERVAL_S:
+                    await self._check_waits(server)
+            await self._check_waits(server)
 
-    async def _woken(self) -> None:
-        await self._wake.wait(_LOOK_S if self._push.applied.waits else None)
+    async def _wait_for_work(self) -> None:
+        await self._wake.wait(_CHECK_INTERVAL_S if self._push.applied.waits else None)
         self._wake.clear()
-        self._told = 0
+        self._sent = 0
 
-    async def _look(self, server: NativeServer) -> None:
-        """See to those who wait for subscribers, one in a turn of the loop.
+    async def _check_waits(self, server: NativeServer) -> None:
+        """Check the requests that wait for subscribers, one per loop iteration.
 
-        Each may take as long as a look at thousands of subscribers; for as long as that took,
-        what there is to tell is told before the next.
+        A check may scan thousands of subscribers. After each one, pushes get as much time as the
+        check took.
         """
         applied, now = self._push.applied, asyncio.get_running_loop().time
         for wait in applied.waiting():
@@ -79,27 +79,27 @@ class PushDriver:
                 await asyncio.sleep(0)
             await asyncio.sleep(0)
             until_s = 2 * now() - began_s
-            while await self._tell_change() or await self._catch_up(server):
+            while await self._push_change() or await self._catch_up(server):
                 if now() >= until_s:
                     break
-        self._looked_s = now()
+        self._checked_s = now()
 
-    async def _tell_change(self) -> bool:
-        telling = self._push.next_change()
-        if telling is None:
+    async def _push_change(self) -> bool:
+        pending = self._push.next_change()
+        if pending is None:
             return False
-        change, frames, audience = telling
+        change, frames, audience = pending
         tell = self._push.tell
         for start in range(0, len(audience), limits.FAN_OUT_SLICE):
-            told = audience[start : start + limits.FAN_OUT_SLICE]
-            if self._told + len(told) > limits.FAN_OUT_SLICE:
-                # One batch may change as many services as it has entries, and more.
+            batch = audience[start : start + limits.FAN_OUT_SLICE]
+            if self._sent + len(batch) > limits.FAN_OUT_SLICE:
+                # One batch can change many services, so the count spans changes.
                 await asyncio.sleep(0)
-                self._told = 0
-            self._told += len(told)
-            for subscriber in told:
+                self._sent = 0
+            self._sent += len(batch)
+            for subscriber in batch:
                 tell(subscriber, change, frames)
-            self.delays.observe(self.clock() - change.offered_s, len(told))
+            self.delays.observe(self.clock() - change.offered_s, len(batch))
         return True
 
     async def _catch_up(self, server: NativeServer) -> bool:
@@ -109,7 +109,7 @@ class PushDriver:
         for connection in list(islice(server.lacking, limits.FAN_OUT_SLICE)):
             del server.lacking[connection]
             if self._push.catch_up(connection):
-                # To the end of the line: one with much to learn must not hold up the others.
+                # Requeue at the back: a subscriber that is far behind must not starve the others.
                 server.lacking[connection] = None
                 break
             if self._push.pushes - pushed_before >= limits.CATCH_UP_SLICE:

@@ -1,7 +1,7 @@
-"""What other capabilities than the registry keep in a shard, and how they join it.
+"""The interface through which other capabilities store state in a shard.
 
-Pure. A part is what a capability's entries, applied from the start, amount to in one shard: the
-same on every replica.
+Pure. A part is a deterministic state machine over one capability's log entries, so it is identical
+on every replica.
 """
 
 from __future__ import annotations
@@ -16,26 +16,26 @@ from ssgovern.registry.topics import Topic, Topics
 
 
 class Frozen(Protocol):
-    """A part as it was at one moment, while the part itself moves on."""
+    """A point-in-time view of a part, unaffected by later entries."""
 
     def pieces(self) -> Iterator[bytes]:
-        """Yield it as a snapshot keeps it, in pieces that are not much longer than a chunk."""
+        """Yield the encoded snapshot, in pieces not much larger than a chunk."""
 
     def in_order(self) -> Frozen:
-        """Return the same in an order that does not depend on how it came about."""
+        """Return a copy in canonical order, for comparing replicas."""
 
 
 class Described(NamedTuple):
-    """What an entry did, for people."""
+    """A human-readable description of a log entry."""
 
     key: ServiceKey
-    """To what, as its capability calls it."""
+    """The affected key, as the capability names it."""
     story: str
-    """Without the name."""
+    """The action, without the key."""
 
 
 class Part(Topics[Topic[Any]]):
-    """What one capability keeps in one shard."""
+    """One capability's state in one shard."""
 
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         """Apply the next entry of the capability. Reads no clock and no randomness."""
@@ -43,11 +43,11 @@ class Part(Topics[Topic[Any]]):
 
     @staticmethod
     def describe(body: bytes) -> Described:
-        """Say what an entry did."""
+        """Describe an entry for an operator."""
         raise NotImplementedError
 
     def freeze(self) -> Frozen:
-        """Return all there is, at once: references, no copies."""
+        """Return a point-in-time view. Must be fast: copy references, not contents."""
         raise NotImplementedError
 
     def restore(self, piece: bytes) -> None:
@@ -56,7 +56,7 @@ class Part(Topics[Topic[Any]]):
 
 
 def is_known(capability: str) -> bool:
-    """Whether there is a capability of this name here."""
+    """Whether a capability of this name is installed and has a part."""
     known = capabilities().get(capability)
     return known is not None and bool(known.part)
 
@@ -66,8 +66,8 @@ def make_part(capability: str) -> Part:
     if not is_known(capability):
         raise ConfigError(
             f"there are entries of {capability!r} here, which is not installed: install the package"
-            " that brings it, in the version that wrote them or a newer one"
+            " that provides it, in the version that wrote them or a newer one"
         )
     known = capabilities()[capability]
-    made: Callable[[], Part] = known.load(known.part)
-    return made()
+    factory: Callable[[], Part] = known.load(known.part)
+    return factory()

@@ -1,7 +1,7 @@
-"""A shard's state as a sequence of chunks, and back.
+"""Encodes a shard's state as snapshot chunks, and restores it from them.
 
-Pure. `capture` is quick (it copies references, never instances) and gives a consistent picture;
-`encode_chunks` may then be drawn out over many turns of the loop while the state moves on.
+Pure. `capture` takes a consistent view quickly, by copying references only. `encode_chunks` can
+then run over many loop iterations while the state keeps changing.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from ssgovern.wire.pb import log_pb2, model_pb2
 
 
 class CapturedService(NamedTuple):
-    """One service as it was."""
+    """A point-in-time view of one service."""
 
     key: ServiceKey
     revision: int
@@ -44,7 +44,7 @@ class Captured(NamedTuple):
 
 
 def capture(state: ShardState) -> Captured:
-    """Return the state as it is now."""
+    """Return a point-in-time view of the state."""
     return Captured(
         state.position,
         tuple(state.epoch_starts),
@@ -103,9 +103,10 @@ def encode_chunks(captured: Captured) -> Iterator[bytes]:
 
 
 def _add_decisions(service: log_pb2.SnapshotService, decisions: dict[str, OperatorDecision]) -> int:
-    """Put what operators decided into a chunk; return about how many bytes that are."""
+    """Add operator decisions to a chunk; return their approximate size in bytes."""
     for instance_id, decision in decisions.items():
-        # In their order, which says whose is forgotten first: the short ones are read first.
+        # Order decides eviction, and the short form is restored first. So only a leading run of
+        # decisions may use the short form.
         if decision == OUT_OF_SERVICE and not service.decisions:
             service.out_of_service.append(instance_id)
         else:
@@ -116,12 +117,12 @@ def _add_decisions(service: log_pb2.SnapshotService, decisions: dict[str, Operat
 
 
 def _add_owners(
-    saved: log_pb2.SnapshotInstance, told: StoredInstance, owners: tuple[StoredInstance, ...]
+    saved: log_pb2.SnapshotInstance, visible: StoredInstance, owners: tuple[StoredInstance, ...]
 ) -> int:
     size_bytes = 0
     place = saved.older
     for each in owners:
-        if each.session_id == told.session_id:
+        if each.session_id == visible.session_id:
             place = saved.newer
             continue
         place.add(session_id=each.session_id, persistent=each.persistent, instance=each.encoded)
@@ -176,7 +177,7 @@ def _restored(
     instance_id: str,
     item: log_pb2.SnapshotInstance | log_pb2.SnapshotOwner,
 ) -> StoredInstance:
-    """Return what an owner registered, put among what is its own."""
+    """Restore one owner's registration and index it under the owner's session."""
     session_id = SessionId(item.session_id)
     instance = model_pb2.Instance.FromString(item.instance)
     entry = StoredInstance(
@@ -202,7 +203,7 @@ def _restored(
 def digest_chunks(state: ShardState) -> list[bytes]:
     """Return bytes that are equal for two replicas with equal states, whatever their history.
 
-    Encoded instances may differ in the order of their metadata; here they are put in order.
+    Instances are re-encoded, because the order of their metadata may differ.
     """
     captured = capture(state)
     ordered = sorted(

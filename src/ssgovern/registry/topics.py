@@ -1,8 +1,8 @@
-"""What of a shard is followed: topics, their documents, and what changed of them lately.
+"""The topics of a shard, their documents, and their recent changes.
 
-Pure. Every capability keeps its own topics in a shard; a service is one of the registry's. What a
-document says is not looked at here: it is encoded, ready to be sent. Invariant: changes behind
-`history_floor` are in the history, in their order.
+Pure. Each capability keeps its own topics; the registry's topics are services. Documents are opaque
+here, already encoded for sending. Invariant: the history holds every change after `history_floor`,
+in order.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from ssgovern.model import ServiceKey
 
 
 class Document(Protocol):
-    """Something that followers of a topic are told."""
+    """One element of a topic, such as an instance of a service."""
 
     @property
     def encoded(self) -> bytes:
-        """As it is sent."""
+        """The bytes sent to subscribers."""
 
 
 D = TypeVar("D", bound=Document)
 
 HistoryItem = tuple[int, str, bytes | None]
-"""One change of one document: revision, id, and what it became (None: removed)."""
+"""One change of one document: revision, id, and new bytes (None if removed)."""
 
 
 class Topic(Generic[D]):
-    """Something that is followed as a whole."""
+    """A set of documents; the unit of subscription."""
 
     __slots__ = ("documents", "history", "key", "revision")
 
@@ -38,20 +38,20 @@ class Topic(Generic[D]):
         self.key = key
         self.documents: dict[str, D] = {}
         self.revision = 0
-        """Of its last change."""
+        """Revision of the last change."""
         self.history: list[HistoryItem] = []
 
     @property
     def is_needed(self) -> bool:
-        """Whether anything is to be remembered of it."""
+        """Whether the topic has any state. If not, it can be dropped."""
         return bool(self.documents or self.history)
 
 
 class TopicChange:
-    """What became of a topic between two revisions, for those who follow it.
+    """The net change of a topic between two revisions.
 
-    `since` is the revision of the topic's change before these. `whole` says that the topic was
-    empty before, so that `upserted` is all there is.
+    `since` is the topic's revision before the change. `whole` means that the topic was empty, so
+    `upserted` is its full state.
     """
 
     __slots__ = ("offered_s", "removed", "revision", "since", "topic", "upserted", "whole")
@@ -64,10 +64,10 @@ class TopicChange:
         self.removed: dict[str, None] = {}
         self.whole = whole
         self.offered_s = 0.0
-        """When its first part was ready to be told, by the clock of who tells it."""
+        """When the first merged change was queued for pushing, by the push driver's clock."""
 
     def note(self, revision: int, document_id: str, encoded: bytes | None) -> None:
-        """Take in one more change; the last of a document counts."""
+        """Add a document's change, replacing any earlier one."""
         self.revision = revision
         if encoded is None:
             self.upserted.pop(document_id, None)
@@ -77,7 +77,7 @@ class TopicChange:
             self.upserted[document_id] = encoded
 
     def merge(self, later: TopicChange) -> None:
-        """Take in a change of the same topic that follows this one."""
+        """Merge a later change of the same topic into this one."""
         for document_id in later.removed:
             self.note(later.revision, document_id, None)
         for document_id, encoded in later.upserted.items():
@@ -85,7 +85,7 @@ class TopicChange:
 
 
 class CatchUp(NamedTuple):
-    """What a subscriber at some position lacks."""
+    """The update that brings a subscriber from its position to the present."""
 
     kind: Literal["current", "delta", "snapshot"]
     since: int
@@ -108,13 +108,13 @@ class Topics(Generic[T]):
         self._changed: dict[T, TopicChange] = {}
 
     def take_changes(self) -> list[TopicChange]:
-        """Return what changed since the last call, one item per topic, oldest first."""
+        """Return the changes since the last call, one per topic, oldest first."""
         changes = list(self._changed.values())
         self._changed.clear()
         return changes
 
     def note(self, topic: T, revision: int, document_id: str, encoded: bytes | None) -> None:
-        """Remember a change for followers and for those who resume; before it is made."""
+        """Record a change for pushes and the history. Call before changing the documents."""
         change = self._changed.get(topic)
         if change is None:
             change = TopicChange(topic, topic.revision, revision, whole=not topic.documents)
@@ -130,13 +130,13 @@ class Topics(Generic[T]):
                 self.topics.pop(oldest.key, None)
 
     def missing(self, key: ServiceKey, known: int, now: int) -> CatchUp:
-        """Return what a subscriber must be told that knows a topic as of a revision of this log.
+        """Return the update for a subscriber that has a topic at revision `known` of this log.
 
-        `known` 0: it knows none. `now`: the revision that the shard has reached.
+        `known` is 0 if it has nothing. `now` is the shard's revision.
         """
         topic = self.topics.get(key)
         if known and topic is not None:
-            # History items of an empty topic may be gone, so it is told as a snapshot.
+            # An empty topic is sent as a snapshot, because its history may be gone.
             if topic.revision <= known and topic.documents:
                 return CatchUp("current", known, now, [], [])
             if known >= self.history_floor:
@@ -151,7 +151,7 @@ class Topics(Generic[T]):
         return CatchUp("snapshot", 0, now, [each.encoded for each in documents], [])
 
     def changed_behind(self, known: int) -> list[T]:
-        """Return the topics that changed behind a revision that is in the history."""
+        """Return the topics changed after revision `known`, which the history must cover."""
         return list(dict.fromkeys(each for each in self._history if each.revision > known))
 
     def validate(self, now: int) -> None:

@@ -1,9 +1,9 @@
-"""The audit: the newest changes and refused requests, with the person or token behind each.
+"""The audit: the newest changes and rejected requests, with the person or token behind each.
 
-This module knows no connection and no file. Invariants: no secret is in an entry, because only
-named fields are written down; memory is bounded; failed requests and those of unknown callers are
-limited per minute, by address and in total, and the rest is counted. Unknown callers have limits
-and space of their own, so they cannot push out entries of known ones.
+Does no I/O. Invariants: entries hold no secrets, because only named fields are recorded; memory is
+bounded; entries for failed or anonymous requests are rate-limited by address and in total, and the
+excess is counted. Anonymous failures have their own limit and buffer, so they cannot evict entries
+of authenticated callers.
 """
 
 from __future__ import annotations
@@ -22,24 +22,24 @@ ANYBODY = "anybody"
 OK = "ok"
 
 Changed = tuple[str, str, str]
-"""Name of a field, its value before, its value after; empty: not known, or none."""
+"""A field's name, old value and new value. An unknown or absent value is empty."""
 
 
-def is_strangers(entry: native_pb2.AuditEntry) -> bool:
-    """Tell whether an entry is a failed request of an unknown caller: anybody can cause these."""
+def is_anonymous_failure(entry: native_pb2.AuditEntry) -> bool:
+    """Whether an entry is a failed unauthenticated request, which anybody can cause."""
     return entry.who == ANYBODY and entry.outcome != OK
 
 
-class _Rate:
+class _RateLimit:
     """Limits the entries of one minute, by address and in total."""
 
     def __init__(self) -> None:
         self._minute = 0
         self._written: Counter[str] = Counter()
-        """By address; none is added beyond the limit for all, which bounds it."""
+        """Entries by address. The total limit bounds its size."""
         self._total = 0
-        self.left_out = 0
-        """Entries left out since the last one that was written."""
+        self.dropped = 0
+        """Entries dropped since the last recorded one."""
 
     def allows(self, origin: str, now_ms: int) -> bool:
         minute = now_ms // 60_000
@@ -51,7 +51,7 @@ class _Rate:
             self._total >= limits.AUDIT_LIMITED_PER_MINUTE
             or self._written[address] >= limits.AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE
         ):
-            self.left_out += 1
+            self.dropped += 1
             return False
         self._total += 1
         self._written[address] += 1
@@ -64,17 +64,19 @@ class Audit:
     def __init__(self, wall_ms: Callable[[], int]) -> None:
         self._wall_ms = wall_ms
         self._entries: deque[native_pb2.AuditEntry] = deque(maxlen=limits.AUDIT_ENTRIES_KEPT)
-        self._strangers: deque[native_pb2.AuditEntry] = deque(maxlen=limits.AUDIT_ENTRIES_KEPT)
+        self._anonymous_failures: deque[native_pb2.AuditEntry] = deque(
+            maxlen=limits.AUDIT_ENTRIES_KEPT
+        )
         self._number = 0
-        self._rate_known = _Rate()
-        self._rate_unknown = _Rate()
+        self._rate_known = _RateLimit()
+        self._rate_unknown = _RateLimit()
         self.node_id = 0
         self.lost = 0
         """Entries that could not be written to disk."""
         self.on_entry: Callable[[native_pb2.AuditEntry], None] = _ignore
 
     def restore(self, entries: Iterable[native_pb2.AuditEntry]) -> None:
-        """Add the entries of earlier lives, the oldest first."""
+        """Add the entries of earlier runs, oldest first."""
         for entry in entries:
             self._keep(entry)
             self._number = max(self._number, entry.number)
@@ -91,33 +93,33 @@ class Audit:
         detail: str = "",
         changes: Sequence[Changed] | Callable[[], Sequence[Changed]] = (),
     ) -> None:
-        """Write down a request and its outcome.
+        """Record a request and its outcome.
 
-        `changes` may be a function: it is not called for what is left out.
+        `changes` may be a function, which is not called if the rate limit drops the entry.
         """
         now_ms = self._wall_ms()
         if principal is None or error is not None:
             rate = self._rate_unknown if principal is None else self._rate_known
             if not rate.allows(origin, now_ms):
                 return
-            if rate.left_out:
-                detail = f"and {rate.left_out} more before it, not written; {detail}".rstrip("; ")
-                rate.left_out = 0
+            if rate.dropped:
+                detail = f"and {rate.dropped} more before it, not written; {detail}".rstrip("; ")
+                rate.dropped = 0
         self._number += 1
         changed = changes() if callable(changes) else changes
-        most = limits.AUDIT_TEXT_CHARS_MAX
+        limit = limits.AUDIT_TEXT_CHARS_MAX
         entry = native_pb2.AuditEntry(
             number=self._number,
             time_ms=now_ms,
-            who=ANYBODY if principal is None else principal.name[:most],
-            origin=origin[:most],
+            who=ANYBODY if principal is None else principal.name[:limit],
+            origin=origin[:limit],
             way=way,
-            action=action[:most],
-            target=target[:most],
+            action=action[:limit],
+            target=target[:limit],
             outcome=OK if error is None else error.code.name.lower(),
-            detail=(detail if error is None else f"{detail} {error.message}".strip())[:most],
+            detail=(detail if error is None else f"{detail} {error.message}".strip())[:limit],
             changes=[
-                native_pb2.AuditField(name=name[:most], before=before[:most], after=after[:most])
+                native_pb2.AuditField(name=name[:limit], before=before[:limit], after=after[:limit])
                 for name, before, after in changed[: limits.AUDIT_FIELDS_MAX]
             ],
             node_id=self.node_id,
@@ -126,20 +128,20 @@ class Audit:
         self.on_entry(entry)
 
     def _keep(self, entry: native_pb2.AuditEntry) -> None:
-        (self._strangers if is_strangers(entry) else self._entries).append(entry)
+        (self._anonymous_failures if is_anonymous_failure(entry) else self._entries).append(entry)
 
     def page(self, request: native_pb2.AuditRequest) -> native_pb2.AuditResponse:
         """Return entries, the newest first."""
-        most = min(request.limit or limits.AUDIT_PAGE_MAX, limits.AUDIT_PAGE_MAX)
+        limit = min(request.limit or limits.AUDIT_PAGE_MAX, limits.AUDIT_PAGE_MAX)
         found = native_pb2.AuditResponse(node_id=self.node_id)
         newest_first = heapq.merge(
             reversed(self._entries),
-            reversed(self._strangers),
+            reversed(self._anonymous_failures),
             key=lambda entry: entry.number,
             reverse=True,
         )
         for entry in newest_first:
-            if len(found.entries) == most:
+            if len(found.entries) == limit:
                 break
             if request.before and entry.number >= request.before:
                 continue
@@ -150,4 +152,4 @@ class Audit:
 
 
 def _ignore(_entry: native_pb2.AuditEntry) -> None:
-    """Do nothing: no file keeps the audit."""
+    """The default `on_entry`, for an audit without a file."""

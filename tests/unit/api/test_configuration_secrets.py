@@ -204,7 +204,7 @@ def test_keys_are_read_again_when_their_file_changes(
             await configuration.publish("db.txt", SECRET, secret=True)
             file.write_text("nonsense", encoding="utf-8")
             assert (await configuration.get("db.txt")).text == SECRET
-            assert "the keys that were there before hold" in caplog.text
+            assert "keeping the previous keys" in caplog.text
             file.write_text(f"# new\n{NEW}\n{OLD}\n", encoding="utf-8")
             assert await configuration.rotate_key() == 1
             file.write_text(f"{NEW}\n", encoding="utf-8")

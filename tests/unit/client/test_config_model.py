@@ -63,7 +63,7 @@ def test_every_type_of_file_gives_the_same(type_: str, text: str) -> None:
     ("said", "wrong"),
     [
         ({}, "pool is missing"),
-        ({"pool": 3}, "pool: names with values is needed, not 3"),
+        ({"pool": 3}, "pool: a mapping is needed, not 3"),
         ({"pool": {"size": "many"}}, "pool.size: a whole number is needed, not 'many'"),
         ({"pool": {"size": 1.5}}, "pool.size: a whole number is needed, not 1.5"),
         ({"pool": {"size": True}}, "pool.size: a whole number is needed, not True"),

@@ -137,7 +137,7 @@ def test_files_of_an_older_apollo_are_known_by_their_names() -> None:
 def test_a_file_in_another_encoding_is_named() -> None:
     """With what it looks like."""
     archive = Archive(zipped({"G/a.yml": "名: 值\n".encode("gb18030")}))
-    with pytest.raises(InvalidArgumentError, match=r"G/a\.yml is no UTF-8, this looks like GBK"):
+    with pytest.raises(InvalidArgumentError, match=r"G/a\.yml is not UTF-8, this looks like GBK"):
         contents(archive)
 
 
@@ -183,7 +183,7 @@ def _unmarked(name: bytes, content: bytes) -> bytes:
     "name", ["../a.yaml", "a/../../b", "/etc/passwd", "a//b", "..\\a.yaml", "./a"]
 )
 def test_names_that_lead_elsewhere_are_refused(name: str) -> None:
-    with pytest.raises(InvalidArgumentError, match="is no name of a file in a folder"):
+    with pytest.raises(InvalidArgumentError, match="is not a safe relative path"):
         Archive(zipped({name: ""}))
 
 
@@ -206,10 +206,10 @@ def test_what_unpacks_to_more_than_there_may_be_is_refused(
 ) -> None:
     """One file, all together, or their number; whatever the file says of itself."""
     archive = Archive(zipped({"a/bomb": b"\0" * (64 << 20)}))
-    with pytest.raises(LimitExceededError, match="longer than an item may be"):
+    with pytest.raises(LimitExceededError, match="exceeds the size limit of an item"):
         contents(archive)
     monkeypatch.setattr(limits, "CONFIG_ZIP_BYTES_MAX", 2_500)
-    with pytest.raises(LimitExceededError, match="or all are together"):
+    with pytest.raises(LimitExceededError, match="or of the archive"):
         contents(Archive(zipped({f"a/{number}": "x" * 1_000 for number in range(3)})))
     monkeypatch.setattr(limits, "CONFIG_ZIP_FILES_MAX", 2)
     with pytest.raises(LimitExceededError, match="more than 2 files"):
@@ -219,10 +219,10 @@ def test_what_unpacks_to_more_than_there_may_be_is_refused(
 def test_files_that_cannot_be_read_are_said_to_be_so() -> None:
     whole = zipped({"a/b": "x" * 1_000}).getvalue()
     for raw, wrong in (
-        (b"", "this is no zip file"),
-        (b"name: x\n" * 100, "this is no zip file"),
-        (whole[:-30], "this is no zip file"),
-        (whole.replace(b"PK\x01\x02", b"PK\x01\x03"), "no zip file that can be read"),
+        (b"", "this is not a zip file"),
+        (b"name: x\n" * 100, "this is not a zip file"),
+        (whole[:-30], "this is not a zip file"),
+        (whole.replace(b"PK\x01\x02", b"PK\x01\x03"), "not a readable zip file"),
         (whole[:40] + b"\xff\xff" + whole[42:], "'a/b' is damaged"),
     ):
         with pytest.raises(InvalidArgumentError, match=wrong):

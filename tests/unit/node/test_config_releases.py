@@ -139,10 +139,10 @@ class Dying(ReleasePublisher):
 
     dies_before = "decide_release"
 
-    async def _ask(self, step: str, key: ServiceKey, request: Any) -> pb.ReleaseConfigResponse:
+    async def _send(self, step: str, key: ServiceKey, request: Any) -> pb.ReleaseConfigResponse:
         if step == self.dies_before:
             await asyncio.Event().wait()
-        return await super()._ask(step, key, request)
+        return await super()._send(step, key, request)
 
 
 async def half_release(registry: ssgovern.Registry, dies_before: str) -> None:

@@ -63,7 +63,7 @@ def refusal(look: Validation) -> InvalidArgumentError:
     [
         ("yaml", "pool:\n  size: many\n", "pool.size (line 2, column 3): 'many' is not of type"),
         ("yaml", "pool: {}\nhosts: [a, B]\n", "hosts[1] (line 2, column 12): 'B' does not match"),
-        ("yaml", "a: 1\n", "the whole (line 1, column 1): 'pool' is a required property"),
+        ("yaml", "a: 1\n", "top level (line 1, column 1): 'pool' is a required property"),
         ("yaml", "pool:\n  siz: 1\n", "pool (line 1, column 1): Additional properties are not"),
         ("yaml", "pool: {}\nports: {80: 1}\n", "ports.80 (line 2, column 9): 1 is not of type"),
         ("json", '{"pool": {},\n\t"hosts": ["a", "B"]}', "hosts[1] (line 2, column 17): 'B' does"),
@@ -84,7 +84,7 @@ def test_what_fits_passes() -> None:
 
 def test_a_text_has_no_values_to_compare() -> None:
     error = refusal(Validation(Text("a.txt", "text", b"x"), schema(name="a.txt")))
-    assert error.message.startswith("a.txt is of the type text, which has no values")
+    assert error.message.startswith("a.txt has the type text, which a.txt.schema.json cannot")
 
 
 @pytest.mark.parametrize(
@@ -111,12 +111,12 @@ def test_the_place_of_what_is_merged_in_is_where_that_is_said() -> None:
 @pytest.mark.parametrize(
     ("said", "wrong"),
     [
-        ({"type": "numbr"}, "is no valid JSON Schema: type (line 1, column 2)"),
-        ({"properties": {"a": {"$ref": "#/$defs/a"}}}, "leads to nothing in it"),
+        ({"type": "numbr"}, "is not a valid JSON Schema: type (line 1, column 2)"),
+        ({"properties": {"a": {"$ref": "#/$defs/a"}}}, "does not resolve"),
         ({"pattern": "("}, "the pattern '(' cannot be read"),
         ({"patternProperties": {"[": {}}}, "the pattern '[' cannot be read"),
-        ({"$ref": "#"}, "it refers to itself without an end"),
-        ({"$schema": "x"}, "$schema 'x' is no draft that is known here"),
+        ({"$ref": "#"}, "it refers to itself endlessly"),
+        ({"$schema": "x"}, "$schema 'x' is not a supported draft"),
         ([], "a JSON Schema is an object, true or false"),
     ],
 )
@@ -128,7 +128,7 @@ def test_no_reference_is_fetched(tmp_path: Path) -> None:
     """Not even from this machine, where it would be found."""
     (tmp_path / "a.json").write_text("{}")
     error = refusal(Validation(schema({"$ref": f"file://{tmp_path}/a.json"})))
-    assert "nothing is fetched from elsewhere: copy that schema into $defs" in error.message
+    assert "external schemas are not fetched: copy that schema into $defs" in error.message
 
 
 def test_schemas_of_all_drafts_are_known() -> None:

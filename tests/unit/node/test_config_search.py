@@ -7,7 +7,7 @@ from nodes import config_of, run_world, serving
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.capabilities.configuration.searching import Found, find
+from ssgovern.capabilities.configuration.searching import SearchMatch, find
 from ssgovern.errors import LimitExceededError
 from ssgovern.sim.world.runtime import SimRuntime
 
@@ -15,14 +15,14 @@ from ssgovern.sim.world.runtime import SimRuntime
 @pytest.mark.parametrize(
     ("content", "wanted", "found"),
     [
-        ("a: 1\nPool_Size: 3\n", "pool_s", Found(2, "Pool_Size: 3")),
+        ("a: 1\nPool_Size: 3\n", "pool_s", SearchMatch(2, "Pool_Size: 3")),
         ("a: 1\n", "b", None),
-        ("İİ\nç: Ä\n", "ä", Found(2, "ç: Ä")),
-        ("a\nb\n", "a\nb", Found(1, "a")),
+        ("İİ\nç: Ä\n", "ä", SearchMatch(2, "ç: Ä")),
+        ("a\nb\n", "a\nb", SearchMatch(1, "a")),
         ("", "a", None),
     ],
 )
-def test_the_first_place_is_shown(content: str, wanted: str, found: Found | None) -> None:
+def test_the_first_place_is_shown(content: str, wanted: str, found: SearchMatch | None) -> None:
     assert find(content.encode(), wanted) == found
 
 

@@ -282,7 +282,7 @@ def test_long_texts_are_sent_to_some_at_a_time(monkeypatch: pytest.MonkeyPatch) 
             request = request_to("config", "read", item).SerializeToString()
             await slow.send(encode_frame(Kind.REQUEST, MessageType.CAPABILITY, 1, request))
             await asyncio.sleep(0.1)
-            with pytest.raises(OverloadedError, match="ask again"):
+            with pytest.raises(OverloadedError, match="try again"):
                 await registry.configuration.get("long.txt", timeout=1.0)
             slow.close()
             assert len((await registry.configuration.get("long.txt")).text) == 520_000

@@ -85,7 +85,7 @@ def test_what_was_compared_with_another_version_is_refused() -> None:
     assert number(log.publish("a")) == 1
     refused = log.publish("{}", key=schema).error
     assert isinstance(refused, RevisionConflictError)
-    assert "the item that it is for changed while the two were compared" in refused.message
+    assert "the item that it describes changed during validation" in refused.message
     assert number(log.publish("{}", key=schema, compared_with=1)) == 1
     refused = log.publish("b").error
     assert isinstance(refused, RevisionConflictError)

@@ -9,7 +9,7 @@ import pytest
 
 from ssgovern.capabilities.configuration.item import Item
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.preparing import Preparing
+from ssgovern.capabilities.configuration.preparing import PreparedItems
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -74,7 +74,7 @@ class Log:
         assert self.apply(settled=settled).error is None
 
     @property
-    def preparing(self) -> Preparing:
+    def preparing(self) -> PreparedItems:
         part = self.state.part("config")
         assert isinstance(part, Items)
         return part.preparing

@@ -1,9 +1,10 @@
-"""The audit on the native port: what is written down of requests, and reading it.
+"""Audits native requests, and serves reads of the audit.
 
-Written down is what operators change, when it is committed, with what it was before; who took a
-backup of users, tokens and roles; and what is refused. What clients do with instances of their own
-is not. What a node does as a client is written down in its name; the node that it was asked at says
-for whom. Only while nobody is known it is left out: anybody could fill the audit with it.
+Recorded: operators' changes, on commit and with the previous values; backups of users, tokens and
+roles; rejected requests. Clients' changes to their own instances are not recorded.
+
+A forwarded request is recorded under the forwarding node's name, and that node records the original
+caller. If the forwarding node has no principal, it is skipped: anybody could fill the audit.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ def note(
     detail: str = "",
     changes: Sequence[Changed] | Callable[[], Sequence[Changed]] = (),
 ) -> None:
-    """Write down what a client asked for."""
+    """Record a client's request."""
     principal = connection.principal
     if principal is None and connection.is_node:
         return
@@ -51,7 +52,7 @@ def note(
 
 
 def name_of(type_: int) -> str:
-    """Return what a request is called in the audit."""
+    """Return the audit name of a request type."""
     try:
         return MessageType(type_).name.lower()
     except ValueError:
@@ -67,8 +68,8 @@ def _audit(connection: NativeConnection, _session: Session, request_id: int, bod
 _Change = native_pb2.UpdateRequest | native_pb2.DeregisterRequest
 
 
-class _Noted:
-    """Answers a change of an operator, and writes down what came of it."""
+class _AuditedReply:
+    """Replies to an operator's change and records its outcome."""
 
     __slots__ = ("_answer", "_connection", "_request")
 
@@ -81,7 +82,9 @@ class _Noted:
         self._answer.on_outcome(proposal, outcome)
         request = self._request
         if outcome.error is not None:
-            _note_change(self._connection, request, error=outcome.error, detail=_asked(request))
+            _note_change(
+                self._connection, request, error=outcome.error, detail=_requested_change(request)
+            )
             return
         if outcome.before:
             before = model_pb2.Instance.FromString(outcome.before)
@@ -91,7 +94,7 @@ class _Noted:
             _note_change(self._connection, request)
 
 
-def _asked(request: _Change) -> str:
+def _requested_change(request: _Change) -> str:
     if isinstance(request, native_pb2.DeregisterRequest):
         return ""
     return str(request.change).replace("\n", " ").strip()
@@ -117,8 +120,8 @@ def _note_change(
     )
 
 
-def _noting(handler: Handler, type_: MessageType) -> Handler:
-    """Return a handler of changes that writes down those of an operator."""
+def _audited(handler: Handler, type_: MessageType) -> Handler:
+    """Wrap an update or deregister handler so that operators' changes are audited."""
 
     def answer(
         connection: NativeConnection, session: Session, request_id: int, body: bytes
@@ -126,11 +129,11 @@ def _noting(handler: Handler, type_: MessageType) -> Handler:
         request: _Change
         if type_ is MessageType.UPDATE:
             request = decode(native_pb2.UpdateRequest, body)
-            operators = request.any_owner or request.change.HasField("out_of_service")
+            is_operator = request.any_owner or request.change.HasField("out_of_service")
         else:
             request = decode(native_pb2.DeregisterRequest, body)
-            operators = request.any_owner
-        if operators:
+            is_operator = request.any_owner
+        if is_operator:
             _propose(connection, session, request_id, request)
         else:
             handler(connection, session, request_id, body)
@@ -150,17 +153,17 @@ def _propose(
             tell_before=request.tell_before,
             may_read=_may_read(connection, session, request),
         )
-        registry.update(session, request, _Noted(connection, request, answer))
+        registry.update(session, request, _AuditedReply(connection, request, answer))
     else:
         removal = replies.DeregisterReply(connection, request_id, tell_before=request.tell_before)
-        registry.deregister(session, request, _Noted(connection, request, removal))
+        registry.deregister(session, request, _AuditedReply(connection, request, removal))
     connection.in_flight += 1
 
 
 def _may_read(
     connection: NativeConnection, session: Session, request: native_pb2.UpdateRequest
 ) -> bool:
-    """Tell whether a client may be told of the instance that it changes: its own, or by right."""
+    """Whether the reply may include the instance: the client owns it or has the right `read`."""
     key = key_from_wire(request.service)
     if connection.host.access.allows(connection.principal, "read", key):
         return True
@@ -169,11 +172,11 @@ def _may_read(
 
 
 def noting(handlers: dict[int, Handler]) -> dict[int, Handler]:
-    """Return handlers of which those that change instances write down what operators do."""
+    """Return `handlers` with auditing added to update and deregister."""
     return {
         **handlers,
         **{
-            int(type_): _noting(handlers[type_], type_)
+            int(type_): _audited(handlers[type_], type_)
             for type_ in (MessageType.UPDATE, MessageType.DEREGISTER)
         },
     }

@@ -1,8 +1,7 @@
-"""What clients ask of capabilities: one type of request for all, so that no two can collide.
+"""Dispatches capability requests. All share one message type, so type numbers cannot collide.
 
-Finds the operation, checks the right that it takes, and answers. Knows no capability by name: each
-brings a table of `NativeOperation`s, and its use cases as an object made with this node's shards.
-Invariant: an operation answers once, when it is decided or at once.
+Looks up the operation, checks its right and calls it. No capability is named here: each supplies a
+table of `NativeOperation`s and a service object. Invariant: every request gets exactly one reply.
 """
 
 from __future__ import annotations
@@ -44,19 +43,22 @@ _CAPABILITY = MessageType.CAPABILITY
 
 @dataclass(frozen=True, slots=True)
 class NativeOperation(Generic[R]):
-    """Something that clients ask of a capability."""
+    """One operation of a capability."""
 
     request: type[R]
     answer: Callable[[NativeRequest[R]], None]
-    """Calls `reply` or `propose` of what it gets, or raises why not."""
+    """The handler. It calls the request's `reply` or `propose`, or raises."""
     action: str
-    """The right that it takes."""
+    """The required right."""
     about: Callable[[R], model_pb2.ServiceKey] | None = None
-    """For what; None: for anything at all, and `NativeRequest.reach` says what may be told."""
+    """Returns the key to check the right on.
+
+    If None, the right on any key is enough, and the handler filters by `NativeRequest.reach`.
+    """
 
 
 class NativeRequest(Generic[R]):
-    """A request to a capability, until it is answered."""
+    """A capability request in progress."""
 
     __slots__ = (
         "_body",
@@ -83,22 +85,22 @@ class NativeRequest(Generic[R]):
         self.capability, self.operation = names
         self.request = request
         self.service: Any = connection.host.services.get(self.capability)
-        """The capability's use cases on this node."""
+        """The capability's service object on this node."""
         self.is_node = connection.is_node
         """Whether the client is a node that forwards the request of an authenticated caller."""
 
     @property
     def name(self) -> str:
-        """Who asks; empty: access is not controlled."""
+        """The caller's name; empty without access control."""
         principal = self._connection.principal
         return "" if principal is None else principal.name
 
-    def reach(self, asked: list[model_pb2.ServiceKey], group: str) -> Reach | None:
-        """Return what of a group may be told; None: all. `asked` is what a request says of that."""
-        return self._connection.reach(asked, like=f"{self.capability}@@{group}")
+    def reach(self, requested: list[model_pb2.ServiceKey], group: str) -> Reach | None:
+        """Return the readable part of a group, narrowed to `requested`; None means all of it."""
+        return self._connection.reach(requested, like=f"{self.capability}@@{group}")
 
     def check(self, action: str, key: ServiceKey) -> None:
-        """Raise unless who asks has one more right for something."""
+        """Raise unless the caller also has the right `action` on `key`."""
         self._connection.host.access.check(self._connection.principal, action, *key)
 
     @property
@@ -108,18 +110,19 @@ class NativeRequest(Generic[R]):
 
     @property
     def gateway(self) -> Gateway:
-        """The way to other nodes."""
+        """The client for calls to other nodes."""
         return self._connection.host.elsewhere.gateway
 
     # --- answering -------------------------------------------------------------------------
 
     def reply(self, response: Message, *, long: bool = False) -> None:
-        """Answer. `long`: at most so many clients are being sent such answers at a time.
+        """Send the response.
 
-        Raises OverloadedError: who is told of something long tends to ask when all others do.
+        A `long` response raises OverloadedError if too many are already being sent, because all
+        followers of a large document tend to fetch it at the same time.
         """
         if long:
-            self._check_room()
+            self._admit_long_reader()
         self._connection.reply(_CAPABILITY, self._request_id, response.SerializeToString())
 
     def propose(
@@ -130,10 +133,10 @@ class NativeRequest(Generic[R]):
         *,
         action: str = "",
     ) -> None:
-        """Have something decided by the log, and answer then.
+        """Propose a log entry, and reply once it is applied.
 
-        `answer` makes the answer, and notes what was done; what is refused is noted here, as
-        `action` (by default the operation's name).
+        On success, `answer` builds the response and writes the audit entry. A rejection is audited
+        here under `action`, by default the operation's name.
         """
         self._connection.take_slot()
         propose(_Reply(self, answer, target, action or self.operation))
@@ -142,47 +145,47 @@ class NativeRequest(Generic[R]):
     def compute(
         self, function: Callable[[*Ts], T], *args: *Ts, then: Callable[[T], None], long: bool
     ) -> None:
-        """Call a function that reads what was asked, and `then` with what it returns.
+        """Call `function(*args)` and pass the result to `then`, which replies or proposes.
 
-        `then` replies or proposes; what either raises is the answer. `long`: it may take long and
-        is done beside the loop, so the function touches nothing of the node's.
+        An error from either becomes the reply. With `long`, the function runs off the event loop
+        and must not touch the node's state.
         """
         if not long:
             then(function(*args))
             return
         connection = self._connection
         connection.take_slot()
-        looking = connection.host.elsewhere.aside.do(connection.asker, function, *args)
+        future = connection.host.elsewhere.aside.do(connection.asker, function, *args)
         connection.in_flight += 1
-        looking.add_done_callback(partial(self._go_on, then))
+        future.add_done_callback(partial(self._resume, then))
 
-    def wait(self, ask: Callable[[], Awaitable[T]], *, then: Callable[[T], None]) -> None:
-        """Ask other nodes first, and call `then` with what they answer, as `compute` does."""
+    def wait(self, call: Callable[[], Awaitable[T]], *, then: Callable[[T], None]) -> None:
+        """Await a call to other nodes and pass its result to `then`, as `compute` does."""
         connection = self._connection
 
-        async def asking() -> None:
-            answered: Future[T] = get_running_loop().create_future()
+        async def run() -> None:
+            future: Future[T] = get_running_loop().create_future()
             try:
-                answered.set_result(await ask())
+                future.set_result(await call())
             except SsGovernError as error:
-                answered.set_exception(error)
-            self._go_on(then, answered)
+                future.set_exception(error)
+            self._resume(then, future)
 
         connection.take_slot()
-        connection.host.elsewhere.begin(asking())
+        connection.host.elsewhere.begin(run())
         connection.in_flight += 1
 
-    def _go_on(self, then: Callable[[T], None], looked: Future[T]) -> None:
+    def _resume(self, then: Callable[[T], None], future: Future[T]) -> None:
         connection = self._connection
         connection.in_flight -= 1
         try:
-            then(looked.result())
+            then(future.result())
         except SsGovernError as error:
             connection.reply_error(_CAPABILITY, self._request_id, error_to_wire(error))
         connection.flush()
 
     def has_turn(self) -> bool:
-        """Tell whether a long question is to be answered now. If not, it comes again."""
+        """Whether an expensive query may run now. If not, it is queued and dispatched again."""
         return self._connection.has_turn(_CAPABILITY, self._request_id, self._body)
 
     def note(
@@ -194,21 +197,21 @@ class NativeRequest(Generic[R]):
         error: SsGovernError | None = None,
         changes: Sequence[Changed] | Callable[[], Sequence[Changed]] = (),
     ) -> None:
-        """Write down in the audit what was done, or refused."""
+        """Record a change or a rejection in the audit."""
         name = f"{action or self.operation}_{self.capability}"
         audit.note(self._connection, name, target, detail=detail, error=error, changes=changes)
 
-    def _check_room(self) -> None:
+    def _admit_long_reader(self) -> None:
         readers = self._connection.host.long_readers
         for each in [each for each in readers if not each.outbound_bytes]:
             del readers[each]
         if len(readers) >= limits.LONG_READERS_MAX:
-            raise OverloadedError(f"{len(readers)} clients are being sent long content: ask again")
+            raise OverloadedError(f"{len(readers)} clients are being sent long content: try again")
         readers[self._connection] = None
 
 
 class _Reply:
-    """Answers with what was decided."""
+    """Replies with the outcome of a proposal."""
 
     __slots__ = ("_action", "_answer", "_call", "_target")
 
@@ -238,7 +241,7 @@ class _Reply:
 
 
 def services(registry: RegistryService) -> dict[str, Any]:
-    """Return the use cases of all capabilities on a node, by their names."""
+    """Create a node's service object for each capability, by capability name."""
     return {each.name: service(registry) for each, service in with_piece("service")}
 
 
@@ -253,8 +256,8 @@ def _operations() -> Mapping[tuple[str, str], NativeOperation[Any]]:
 
 def answer(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
     """Answer a request to a capability."""
-    wanted = decode(native_pb2.CapabilityRequest, body)
-    names = wanted.capability, wanted.operation
+    envelope = decode(native_pb2.CapabilityRequest, body)
+    names = envelope.capability, envelope.operation
     operation = _operations().get(names)
     if operation is None:
         raise UnsupportedTypeError(
@@ -262,7 +265,7 @@ def answer(connection: NativeConnection, _session: Session, request_id: int, bod
             " there?"
         )
     call = NativeRequest(
-        connection, request_id, body, names, decode(operation.request, wanted.body)
+        connection, request_id, body, names, decode(operation.request, envelope.body)
     )
     try:
         if connection.host.access.enforced:

@@ -1,6 +1,6 @@
-"""What a new version changed, for the audit: a few fields with their values before and after.
+"""The audit diff between two versions: a few fields with their old and new values.
 
-Pure. Invariants: of a secret it is said that it changed, and not how; what it costs is bounded.
+Pure. Invariants: the diff of a secret only shows that it changed; the cost of a diff is bounded.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 _LINES_MAX = 8
 _COMPARED_MAX = 100
-"""Lines of either text that are compared, from the first that differs."""
+"""Maximum number of lines compared in each text, counted from the first difference."""
 _MASKED = "secret"
 
 _Step = tuple[str, int, int, int, int]
 
 
 def changes_between(before: pb.ConfigVersion | None, after: pb.ConfigVersion) -> list[Changed]:
-    """Return what is other for programs that had `before`; None: they had nothing."""
+    """Return the differences between two versions. `before` is None for a new item."""
     old = pb.ConfigVersion() if before is None else before
     found = [("version", str(old.version or ""), str(after.version))]
     if before is not None and not after.deleted and old.secret != after.secret:
@@ -54,12 +54,12 @@ def _text(version: pb.ConfigVersion) -> list[str]:
 
 
 def _lines(old: list[str], new: list[str]) -> Iterator[Changed]:
-    """Yield changed lines, each with its number in the new text, or in the old if it is gone."""
-    head = _alike(old, new)
-    tail = _alike(old[head:][::-1], new[head:][::-1])
+    """Yield changed lines, numbered as in the new text; removed lines as in the old text."""
+    head = _common_prefix(old, new)
+    tail = _common_prefix(old[head:][::-1], new[head:][::-1])
     a, b = old[head : len(old) - tail], new[head : len(new) - tail]
     if len(a) == len(b) or not a or not b:
-        # Mostly so, and a hundred times cheaper than to look for what moved.
+        # The common case, and a hundred times cheaper than SequenceMatcher.
         steps: Sequence[_Step] = [("replace", 0, len(a), 0, len(b))]
     else:
         a, b = a[:_COMPARED_MAX], b[:_COMPARED_MAX]
@@ -73,8 +73,8 @@ def _lines(old: list[str], new: list[str]) -> Iterator[Changed]:
                 yield f"line {head + 1 + (i if j is None else j)}", before, after
 
 
-def _alike(a: list[str], b: list[str]) -> int:
-    """Return how many lines two texts have in common at the beginning."""
+def _common_prefix(a: list[str], b: list[str]) -> int:
+    """Return the number of equal leading lines."""
     return next(
         (i for i, (x, y) in enumerate(zip(a, b, strict=False)) if x != y), min(len(a), len(b))
     )

@@ -1,7 +1,4 @@
-"""What is wanted of an item compared with what there is, and the words if they do not go together.
-
-Pure.
-"""
+"""Compares a new version with an existing one, and builds the conflict errors. Pure."""
 
 from __future__ import annotations
 
@@ -10,45 +7,47 @@ from ssgovern.model.topics import SCHEMA
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
-def says_the_same(wanted: pb.ConfigVersion, present: pb.ConfigVersion) -> bool:
-    """Whether a publish would change nothing that anybody reads."""
-    if wanted.deleted or wanted.HasField("audience") != present.HasField("audience"):
+def is_unchanged(new: pb.ConfigVersion, present: pb.ConfigVersion) -> bool:
+    """Whether publishing `new` would change nothing for readers."""
+    if new.deleted or new.HasField("audience") != present.HasField("audience"):
         return False
-    if wanted.audience != present.audience:
+    if new.audience != present.audience:
         return False
-    if wanted.restores:
-        return wanted.restores == present.restores
+    if new.restores:
+        return new.restores == present.restores
     return (
-        wanted.checksum == present.checksum
-        and wanted.type == present.type
-        and wanted.secret == present.secret
-        and wanted.description == present.description
-        and dict(wanted.labels) == dict(present.labels)
+        new.checksum == present.checksum
+        and new.type == present.type
+        and new.secret == present.secret
+        and new.description == present.description
+        and dict(new.labels) == dict(present.labels)
     )
 
 
-def changed_beside(name: str, version: int) -> RevisionConflictError:
-    """Return why what was compared before is to be compared again."""
-    other = "the item that it is for" if name.endswith(SCHEMA) else "its schema"
+def counterpart_conflict(name: str, version: int) -> RevisionConflictError:
+    """Return the error for an item whose counterpart changed after validation."""
+    other = "the item that it describes" if name.endswith(SCHEMA) else "its schema"
     return RevisionConflictError(
-        f"{name}: {other} changed while the two were compared: publish again", version=version
+        f"{name}: {other} changed during validation: publish again", version=version
     )
 
 
-def proposes_the_same(wanted: pb.ConfigVersion, there: pb.ConfigVersion) -> bool:
-    """Whether two proposals would come to the same."""
-    if wanted.deleted or there.deleted:
-        return wanted.deleted and there.deleted
-    return says_the_same(wanted, there)
+def is_same_proposal(new: pb.ConfigVersion, existing: pb.ConfigVersion) -> bool:
+    """Whether two proposals would have the same effect."""
+    if new.deleted or existing.deleted:
+        return new.deleted and existing.deleted
+    return is_unchanged(new, existing)
 
 
-def conflict(name: str, wanted: int, present: pb.ConfigVersion | None) -> RevisionConflictError:
-    """Return why a change is refused that names another version than there is."""
-    there = "there is none" if present is None else f"it is at version {present.version}"
+def version_conflict(
+    name: str, if_version: int, present: pb.ConfigVersion | None
+) -> RevisionConflictError:
+    """Return the error for an `if_version` that is not the newest version."""
+    existing = "there is none" if present is None else f"it is at version {present.version}"
     if present is not None and present.HasField("audience"):
-        there = f"version {present.version} is on trial"
-    expected = f"version {wanted}" if wanted else "none"
+        existing = f"version {present.version} is on trial"
+    expected = f"version {if_version}" if if_version else "none"
     return RevisionConflictError(
-        f"{name}: {expected} was expected, {there}: read it and publish again",
+        f"{name}: {expected} was expected, {existing}: read it and publish again",
         version=0 if present is None else present.version,
     )

@@ -1,8 +1,8 @@
-"""The schemas of groups, as one node knows them.
+"""Looks up the default schemas of groups.
 
-The item `.schema.json` holds for every item of its group that has no schema of its own. It lives in
-one shard: a node that holds that one looks there, any other asks and keeps the answer for a moment.
-While nobody answers, what was known last goes on to hold.
+The item `.schema.json` applies to every item of its group that has no schema of its own. A node
+that holds its shard reads it directly; any other node fetches it and caches it briefly. If a fetch
+fails, the expired copy stays in use.
 """
 
 from __future__ import annotations
@@ -17,56 +17,56 @@ from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
-class NotKnownError(UnavailableError):
-    """The schema of a group has to be asked for first."""
+class NotCachedError(UnavailableError):
+    """The group's schema must first be fetched from another node."""
 
     def __init__(self, topic: ServiceKey) -> None:
-        super().__init__("the schema of the group is not known here")
+        super().__init__("the schema of the group is not cached")
         self.topic = topic
 
 
 class GroupSchemas:
-    """See the module."""
+    """One node's access to group schemas, with a cache for remote ones."""
 
     def __init__(self, registry: RegistryService) -> None:
         self._registry = registry
-        self._kept: dict[ServiceKey, tuple[Text | None, float]] = {}
-        """With when each has to be asked for again; the one that was asked for last is last."""
+        self._cache: dict[ServiceKey, tuple[Text | None, float]] = {}
+        """Schema and expiry time by topic, least recently refreshed first."""
 
     def __repr__(self) -> str:
-        return f"<GroupSchemas kept={len(self._kept)}>"
+        return f"<GroupSchemas cached={len(self._cache)}>"
 
     def of(self, key: ServiceKey, now_ms: float) -> Text | None:
-        """Return the schema of the group of a topic, if it has one. Raises NotKnownError."""
+        """Return the schema of a topic's group, if it has one. Raises NotCachedError."""
         topic = key._replace(service=SCHEMA)
         if self._registry.placement.holds(shard_of(*topic)):
             item = self._registry.state_of(topic).topic(topic)
             return text_of(topic, item.present) if isinstance(item, Item) else None
-        text, until_ms = self._kept.get(topic, (None, 0.0))
+        text, until_ms = self._cache.get(topic, (None, 0.0))
         if now_ms >= until_ms:
-            raise NotKnownError(topic)
+            raise NotCachedError(topic)
         return text
 
-    def learn(self, topic: ServiceKey, version: pb.ConfigVersion | None, now_ms: float) -> None:
-        """Keep what another node answered; None: there is none."""
-        self._keep(topic, text_of(topic, version), now_ms)
+    def put(self, topic: ServiceKey, version: pb.ConfigVersion | None, now_ms: float) -> None:
+        """Cache a fetched schema. None records that the group has no schema."""
+        self._store(topic, text_of(topic, version), now_ms)
 
-    def keep(self, topic: ServiceKey, now_ms: float) -> bool:
-        """Go on with what was known last, as nobody answers; return whether there is that."""
-        if topic not in self._kept:
+    def extend(self, topic: ServiceKey, now_ms: float) -> bool:
+        """Extend a cached entry after a failed fetch; return False if nothing is cached."""
+        if topic not in self._cache:
             return False
-        self._keep(topic, self._kept[topic][0], now_ms)
+        self._store(topic, self._cache[topic][0], now_ms)
         return True
 
-    def _keep(self, topic: ServiceKey, text: Text | None, now_ms: float) -> None:
-        self._kept.pop(topic, None)
-        self._kept[topic] = text, now_ms + limits.CONFIG_GROUP_SCHEMA_MS
-        if len(self._kept) > limits.CONFIG_GROUP_SCHEMAS_MAX:
-            del self._kept[next(iter(self._kept))]
+    def _store(self, topic: ServiceKey, text: Text | None, now_ms: float) -> None:
+        self._cache.pop(topic, None)
+        self._cache[topic] = text, now_ms + limits.CONFIG_GROUP_SCHEMA_MS
+        if len(self._cache) > limits.CONFIG_GROUP_SCHEMAS_MAX:
+            del self._cache[next(iter(self._cache))]
 
 
 def text_of(topic: ServiceKey, version: pb.ConfigVersion | None) -> Text | None:
-    """Return as much of a version as is looked at."""
+    """Return the fields of a version that validation needs; None for a deletion."""
     if version is None or version.deleted:
         return None
     return Text(topic.service, version.type, version.content)

@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.comparing import (
-    changed_beside,
-    conflict,
-    proposes_the_same,
-    says_the_same,
+    counterpart_conflict,
+    is_same_proposal,
+    is_unchanged,
+    version_conflict,
 )
 from ssgovern.capabilities.configuration.item import (
     CONFIG,
@@ -31,10 +31,10 @@ from ssgovern.capabilities.configuration.item import (
 )
 from ssgovern.capabilities.configuration.preparing import (
     FrozenReleases,
-    Preparing,
-    described_release,
+    PreparedItems,
+    describe_release,
 )
-from ssgovern.capabilities.configuration.proposals import Frozen, Proposals, proposal_of
+from ssgovern.capabilities.configuration.proposals import FrozenProposals, Proposals, proposal_of
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
@@ -58,7 +58,7 @@ class Items(Part):
     def __init__(self) -> None:
         super().__init__()
         self.proposals = Proposals()
-        self.preparing = Preparing(self)
+        self.preparing = PreparedItems(self)
 
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         entry = pb.ConfigEntry.FromString(body)
@@ -74,7 +74,7 @@ class Items(Part):
             case "release":
                 return self.preparing.apply(at, time_ms, entry.release)
             case _:
-                raise AssertionError(f"{at!r}: an entry of the configuration of an unknown kind")
+                raise AssertionError(f"{at!r}: unknown kind of configuration entry")
 
     @staticmethod
     def describe(body: bytes) -> Described:
@@ -83,12 +83,12 @@ class Items(Part):
             case "resealed":
                 return Described(key_from_wire(entry.resealed.item), "encrypted with another key")
             case "release":
-                return described_release(entry.release)
+                return describe_release(entry.release)
             case "decided":
                 decided = entry.decided
                 verb = "refused" if decided.refused else "approved"
-                said = f"proposal {decided.proposal} {verb} by {decided.author}"
-                return Described(key_from_wire(decided.item), said)
+                summary = f"proposal {decided.proposal} {verb} by {decided.author}"
+                return Described(key_from_wire(decided.item), summary)
             case kind:
                 published = entry.proposed if kind == "proposed" else entry.published
                 verb = "deleted" if published.version.deleted else "published"
@@ -96,27 +96,27 @@ class Items(Part):
                 by = f" by {published.version.author}" if published.version.author else ""
                 return Described(key_from_wire(published.item), f"{verb}{by}")
 
-    def _published(self, revision: int, time_ms: int, wanted: pb.ConfigPublished) -> Outcome:
+    def _published(self, revision: int, time_ms: int, entry: pb.ConfigPublished) -> Outcome:
         """Add a version, unless it is rejected or changes nothing."""
-        name, version = wanted.item, wanted.version
+        name, version = entry.item, entry.version
         key, counterpart = topics_of(name.namespace, name.group, name.service)
-        return self._early_outcome(key, counterpart, wanted, version) or self.put(
-            key, revision, time_ms, wanted
+        return self._early_outcome(key, counterpart, entry, version) or self.put(
+            key, revision, time_ms, entry
         )
 
     def put(
-        self, key: ServiceKey, revision: int, time_ms: int, wanted: pb.ConfigPublished
+        self, key: ServiceKey, revision: int, time_ms: int, entry: pb.ConfigPublished
     ) -> Outcome:
-        """Add a version that passed `refusal`, and trim old ones. Consumes `wanted`."""
-        item = self.topics.get(key) or self.made(key)
-        documents, version = item.documents, wanted.version
+        """Add a version that passed `refusal`, and trim old ones. Consumes `entry`."""
+        item = self.topics.get(key) or self.get_or_create(key)
+        documents, version = item.documents, entry.version
         document_id = version.id = TRIAL if version.HasField("audience") else PRESENT
         version.version = item.last + 1
         version.published_at_ms = time_ms
         version.revision = revision
         encoded = encode(version)
         present = documents.get(PRESENT)
-        was = b"" if present is None else item.encoded(present.number)
+        previous = b"" if present is None else item.encoded(present.number)
 
         pushed = None if version.deleted else pushed_version(version, encoded)
         if pushed is not None:
@@ -131,11 +131,11 @@ class Items(Part):
                 del documents[ended]
 
         item.append(version, encoded)
-        item.trim(wanted.versions_kept or 1, wanted.kept_after_ms)
+        item.trim(entry.versions_kept or 1, entry.kept_after_ms)
         clear_content(version)
-        return Outcome(encoded=version.SerializeToString(), before=was)
+        return Outcome(encoded=version.SerializeToString(), before=previous)
 
-    def made(self, key: ServiceKey) -> Item:
+    def get_or_create(self, key: ServiceKey) -> Item:
         """Return an item, creating it if necessary."""
         item = self.topics.get(key)
         if item is None:
@@ -151,7 +151,7 @@ class Items(Part):
         self,
         key: ServiceKey,
         counterpart: ServiceKey,
-        wanted: pb.ConfigPublished,
+        entry: pb.ConfigPublished,
         version: pb.ConfigVersion,
     ) -> Outcome | None:
         """Return the outcome of a publish that is rejected or changes nothing, else None."""
@@ -160,34 +160,36 @@ class Items(Part):
             last = item.versions[-1]
             # Searching for the checksum is cheaper than decoding, and usually settles it.
             if (version.restores or version.checksum in last) and item.newest:
-                there = pb.ConfigVersion.FromString(last)
-                if says_the_same(version, there):
-                    # Also a retry, whose condition names the version before its own.
-                    encoded = encode(without_content(there))
-                    return Outcome(encoded=encoded, instance_revision=there.revision)
+                existing = pb.ConfigVersion.FromString(last)
+                if is_unchanged(version, existing):
+                    # Checked before `if_version`, which a retry would no longer satisfy.
+                    encoded = encode(without_content(existing))
+                    return Outcome(encoded=encoded, instance_revision=existing.revision)
             if PRESENT not in item.documents and version.deleted:
                 return Outcome(encoded=last, instance_revision=item.revision)
-        if self.preparing.prepared and (waits := self.preparing.waiting(key, counterpart)):
-            return Outcome(error=OverloadedError(f"{waits}: publish again in a moment"))
-        return self.refusal(key, counterpart, wanted)
+        if self.preparing.prepared and (prepared := self.preparing.find_prepared(key, counterpart)):
+            return Outcome(error=OverloadedError(f"{prepared}: publish again in a moment"))
+        return self.refusal(key, counterpart, entry)
 
     def refusal(
-        self, key: ServiceKey, counterpart: ServiceKey, wanted: pb.ConfigPublished
+        self, key: ServiceKey, counterpart: ServiceKey, entry: pb.ConfigPublished
     ) -> Outcome | None:
         """Return why a version is rejected, or None. Fills in the content that it restores."""
         item = self._item(key)
-        version = wanted.version
-        if wanted.HasField("if_version"):
+        version = entry.version
+        if entry.HasField("if_version"):
             newest = 0 if item is None else item.newest
-            if wanted.if_version != newest:
-                there = None if item is None else item.decoded(newest)
-                return Outcome(error=conflict(key.service, wanted.if_version, there))
+            if entry.if_version != newest:
+                existing = None if item is None else item.decoded(newest)
+                return Outcome(error=version_conflict(key.service, entry.if_version, existing))
         other = self.topics.get(counterpart)
         compared_with = 0 if other is None else other.number_of(PRESENT)
-        if wanted.compared_with != compared_with and not version.deleted:
-            return Outcome(error=changed_beside(key.service, 0 if item is None else item.last))
+        if entry.compared_with != compared_with and not version.deleted:
+            return Outcome(
+                error=counterpart_conflict(key.service, 0 if item is None else item.last)
+            )
         if item is None and version.deleted:
-            name = wanted.item.service
+            name = entry.item.service
             return Outcome(error=NotFoundError(f"there is no {name}", name=name))
         if version.restores:
             before = None if item is None else item.decoded(version.restores)
@@ -195,7 +197,7 @@ class Items(Part):
                 kept = "" if item is None else f": {item.oldest} is the oldest kept"
                 return Outcome(
                     error=NotFoundError(
-                        f"{wanted.item.service} has no version {version.restores}{kept}",
+                        f"{entry.item.service} has no version {version.restores}{kept}",
                         version=version.restores,
                     )
                 )
@@ -203,48 +205,48 @@ class Items(Part):
         if item is not None and item.is_secret and not version.secret:
             if version.deleted:
                 version.secret = True
-            elif not wanted.open:
-                name = wanted.item.service
+            elif not entry.open:
+                name = entry.item.service
                 return Outcome(
                     error=RevisionConflictError(
-                        f"{name} was made secret at this moment: publish again", version=item.last
+                        f"{name} was made secret concurrently: publish again", version=item.last
                     )
                 )
         if (item is None or PRESENT not in item.documents) and version.HasField("audience"):
-            name = wanted.item.service
+            name = entry.item.service
             return Outcome(
                 error=NotFoundError(
-                    f"there is no {name} that others could keep: publish it to all first", name=name
+                    f"a trial of {name} needs a present version: publish it to all first", name=name
                 )
             )
         return None
 
     # --- proposals -------------------------------------------------------------------------
 
-    def _proposed(self, revision: int, time_ms: int, wanted: pb.ConfigPublished) -> Outcome:
-        """Keep a version until somebody else decides."""
-        name, version = wanted.item, wanted.version
+    def _proposed(self, revision: int, time_ms: int, entry: pb.ConfigPublished) -> Outcome:
+        """Store a version as a proposal, pending another person's decision."""
+        name, version = entry.item, entry.version
         key, counterpart = topics_of(name.namespace, name.group, name.service)
-        early = self._early_outcome(key, counterpart, wanted, version)
+        early = self._early_outcome(key, counterpart, entry, version)
         if early is not None:
             return early
         item = self._item(key)
-        was = b"" if item is None else item.encoded(item.number_of(PRESENT))
-        # What is approved is the difference that was looked at.
-        wanted.if_version = 0 if item is None else item.newest
+        previous = b"" if item is None else item.encoded(item.number_of(PRESENT))
+        # Pin the base version, so that an approval covers exactly the reviewed diff.
+        entry.if_version = 0 if item is None else item.newest
         for each in list(self.proposals.of(key)):
-            there = each.wanted
-            if there.person != wanted.person:
+            existing = each.published
+            if existing.person != entry.person:
                 continue
-            is_for_this = (there.if_version, there.compared_with) == (
-                wanted.if_version,
-                wanted.compared_with,
+            has_same_base = (existing.if_version, existing.compared_with) == (
+                entry.if_version,
+                entry.compared_with,
             )
-            if is_for_this and proposes_the_same(version, there.version):
-                # Also a request that was sent again.
-                encoded = encode(without_content(there.version))
+            if has_same_base and is_same_proposal(version, existing.version):
+                # A duplicate or a retry.
+                encoded = encode(without_content(existing.version))
                 return Outcome(encoded=encoded, instance_revision=each.number)
-            # Somebody thought better of it, or proposes the next state of a repository.
+            # A person's new proposal replaces their earlier one.
             self.proposals.remove(key, each.number)
         try:
             self.proposals.check_room(key)
@@ -252,21 +254,21 @@ class Items(Part):
             return Outcome(error=error)
         version.proposal = version.revision = revision
         version.published_at_ms = time_ms
-        self.proposals.put(key, proposal_of(wanted))
-        return Outcome(encoded=encode(without_content(version)), before=was)
+        self.proposals.put(key, proposal_of(entry))
+        return Outcome(encoded=encode(without_content(version)), before=previous)
 
-    def tell_prepared(self, key: ServiceKey, revision: int, told: bytes | None) -> None:
-        """Have followers hear that an item waits for a release, or no longer; 0: they know."""
-        item = self.made(key)
+    def mark_prepared(self, key: ServiceKey, revision: int, marker: bytes | None) -> None:
+        """Set or clear an item's prepared marker. Revision 0, for a restore, pushes nothing."""
+        item = self.get_or_create(key)
         if revision:
-            self.note(item, revision, PREPARED, told)
-        if told is None:
+            self.note(item, revision, PREPARED, marker)
+        if marker is None:
             del item.documents[PREPARED]
         else:
-            item.documents[PREPARED] = PushedVersion(0, told)
+            item.documents[PREPARED] = PushedVersion(0, marker)
 
     def _decided(self, revision: int, time_ms: int, decided: pb.ConfigDecided) -> Outcome:
-        """Publish or forget a proposal."""
+        """Publish or discard a proposal."""
         key = topic_of(CONFIG, key_from_wire(decided.item))
         name, number = key.service, decided.proposal
         found = self.proposals.get(key, number)
@@ -274,29 +276,29 @@ class Items(Part):
             item = self._item(key)
             last = None if item is None else item.decoded(item.last)
             if last is not None and last.proposal == number and not decided.refused:
-                # The request was sent again.
+                # A retry of the approval.
                 return Outcome(
                     encoded=encode(without_content(last)), instance_revision=last.revision
                 )
             return Outcome(
                 error=NotFoundError(
-                    f"no proposal {number} for {name} waits: it was decided, or never made",
+                    f"no proposal {number} for {name} is pending: it was decided, or never made",
                     proposal=number,
                 )
             )
-        wanted = found.wanted
+        entry = found.published
         if decided.refused:
             self.proposals.remove(key, number)
-            return Outcome(encoded=encode(without_content(wanted.version)))
-        if wanted.person == decided.person:
+            return Outcome(encoded=encode(without_content(entry.version)))
+        if entry.person == decided.person:
             return Outcome(
                 error=PermissionDeniedError(
                     f"{decided.person} proposed this: somebody else has to approve it",
                     action="config-approve",
                 )
             )
-        wanted.version.approved_by = decided.author
-        outcome = self._published(revision, time_ms, wanted)
+        entry.version.approved_by = decided.author
+        outcome = self._published(revision, time_ms, entry)
         if isinstance(outcome.error, RevisionConflictError):
             return Outcome(
                 error=RevisionConflictError(
@@ -310,22 +312,22 @@ class Items(Part):
         return outcome
 
     def _resealed(self, resealed: pb.ConfigResealed) -> Outcome:
-        """Take versions encrypted anew. Followers are told nothing: it is not theirs to see."""
+        """Store re-encrypted versions. Nothing is pushed: followers never receive ciphertext."""
         key = topic_of(CONFIG, key_from_wire(resealed.item))
         item = self.topics.get(key)
         for new in resealed.versions:
             version = None if item is None else item.decoded(new.version)
             if item is None or version is None:
-                # There were newer ones meanwhile, and it is not kept any more.
+                # Trimmed since it was re-encrypted.
                 continue
             _reseal(version, new)
             item.replace(version)
         for new in resealed.proposals:
             found = self.proposals.get(key, new.proposal)
             if found is not None:
-                wanted = found.wanted
-                _reseal(wanted.version, new)
-                self.proposals.put(key, proposal_of(wanted))
+                entry = found.published
+                _reseal(entry.version, new)
+                self.proposals.put(key, proposal_of(entry))
         return DONE
 
     # --- snapshots -------------------------------------------------------------------------
@@ -348,7 +350,7 @@ class Items(Part):
         for encoded in saved.proposals:
             self.proposals.put(key, proposal_of(pb.ConfigPublished.FromString(encoded)))
         if saved.versions:
-            item = self.made(key)
+            item = self.get_or_create(key)
             item.revision = max(item.restore(saved.versions[:]), saved.revision)
 
     def validate(self, now: int) -> None:
@@ -366,15 +368,15 @@ class Items(Part):
 
 
 class FrozenItems(NamedTuple):
-    """All items as they were."""
+    """A point-in-time view of a shard's items."""
 
     items: tuple[tuple[ServiceKey, tuple[bytes, ...], int], ...]
-    """Each with the revision of its last change."""
-    proposals: Frozen
+    """Key, encoded versions and last revision of each item."""
+    proposals: FrozenProposals
     releases: FrozenReleases
 
     def pieces(self) -> Iterator[bytes]:
-        """Yield items, those with long versions in several pieces, and then proposals."""
+        """Yield snapshot pieces: items (split if large), then proposals, then releases."""
         for key, versions, revision in self.items:
             piece = pb.SnapshotConfigItem(item=_name_of(key), revision=revision)
             filled_bytes = 0
@@ -392,7 +394,7 @@ class FrozenItems(NamedTuple):
         yield from self.releases.pieces()
 
     def in_order(self) -> FrozenItems:
-        """Return them in the order of their names."""
+        """Return a copy sorted by name."""
         return FrozenItems(
             tuple(sorted(self.items)), tuple(sorted(self.proposals)), self.releases.in_order()
         )
@@ -402,7 +404,7 @@ _PIECE_BYTES = limits.SNAPSHOT_CHUNK_BYTES
 
 
 def _name_of(key: ServiceKey) -> model_pb2.ServiceKey:
-    """Return an item's key as others write it."""
+    """Return an item's key as clients name it, without the capability prefix."""
     return key_to_wire(key._replace(group=split_group(key.group)[1]))
 
 

@@ -1,4 +1,4 @@
-"""What a node tells Prometheus of the configuration."""
+"""Prometheus metrics of the configuration centre."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from ssgovern.capabilities.configuration.service import Configuration
 
 
 def families(configuration: Configuration) -> Iterator[Metric]:
-    """Yield it; items are those in shards that are held here."""
+    """Yield the metric families. The item count covers this node's shards only."""
     yield GaugeMetricFamily(
-        "ssgovern_config_items", "Items of the configuration that are held here", configuration.held
+        "ssgovern_config_items",
+        "Items of the configuration that are held here",
+        configuration.item_count,
     )
     yield CounterMetricFamily(
         "ssgovern_config_publishes", "Publishes of items taken", configuration.publishes

@@ -1,7 +1,7 @@
-"""Items of the configuration over the native protocol.
+"""Configuration operations of the native protocol.
 
-Translates and decides nothing: `service` does. Following items is what subscriptions do, by the
-topics that items are. Every change is written down in the audit, with its version.
+Translates requests into calls of `service`, which makes the decisions. Every change is audited with
+its version. Clients follow items through ordinary topic subscriptions, not through this module.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
-from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, NotKnownError
+from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, NotCachedError
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.service import VersionDraft
 from ssgovern.capabilities.configuration.validation import validate
@@ -43,9 +43,9 @@ def published(proposal: Proposal, outcome: Outcome) -> bytes:
 
 def encoded_changes(changes: Iterable[Changed]) -> bytes:
     """Return `changes`, to be appended to a PublishConfigResponse for a forwarding node's audit."""
-    response, most = pb.PublishConfigResponse(), limits.AUDIT_TEXT_CHARS_MAX
+    response, chars_max = pb.PublishConfigResponse(), limits.AUDIT_TEXT_CHARS_MAX
     for name, before, after in changes:
-        response.changes.add(name=name, before=before[:most], after=after[:most])
+        response.changes.add(name=name, before=before[:chars_max], after=after[:chars_max])
     return response.SerializeToString()
 
 
@@ -92,9 +92,9 @@ def _validated(
     author = version.author if call.is_node else call.name
     try:
         draft: VersionDraft = call.service.draft(request, author, call.now_ms)
-    except NotKnownError as error:
+    except NotCachedError as error:
         call.wait(
-            partial(_learn, call, error.topic),
+            partial(_fetch_group_schema, call, error.topic),
             then=lambda _: _validated(call, request, then, is_publish=is_publish),
         )
         return
@@ -108,8 +108,8 @@ def _validated(
     call.compute(validate, validation, then=lambda _: then(call, draft), long=validation.is_long)
 
 
-async def _learn(call: NativeRequest[Any], topic: ServiceKey) -> None:
-    """Ask for the schema of a group, which another node holds."""
+async def _fetch_group_schema(call: NativeRequest[Any], topic: ServiceKey) -> None:
+    """Fetch a group's schema from the node that holds it, and cache it."""
     schemas: GroupSchemas = call.service.group_schemas
     plain = topic._replace(group=split_group(topic.group)[1])
     request = pb.ReadConfigRequest(item=key_to_wire(plain))
@@ -123,18 +123,18 @@ async def _learn(call: NativeRequest[Any], topic: ServiceKey) -> None:
             timeout_ms=limits.CONFIG_GROUP_SCHEMA_ASK_MS,
         )
     except NotFoundError:
-        schemas.learn(topic, None, call.now_ms)
+        schemas.put(topic, None, call.now_ms)
     except SsGovernError as error:
-        if not schemas.keep(topic, call.now_ms):
+        if not schemas.extend(topic, call.now_ms):
             raise UnavailableError(
                 f"{SCHEMA} of the group cannot be read now: try again ({error.message})"
             ) from error
     else:
-        schemas.learn(topic, response.versions[0], call.now_ms)
+        schemas.put(topic, response.versions[0], call.now_ms)
 
 
 def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
-    """Let somebody publish or refuse what another one proposed, or take back their own."""
+    """Approve or refuse another person's proposal, or withdraw the caller's own."""
     request = call.request
     item = request.item
     target = f"{item.namespace}/{item.group}/{item.service}"
@@ -174,7 +174,7 @@ def _proposal(call: NativeRequest[pb.ReadConfigProposalRequest]) -> None:
     request = call.request
     found = call.service.proposal(request)
     if not call.is_node:
-        _show_secret(call, request.item, found.version, wanted=request.secret)
+        _reveal_or_mask(call, request.item, found.version, requested=request.secret)
     call.reply(found, long=len(found.version.content) > limits.CONFIG_TOLD_BYTES_MAX)
 
 
@@ -183,22 +183,22 @@ def _read(call: NativeRequest[pb.ReadConfigRequest]) -> None:
     response = call.service.read(request)
     if not call.is_node:
         for version in response.versions:
-            _show_secret(call, request.item, version, wanted=request.secret)
+            _reveal_or_mask(call, request.item, version, requested=request.secret)
     size = sum(len(each.content) for each in response.versions)
     call.reply(response, long=size > limits.CONFIG_TOLD_BYTES_MAX)
 
 
-def _show_secret(
+def _reveal_or_mask(
     call: NativeRequest[Any],
     item: model_pb2.ServiceKey,
     version: pb.ConfigVersion,
     *,
-    wanted: bool,
+    requested: bool,
 ) -> None:
-    """Put the content of a secret into an answer, or take it out if it was not asked for."""
+    """Decrypt a secret version in place if its content was requested; otherwise strip it."""
     if not version.secret:
         return
-    if wanted:
+    if requested:
         key = key_from_wire(item)
         call.check("config-read-secret", key)
         call.service.keys.open(topic_of(CONFIG, key), version)
@@ -207,10 +207,10 @@ def _show_secret(
 
 
 def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
-    """Encrypt some versions anew, and answer when that is in the log."""
+    """Re-encrypt one batch of versions, and reply once it is committed."""
     if not call.has_turn():
         return
-    found = call.service.encrypted_before(call.request)
+    found = call.service.next_resealing(call.request)
     if found is None:
         call.note("")
         call.reply(pb.RotateConfigKeyResponse())
@@ -252,7 +252,7 @@ def _item(
 
 
 def step_taken(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse:
-    """Return the answer to a step of a release that was not refused."""
+    """Return the response to an accepted release step."""
     return pb.ReleaseConfigResponse(
         epoch=proposal.epoch,
         revision=proposal.revision,
@@ -265,7 +265,7 @@ def _begin(call: NativeRequest[pb.ConfigBegun]) -> None:
     call.propose(
         lambda waiter: call.service.releases.begin(request, waiter),
         step_taken,
-        _named(request.release),
+        _audit_target(request.release),
     )
 
 
@@ -276,7 +276,7 @@ def _prepare(call: NativeRequest[pb.PrepareConfigRequest]) -> None:
         call.propose(
             lambda waiter: call.service.prepare(request, draft, waiter),
             step_taken,
-            _named(request.publish.item),
+            _audit_target(request.publish.item),
         )
 
     _validated(call, request.publish, propose)
@@ -284,7 +284,7 @@ def _prepare(call: NativeRequest[pb.PrepareConfigRequest]) -> None:
 
 def _decide_release(call: NativeRequest[pb.ConfigReleaseDecided]) -> None:
     request = call.request
-    target = _named(request.release)
+    target = _audit_target(request.release)
     author = request.author if call.is_node else call.name
 
     def answer(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse:
@@ -306,7 +306,7 @@ def _settle(call: NativeRequest[pb.ConfigSettled]) -> None:
     call.propose(
         lambda waiter: call.service.releases.settle(request, waiter),
         step_taken,
-        _named(request.item),
+        _audit_target(request.item),
     )
 
 
@@ -320,13 +320,13 @@ def _release(
     return request.release
 
 
-def _named(key: model_pb2.ServiceKey) -> str:
+def _audit_target(key: model_pb2.ServiceKey) -> str:
     return f"{key.namespace}/{key.group}/{key.service}"
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     "publish": NativeOperation(pb.PublishConfigRequest, _publish, "config-publish", _item),
-    # Refused are the same things; nothing is changed, and nothing told but that.
+    # A dry run of "publish": it only validates.
     "check": NativeOperation(pb.PublishConfigRequest, _check, "config-publish", _item),
     "read": NativeOperation(pb.ReadConfigRequest, _read, "config-read", _item),
     "proposals": NativeOperation(pb.ConfigProposalsRequest, _proposals, "config-read"),

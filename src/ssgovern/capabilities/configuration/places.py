@@ -1,7 +1,7 @@
-"""Where in a text a value is, by the names and numbers that lead to it. Pure.
+"""Finds the line and column of a value in a document, given its path of keys and indexes.
 
-Invariant: the texts are valid. A place that cannot be told is that of what the value is in, and
-(0, 0) if that is not known either.
+Pure. The document must be valid. If a value cannot be located, the result is the position of its
+container, or (0, 0) if that is unknown too.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 Path = Sequence[str | int]
 Place = tuple[int, int]
-"""Line and column, from 1 on."""
+"""Line and column, both 1-based."""
 
 _BLANK = re.compile(r"[ \t\r\n]*")
 _TOML_NAME = re.compile(r"""\s*((?:[\w.\-\s]|"[^"]*"|'[^']*')+?)\s*=""")
@@ -23,7 +23,7 @@ _NOWHERE = (0, 0)
 
 
 def place_of(text: str, type_: str, path: Path) -> Place:
-    """Return the place of a value in a text of a type."""
+    """Return the position of the value at `path`."""
     match type_:
         case "json":
             index = _in_json(text, path)
@@ -37,7 +37,7 @@ def place_of(text: str, type_: str, path: Path) -> Place:
 
 
 def _in_json(text: str, path: Path) -> int:
-    """Return where a value begins, or its name if it has one."""
+    """Return the offset of a value, or of its key if it has one."""
     read = json.JSONDecoder().raw_decode
     at = begin = _after_blank(text, 0)
     for step in path:
@@ -65,7 +65,7 @@ def _in_json(text: str, path: Path) -> int:
 
 def _after_blank(text: str, at: int) -> int:
     found = _BLANK.match(text, at)
-    assert found is not None, "it matches nothing, too"
+    assert found is not None, "the pattern matches the empty string"
     return found.end()
 
 
@@ -81,14 +81,14 @@ def _in_yaml(text: str, path: Path) -> Place:
             break
         found = [pair for pair in node.value if pair[0].value == str(step)]
         if not found:
-            # It may be from an alias that is merged in.
+            # The key may come from a merged alias.
             break
         begin, node = found[-1]
     return begin.start_mark.line + 1, begin.start_mark.column + 1
 
 
 def _in_toml(text: str, path: Path) -> Place:
-    """Return the line of the longest part of a path that has one of its own."""
+    """Return the position of the longest prefix of `path` that starts a line."""
     wanted, best, place = [*map(str, path)], 0, _NOWHERE
     for number, column, found in _toml_names(text):
         if len(found) > best and found == wanted[: len(found)]:
@@ -105,7 +105,7 @@ def _toml_names(text: str) -> Iterator[tuple[int, int, list[str]]]:
             try:
                 names = _names_in(tomllib.loads(line))
             except tomllib.TOMLDecodeError:
-                # The middle of a list that has several lines.
+                # Not a table header, but part of a multi-line array.
                 continue
             if line.lstrip()[:2] == "[[":
                 name = tuple(names)
@@ -125,7 +125,7 @@ def _toml_names(text: str) -> Iterator[tuple[int, int, list[str]]]:
 
 
 def _names_in(value: Any) -> list[str]:
-    """Return the names that lead into tables of one name each."""
+    """Return the key path through nested single-key tables."""
     names = []
     while isinstance(value, dict) and value:
         [(name, value)] = value.items()

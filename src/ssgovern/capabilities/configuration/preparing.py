@@ -1,8 +1,8 @@
-"""Items of one shard that wait for a release, and what becomes of them.
+"""The participant side of a release's two-phase commit: the prepared items of one shard.
 
-Pure. A version is prepared when all that a publish looks at holds; then the item, and what it is
-compared with, take no other version until the item learns what was decided. Followers hear that it
-waits. Everything may be asked for again: what is done already is not done twice.
+Pure. A version is prepared if it passes the checks of a publish. The item and its counterpart (its
+schema, or the item that a schema describes) then accept no other version until the item is settled.
+Followers receive a marker while it is prepared. Preparing and settling are idempotent.
 """
 
 from __future__ import annotations
@@ -31,21 +31,21 @@ class _Items(Protocol):
 
     topics: dict[ServiceKey, Item]
 
-    def made(self, key: ServiceKey) -> Item: ...
+    def get_or_create(self, key: ServiceKey) -> Item: ...
 
     def refusal(
-        self, key: ServiceKey, counterpart: ServiceKey, wanted: pb.ConfigPublished
+        self, key: ServiceKey, counterpart: ServiceKey, entry: pb.ConfigPublished
     ) -> Outcome | None: ...
 
     def put(
-        self, key: ServiceKey, revision: int, time_ms: int, wanted: pb.ConfigPublished
+        self, key: ServiceKey, revision: int, time_ms: int, entry: pb.ConfigPublished
     ) -> Outcome: ...
 
-    def tell_prepared(self, key: ServiceKey, revision: int, told: bytes | None) -> None: ...
+    def mark_prepared(self, key: ServiceKey, revision: int, marker: bytes | None) -> None: ...
 
 
 class Prepared(NamedTuple):
-    """A version that is to appear with a release."""
+    """A version that is published if its release commits."""
 
     attempt: Attempt
     member: pb.ConfigMember
@@ -55,24 +55,24 @@ class Prepared(NamedTuple):
         return f"{self.member.item} is being published with release {self.attempt.release}"
 
 
-class Preparing:
-    """All releases and items that wait for one."""
+class PreparedItems:
+    """The prepared items of one shard, and the releases that the shard coordinates."""
 
     def __init__(self, items: _Items) -> None:
         self._items = items
         self.releases = Releases()
         self.prepared: dict[ServiceKey, Prepared] = {}
-        """By the topics of the items."""
+        """By item topic."""
 
     def __repr__(self) -> str:
-        return f"<Preparing prepared={len(self.prepared)} {self.releases!r}>"
+        return f"<PreparedItems prepared={len(self.prepared)} {self.releases!r}>"
 
-    def waiting(self, *keys: ServiceKey) -> Prepared | None:
-        """Return what is prepared of one of some items."""
+    def find_prepared(self, *keys: ServiceKey) -> Prepared | None:
+        """Return the prepared version of the first of these items that has one."""
         return next((self.prepared[key] for key in keys if key in self.prepared), None)
 
     def apply(self, at: LogPosition, time_ms: int, entry: pb.ConfigReleaseEntry) -> Outcome:
-        """Take the next step of a release."""
+        """Apply one step of a release."""
         match entry.WhichOneof("step"):
             case "begun":
                 return Outcome(error=self.releases.begin(at, entry.begun))
@@ -83,81 +83,83 @@ class Preparing:
             case "settled":
                 return self._settle(at.revision, time_ms, entry.settled)
             case _:
-                raise AssertionError(f"{at!r}: a step of a release of an unknown kind")
+                raise AssertionError(f"{at!r}: unknown kind of release step")
 
     def _prepare(self, at: LogPosition, entry: pb.ConfigPrepared) -> Outcome:
-        wanted, attempt = entry.published, attempt_from_wire(entry.attempt)
-        key, counterpart = topics_of(*key_from_wire(wanted.item))
-        there = self.waiting(key, counterpart)
-        if there is not None and there.attempt != attempt:
-            return Outcome(error=RevisionConflictError(str(there), release=there.attempt.release))
-        if there is not None and key in self.prepared:
-            # The request was sent again.
-            return Outcome(encoded=encode(there.member))
-        if there is not None:
+        published, attempt = entry.published, attempt_from_wire(entry.attempt)
+        key, counterpart = topics_of(*key_from_wire(published.item))
+        existing = self.find_prepared(key, counterpart)
+        if existing is not None and existing.attempt != attempt:
+            return Outcome(
+                error=RevisionConflictError(str(existing), release=existing.attempt.release)
+            )
+        if existing is not None and key in self.prepared:
+            # A retry.
+            return Outcome(encoded=encode(existing.member))
+        if existing is not None:
             return Outcome(
                 error=InvalidArgumentError(
-                    f"{key.service} and {there.member.item} are compared with each other, so they "
-                    "are not released together: publish the schema first",
+                    f"{key.service} and {existing.member.item} are an item and its schema, which "
+                    "cannot be released together: publish the schema first",
                     field="items",
                 )
             )
         item = self._items.topics.get(key)
         present = 0 if item is None else item.number_of(PRESENT)
-        if wanted.version.deleted and not present:
+        if published.version.deleted and not present:
             error = NotFoundError(f"there is no {key.service}", name=key.service)
             return Outcome(error=error)
-        refused = self._items.refusal(key, counterpart, wanted)
+        refused = self._items.refusal(key, counterpart, published)
         if refused is not None:
             return refused
         member = pb.ConfigMember(
             item=key.service,
-            version=self._items.made(key).last + 1,
+            version=self._items.get_or_create(key).last + 1,
             before=present,
             epoch=at.epoch,
             revision=at.revision,
-            deleted=wanted.version.deleted,
+            deleted=published.version.deleted,
         )
-        self._put(key, Prepared(attempt, member, wanted), at.revision)
+        self._put(key, Prepared(attempt, member, published), at.revision)
         return Outcome(encoded=encode(member))
 
     def _put(self, key: ServiceKey, prepared: Prepared, revision: int) -> None:
         self.prepared[key] = prepared
-        told = pb.ConfigVersion(id=PREPARED, prepared_for=prepared.attempt.release)
-        self._items.tell_prepared(key, revision, encode(told))
+        marker = pb.ConfigVersion(id=PREPARED, prepared_for=prepared.attempt.release)
+        self._items.mark_prepared(key, revision, encode(marker))
 
     def _settle(self, revision: int, time_ms: int, entry: pb.ConfigSettled) -> Outcome:
         key = topic_of(CONFIG, key_from_wire(entry.item))
-        there = self.prepared.get(key)
-        if there is None or there.attempt != attempt_from_wire(entry.attempt):
-            # Somebody else was faster.
+        existing = self.prepared.get(key)
+        if existing is None or existing.attempt != attempt_from_wire(entry.attempt):
+            # Already settled, or never prepared.
             return DONE
         del self.prepared[key]
-        if there.member not in entry.release.members:
-            self._items.tell_prepared(key, revision, None)
+        if existing.member not in entry.release.members:
+            self._items.mark_prepared(key, revision, None)
             return DONE
-        wanted = pb.ConfigPublished()
-        wanted.CopyFrom(there.published)
-        wanted.version.release.CopyFrom(entry.release)
-        return self._items.put(key, revision, time_ms, wanted)
+        published = pb.ConfigPublished()
+        published.CopyFrom(existing.published)
+        published.version.release.CopyFrom(entry.release)
+        return self._items.put(key, revision, time_ms, published)
 
     # --- snapshots -------------------------------------------------------------------------
 
     def freeze(self) -> FrozenReleases:
-        """Return all there is."""
+        """Return a point-in-time view for a snapshot."""
         topics = self._items.topics
         prepared = ((key, topics[key].revision, each) for key, each in self.prepared.items())
         return FrozenReleases(tuple(prepared), self.releases.freeze())
 
     def restore(self, saved: pb.SnapshotConfigItem) -> None:
-        """Add one that was saved, behind the versions of its item."""
+        """Restore a release or a prepared version. The item's versions must be restored first."""
         if saved.HasField("release"):
             self.releases.restore(saved.release)
             return
-        said = saved.prepared
+        stored = saved.prepared
         key = topic_of(CONFIG, key_from_wire(saved.item))
-        prepared = Prepared(attempt_from_wire(said.attempt), said.member, said.published)
-        self._items.made(key).revision = saved.revision
+        prepared = Prepared(attempt_from_wire(stored.attempt), stored.member, stored.published)
+        self._items.get_or_create(key).revision = saved.revision
         self._put(key, prepared, 0)
 
     def validate(self, now: int) -> None:
@@ -169,14 +171,14 @@ class Preparing:
 
 
 class FrozenReleases(NamedTuple):
-    """Releases, and what waits for them, as they were."""
+    """A point-in-time view of releases and prepared versions."""
 
     prepared: tuple[tuple[ServiceKey, int, Prepared], ...]
-    """Each with the revision of its item."""
+    """Topic, item revision and prepared version."""
     releases: tuple[tuple[ServiceKey, Release], ...]
 
     def pieces(self) -> Iterator[bytes]:
-        """Yield them as a snapshot keeps them."""
+        """Yield the encoded snapshot pieces."""
         for key, revision, prepared in self.prepared:
             piece = pb.SnapshotConfigItem(
                 item=key_to_wire(key._replace(group=split_group(key.group)[1])),
@@ -195,15 +197,15 @@ class FrozenReleases(NamedTuple):
             yield encode(pb.SnapshotConfigItem(release=release))
 
     def in_order(self) -> FrozenReleases:
-        """Return them in the order of their names."""
+        """Return a copy sorted by name."""
         return FrozenReleases(
             tuple(sorted(self.prepared, key=lambda each: each[0])),
             tuple(sorted(self.releases, key=lambda each: each[0])),
         )
 
 
-def described_release(entry: pb.ConfigReleaseEntry) -> Described:
-    """Return what a step of a release is about."""
+def describe_release(entry: pb.ConfigReleaseEntry) -> Described:
+    """Describe a release entry for an operator."""
     match entry.WhichOneof("step"):
         case "begun":
             return Described(key_from_wire(entry.begun.release), "release begun")

@@ -1,7 +1,7 @@
-"""Proposals of one shard: versions that nobody runs with before somebody else approves them.
+"""Stores the proposals of one shard: versions that await a second person's approval.
 
-Pure. Knows how proposals are kept, and not what becomes of one that is approved. Invariant: the
-number of a proposal is the revision at which it was made, so it never means another one.
+Pure. `log` applies the decisions. Invariant: a proposal's number is the revision that created it,
+so numbers are never reused.
 """
 
 from __future__ import annotations
@@ -16,68 +16,69 @@ from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
-class Proposal(NamedTuple):
-    """One proposal, as it is kept."""
+class StoredProposal(NamedTuple):
+    """A pending proposal."""
 
     number: int
     encoded: bytes
-    """A whole ConfigPublished."""
+    """An encoded ConfigPublished."""
     key_id: str
-    """Of the key that its content is encrypted with."""
+    """Id of the key that encrypted the content; empty if it is not encrypted."""
 
     @property
-    def wanted(self) -> pb.ConfigPublished:
-        """What is published if it is approved."""
+    def published(self) -> pb.ConfigPublished:
+        """The entry to apply on approval."""
         return pb.ConfigPublished.FromString(self.encoded)
 
 
-Frozen = tuple[tuple[ServiceKey, tuple[Proposal, ...]], ...]
+FrozenProposals = tuple[tuple[ServiceKey, tuple[StoredProposal, ...]], ...]
 
 
-def proposal_of(wanted: pb.ConfigPublished) -> Proposal:
-    """Return what is kept of a proposal that has its number."""
-    return Proposal(wanted.version.proposal, encode(wanted), wanted.version.key_id)
+def proposal_of(published: pb.ConfigPublished) -> StoredProposal:
+    """Return the stored form of an entry whose proposal number is set."""
+    return StoredProposal(published.version.proposal, encode(published), published.version.key_id)
 
 
 class Proposals:
-    """All that wait in a shard."""
+    """The pending proposals of one shard."""
 
     def __init__(self) -> None:
-        self._by_item: dict[ServiceKey, dict[int, Proposal]] = {}
+        self._by_item: dict[ServiceKey, dict[int, StoredProposal]] = {}
 
     def __repr__(self) -> str:
         return f"<Proposals {sum(map(len, self._by_item.values()))}>"
 
-    def __iter__(self) -> Iterator[tuple[ServiceKey, Iterable[Proposal]]]:
+    def __iter__(self) -> Iterator[tuple[ServiceKey, Iterable[StoredProposal]]]:
         return ((key, found.values()) for key, found in self._by_item.items())
 
-    def of(self, key: ServiceKey) -> Iterable[Proposal]:
-        """Return those for an item, oldest first."""
+    def of(self, key: ServiceKey) -> Iterable[StoredProposal]:
+        """Return an item's proposals, oldest first."""
         return self._by_item.get(key, {}).values()
 
-    def get(self, key: ServiceKey, number: int) -> Proposal | None:
-        """Return a proposal; None: it was decided, or there never was one."""
+    def get(self, key: ServiceKey, number: int) -> StoredProposal | None:
+        """Return a proposal, or None if it is not pending."""
         return self._by_item.get(key, {}).get(number)
 
-    def put(self, key: ServiceKey, proposal: Proposal) -> None:
-        """Add a proposal, or let another take its place."""
+    def put(self, key: ServiceKey, proposal: StoredProposal) -> None:
+        """Add or replace a proposal."""
         self._by_item.setdefault(key, {})[proposal.number] = proposal
 
     def remove(self, key: ServiceKey, number: int) -> None:
-        """Forget a proposal that is there."""
+        """Remove a proposal, which must exist."""
         found = self._by_item[key]
         del found[number]
         if not found:
             del self._by_item[key]
 
     def check_room(self, key: ServiceKey) -> None:
-        """Raise LimitExceededError if no other may wait for an item."""
-        most = limits.CONFIG_PROPOSALS_MAX
-        if len(self._by_item.get(key, ())) >= most:
+        """Raise LimitExceededError if the item already has the maximum number of proposals."""
+        limit = limits.CONFIG_PROPOSALS_MAX
+        if len(self._by_item.get(key, ())) >= limit:
             raise LimitExceededError(
-                f"{most} proposals for {key.service} wait: approve or refuse some first", limit=most
+                f"{limit} proposals for {key.service} are pending: approve or refuse some first",
+                limit=limit,
             )
 
-    def freeze(self) -> Frozen:
-        """Return all there are, at once."""
+    def freeze(self) -> FrozenProposals:
+        """Return a point-in-time view for a snapshot."""
         return tuple((key, tuple(found.values())) for key, found in self._by_item.items())

@@ -1,6 +1,7 @@
-"""Steps of releases on one node, but for the versions that are prepared: these are published.
+"""Proposes the begin, decide and settle entries of releases.
 
-Translates and decides nothing: the log does (`releases`, `preparing`).
+`service` proposes the prepare entry, because it needs the validation of a publish. Outcomes are
+decided when the entries are applied (see `releases` and `preparing`).
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from contextlib import suppress
 from ssgovern import limits
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.configuration.preparing import Preparing
+from ssgovern.capabilities.configuration.preparing import PreparedItems
 from ssgovern.capabilities.configuration.releases import attempt_to_wire
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import SHARDS, ServiceKey, ShardId, check_name, check_text, shard_of
@@ -26,18 +27,18 @@ Propose = Callable[[ShardId, pb.ConfigEntry, Waiter], None]
 
 
 class ReleaseSteps:
-    """See the module."""
+    """The release operations of one node."""
 
     def __init__(self, registry: RegistryService, propose: Propose) -> None:
         self._registry = registry
         self._propose = propose
 
     def begin(self, request: pb.ConfigBegun, waiter: Waiter) -> None:
-        """Propose to begin a release. Its position is what the attempt is known by."""
+        """Propose to begin a release. The entry's log position identifies the attempt."""
         self._write(request.release, pb.ConfigReleaseEntry(begun=request), waiter)
 
     def decide(self, request: pb.ConfigReleaseDecided, author: str, waiter: Waiter) -> None:
-        """Propose to publish a release, or without members to abandon it."""
+        """Propose to publish a release, or to abandon it if the request has no members."""
         check_text("comment", request.comment.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
         _check(request.attempt, request.members)
         decided = pb.ConfigReleaseDecided()
@@ -46,7 +47,7 @@ class ReleaseSteps:
         self._write(request.release, pb.ConfigReleaseEntry(decided=decided), waiter)
 
     def settle(self, request: pb.ConfigSettled, waiter: Waiter) -> None:
-        """Propose to let an item know what was decided of a release."""
+        """Propose to apply a release's decision to one item."""
         _check(request.attempt, request.release.members)
         self._write(request.item, pb.ConfigReleaseEntry(settled=request), waiter)
 
@@ -58,7 +59,7 @@ class ReleaseSteps:
         self._propose(shard, pb.ConfigEntry(release=entry), waiter)
 
     def read(self, request: pb.ReadConfigReleaseRequest) -> pb.ReadConfigReleaseResponse:
-        """Return what became of a release, as far as this node knows."""
+        """Return the state of a release, with the log position at which it was read."""
         key = checks.service_key(request.release)
         shard = _shard_of(key)
         self._registry.placement.check_read(shard, replica_too=False)
@@ -72,8 +73,8 @@ class ReleaseSteps:
                 response.released.CopyFrom(release.released)
         return response
 
-    def unsettled(self) -> Iterator[Preparing]:
-        """Yield what is in shards that this node may write now, if any release is under way."""
+    def unsettled(self) -> Iterator[PreparedItems]:
+        """Yield the release state of each writable shard that has a release in progress."""
         for shard in map(ShardId, range(SHARDS)):
             part = self._part(shard)
             preparing = None if part is None else part.preparing
@@ -93,13 +94,13 @@ def _shard_of(key: ServiceKey) -> ShardId:
 
 
 def _check(attempt: pb.ConfigAttempt, members: Collection[pb.ConfigMember]) -> None:
-    """Raise unless versions may be told with this release."""
-    most = limits.CONFIG_RELEASE_ITEMS_MAX
-    if len(members) > most:
+    """Check the size and names of a release; they are pushed with each of its versions."""
+    limit = limits.CONFIG_RELEASE_ITEMS_MAX
+    if len(members) > limit:
         raise LimitExceededError(
-            f"a release of {len(members)} items: at most {most} are allowed",
+            f"a release of {len(members)} items: at most {limit} are allowed",
             field="items",
-            limit=most,
+            limit=limit,
         )
     for name in (attempt.release, *(member.item for member in members)):
         check_name("name", name)

@@ -1,17 +1,16 @@
-"""The releases of one shard: which have begun, and which were published.
+"""The coordinator side of a release's two-phase commit: the releases decided in one shard.
 
-Pure. A release makes versions of several items, also of other shards, appear as one. It is decided
-here, by one entry, in the shard of its own name: each item has its version prepared before that and
-learns of the decision after it (`preparing`).
+Pure. A release publishes versions of several items atomically, across shards. One entry in the
+shard of the release's name decides it. Each item is prepared before that entry and settled after it
+(see `preparing`).
 
-Invariants: of a name there is one attempt at most, known by where it began in this log; the next
-one takes its place unless it was published, which holds for ever. So an attempt that is not here,
-where the log has reached its beginning, was abandoned, and will never be anything else.
+Invariants: a name has at most one attempt, identified by the log position where it began. A new
+attempt replaces an undecided one; a published one is kept forever. So if the log has reached an
+attempt's position and the attempt is not stored here, it is abandoned for good.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import NamedTuple
 
 from ssgovern.errors import RevisionConflictError, SsGovernError
@@ -21,7 +20,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 class Attempt(NamedTuple):
-    """One try to publish a release."""
+    """One attempt to publish a release."""
 
     release: str
     began: LogPosition
@@ -42,7 +41,7 @@ def attempt_to_wire(attempt: Attempt) -> pb.ConfigAttempt:
 
 
 class Release(NamedTuple):
-    """An attempt, and what was published; None: it is not decided."""
+    """An attempt and its result. `released` is None while it is undecided."""
 
     attempt: Attempt
     released: pb.ConfigReleased | None
@@ -51,76 +50,74 @@ class Release(NamedTuple):
 class Releases:
     """All releases of one shard."""
 
-    def __init__(self, kept: Mapping[ServiceKey, Release] | None = None) -> None:
-        self._kept = dict(kept or {})
-        self.undecided = {
-            key: each.attempt for key, each in self._kept.items() if not each.released
-        }
+    def __init__(self) -> None:
+        self._by_name: dict[ServiceKey, Release] = {}
+        self.undecided: dict[ServiceKey, Attempt] = {}
 
     def __repr__(self) -> str:
-        return f"<Releases {len(self._kept)} undecided={len(self.undecided)}>"
+        return f"<Releases {len(self._by_name)} undecided={len(self.undecided)}>"
 
     def get(self, key: ServiceKey) -> Release | None:
         """Return a release that has begun or was published."""
-        return self._kept.get(key)
+        return self._by_name.get(key)
 
-    def begin(self, at: LogPosition, wanted: pb.ConfigBegun) -> SsGovernError | None:
-        """Begin an attempt, or return why not."""
-        key = key_from_wire(wanted.release)
-        before = self._kept.get(key)
+    def begin(self, at: LogPosition, entry: pb.ConfigBegun) -> SsGovernError | None:
+        """Begin an attempt; return an error if a release of this name is already published."""
+        key = key_from_wire(entry.release)
+        before = self._by_name.get(key)
         if before is not None and before.released is not None:
             return RevisionConflictError(
-                f"there is a release {key.service} already: call this one otherwise"
+                f"there is a release {key.service} already: choose another name"
             )
         attempt = self.undecided[key] = Attempt(key.service, at)
-        self._kept[key] = Release(attempt, None)
+        self._by_name[key] = Release(attempt, None)
         return None
 
-    def decide(self, time_ms: int, wanted: pb.ConfigReleaseDecided) -> SsGovernError | None:
-        """Publish an attempt or abandon it; return an error if the other was decided before."""
-        key, attempt = key_from_wire(wanted.release), attempt_from_wire(wanted.attempt)
-        there = self._kept.get(key)
-        is_there = there is not None and there.attempt == attempt
-        if not wanted.members:
-            if there is not None and is_there:
-                if there.released is not None:
+    def decide(self, time_ms: int, entry: pb.ConfigReleaseDecided) -> SsGovernError | None:
+        """Publish or abandon an attempt; return an error if the opposite was already decided."""
+        key, attempt = key_from_wire(entry.release), attempt_from_wire(entry.attempt)
+        existing = self._by_name.get(key)
+        is_current = existing is not None and existing.attempt == attempt
+        if not entry.members:
+            if existing is not None and is_current:
+                if existing.released is not None:
                     return RevisionConflictError(f"release {key.service} is published")
-                del self._kept[key], self.undecided[key]
+                del self._by_name[key], self.undecided[key]
             return None
-        if there is None or not is_there:
+        if existing is None or not is_current:
             return RevisionConflictError(
                 f"release {key.service} was abandoned: it took too long, or somebody else began one"
                 " of this name"
             )
-        if there.released is None:
+        if existing.released is None:
             del self.undecided[key]
             released = pb.ConfigReleased(
-                members=wanted.members,
+                members=entry.members,
                 published_at_ms=time_ms,
-                author=wanted.author,
-                comment=wanted.comment,
+                author=entry.author,
+                comment=entry.comment,
             )
-            self._kept[key] = Release(attempt, released)
+            self._by_name[key] = Release(attempt, released)
         return None
 
     # --- snapshots -------------------------------------------------------------------------
 
     def freeze(self) -> tuple[tuple[ServiceKey, Release], ...]:
-        """Return all there is."""
-        return tuple(self._kept.items())
+        """Return a point-in-time view for a snapshot."""
+        return tuple(self._by_name.items())
 
     def restore(self, saved: pb.SnapshotConfigRelease) -> None:
-        """Add one that was saved."""
+        """Restore a release from a snapshot."""
         key, attempt = key_from_wire(saved.key), attempt_from_wire(saved.attempt)
         released = saved.released if saved.HasField("released") else None
-        self._kept[key] = Release(attempt, released)
+        self._by_name[key] = Release(attempt, released)
         if released is None:
             self.undecided[key] = attempt
 
     def validate(self, now: int) -> None:
         """Assert every invariant."""
-        for key, release in self._kept.items():
+        for key, release in self._by_name.items():
             assert release.attempt.release == key.service, release
             assert release.attempt.began.revision <= now, release
             assert (release.released is None) == (key in self.undecided), release
-        assert self.undecided.keys() <= self._kept.keys(), self
+        assert self.undecided.keys() <= self._by_name.keys(), self

@@ -72,14 +72,14 @@ def _checked_audience(audience: pb.ConfigAudience) -> pb.ConfigAudience:
         )
     if audience.percent > 100:
         raise InvalidArgumentError(
-            f"{audience.percent} %: an audience is 1 to 100 in a hundred", field="audience"
+            f"{audience.percent} %: an audience's share is 1 to 100 %", field="audience"
         )
     for text in (*audience.names, *audience.zones, *audience.labels, *audience.labels.values()):
         check_text("audience", text, limits.METADATA_KEY_BYTES_MAX)
     checked = pb.ConfigAudience()
     checked.CopyFrom(audience)
     if audience.percent == 100:
-        # All of these: there is one way to write it, so that what says the same is the same.
+        # Normalise 100 % to the default, so that equal audiences compare equal.
         checked.percent = 0
     if not checked.ByteSize():
         raise InvalidArgumentError(

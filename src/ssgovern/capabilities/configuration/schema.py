@@ -1,8 +1,7 @@
-"""JSON Schemas of items: whether one is valid, and whether what an item holds fits.
+"""Validates JSON Schemas, and item content against them. Raises InvalidArgumentError.
 
-Imported by who checks, beside the node's loop, because jsonschema takes time and memory. Raises
-InvalidArgumentError. Invariants: no `$ref` is fetched from anywhere; a schema that passes
-`check_schema` can be followed to its end.
+Imported lazily and off the event loop, because jsonschema is slow to load and large. Invariants: no
+`$ref` is ever fetched; every reference in a schema that passes `check_schema` resolves.
 """
 
 from __future__ import annotations
@@ -28,81 +27,81 @@ from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.errors import InvalidArgumentError
 
 _ERRORS_MAX = 100
-"""Of so many the one that says most is shown."""
-_SAID_CHARS_MAX = 300
+"""The most relevant of this many errors is reported."""
+_MESSAGE_CHARS_MAX = 300
 
 
 def check_schema(name: str, text: str) -> None:
-    """Raise unless a text is a JSON Schema that needs nothing from elsewhere."""
+    """Raise unless `text` is a valid, self-contained JSON Schema."""
     schema = plain_value(text, "json")
     if not isinstance(schema, (dict, bool)):
         raise InvalidArgumentError(
             f"{name}: a JSON Schema is an object, true or false", field="content"
         )
-    kind = _kind_of(name, schema)
-    error = _first(kind(kind.META_SCHEMA, registry=REGISTRY), schema)
+    kind = _validator_class(name, schema)
+    error = _best_error(kind(kind.META_SCHEMA, registry=REGISTRY), schema)
     if error is not None:
-        raise _misfit(f"{name} is no valid JSON Schema", text, "json", error)
+        raise _violation(f"{name} is not a valid JSON Schema", text, "json", error)
     if isinstance(schema, dict):
         specification = specification_with(kind.META_SCHEMA["$schema"])
         root = Resource.from_contents(schema, default_specification=specification)
         try:
-            _check_parts(name, root, REGISTRY.resolver_with_root(root))
-            # One that refers to nothing but itself has no end.
-            _first(kind(schema, registry=REGISTRY), None)
+            _check_subschemas(name, root, REGISTRY.resolver_with_root(root))
+            # Detects a schema that only refers to itself: validation recurses forever.
+            _best_error(kind(schema, registry=REGISTRY), None)
         except RecursionError:
             raise InvalidArgumentError(
-                f"{name}: it refers to itself without an end", field="content"
+                f"{name}: it refers to itself endlessly", field="content"
             ) from None
 
 
 def check_fits(name: str, text: str, type_: str, schema_name: str, schema_text: str) -> None:
-    """Raise unless what an item holds fits a schema that was checked."""
+    """Raise unless an item's content matches a schema that passed `check_schema`."""
     schema = plain_value(schema_text, "json")
     value = _as_json(plain_value(text, type_))
     try:
-        error = _first(_kind_of(schema_name, schema)(schema, registry=REGISTRY), value)
+        error = _best_error(_validator_class(schema_name, schema)(schema, registry=REGISTRY), value)
     except (RecursionError, Unresolvable) as fault:
         raise InvalidArgumentError(
-            f"{schema_name} cannot be followed to its end ({fault!r:.100}): mend it first",
+            f"{schema_name} has a broken reference ({fault!r:.100}): fix it first",
             field="content",
         ) from None
     if error is not None:
-        raise _misfit(f"{name} does not fit {schema_name}", text, type_, error)
+        raise _violation(f"{name} does not fit {schema_name}", text, type_, error)
 
 
-def _kind_of(name: str, schema: Any) -> Any:
+def _validator_class(name: str, schema: Any) -> Any:
     """Return the validator of the draft that a schema names, by default the newest."""
     if not isinstance(schema, dict) or "$schema" not in schema:
         return Draft202012Validator
-    said = schema["$schema"]
-    kind = validator_for(schema, default=None) if isinstance(said, str) else None
+    draft = schema["$schema"]
+    kind = validator_for(schema, default=None) if isinstance(draft, str) else None
     if kind is None:
         raise InvalidArgumentError(
-            f"{name}: $schema {said!r:.100} is no draft that is known here: name"
+            f"{name}: $schema {draft!r:.100} is not a supported draft: use"
             " https://json-schema.org/draft/2020-12/schema, or leave it out",
             field="content",
         )
     return kind
 
 
-def _first(validator: Any, value: Any) -> ValidationError | None:
+def _best_error(validator: Any, value: Any) -> ValidationError | None:
     return best_match(islice(validator.iter_errors(value), _ERRORS_MAX))
 
 
-def _check_parts(name: str, part: Resource[Any], resolver: Any) -> None:
-    """Raise for what only shows when a value comes to it."""
+def _check_subschemas(name: str, part: Resource[Any], resolver: Any) -> None:
+    """Reject bad references and patterns, which jsonschema only reports when it uses them."""
     contents = part.contents
     if isinstance(contents, dict):
-        for word in ("$ref", "$dynamicRef", "$recursiveRef"):
-            target = contents.get(word)
+        for keyword in ("$ref", "$dynamicRef", "$recursiveRef"):
+            target = contents.get(keyword)
             try:
                 if isinstance(target, str):
                     resolver.lookup(target)
             except Unresolvable:
                 raise InvalidArgumentError(
-                    f"{name}: {word} {target!r:.200} leads to nothing in it, and nothing is fetched"
-                    " from elsewhere: copy that schema into $defs",
+                    f"{name}: {keyword} {target!r:.200} does not resolve, and external schemas are"
+                    " not fetched: copy that schema into $defs",
                     field="content",
                 ) from None
         for pattern in (contents.get("pattern"), *contents.get("patternProperties", ())):
@@ -113,28 +112,30 @@ def _check_parts(name: str, part: Resource[Any], resolver: Any) -> None:
                     f"{name}: the pattern {pattern!r:.200} cannot be read: {error}", field="content"
                 ) from None
     for each in part.subresources():
-        _check_parts(name, each, resolver.in_subresource(each))
+        _check_subschemas(name, each, resolver.in_subresource(each))
 
 
-def _misfit(what: str, text: str, type_: str, error: ValidationError) -> InvalidArgumentError:
+def _violation(what: str, text: str, type_: str, error: ValidationError) -> InvalidArgumentError:
     path = "".join(
         f"[{step}]" if isinstance(step, int) else f".{step}" for step in error.absolute_path
     ).removeprefix(".")
     line, column = place_of(text, type_, tuple(error.absolute_path))
-    said = error.message
-    if len(said) > _SAID_CHARS_MAX:
-        # It begins with the value, and says at the end what was expected.
-        said = f"{said[: _SAID_CHARS_MAX // 3]} … {said[-_SAID_CHARS_MAX * 2 // 3 :]}"
+    message = error.message
+    if len(message) > _MESSAGE_CHARS_MAX:
+        # Cut the middle: the message starts with the value and ends with the expectation.
+        message = (
+            f"{message[: _MESSAGE_CHARS_MAX // 3]} … {message[-_MESSAGE_CHARS_MAX * 2 // 3 :]}"
+        )
     fields: dict[str, str | int] = {"field": "content", "path": path}
-    where = path or "the whole"
+    where = path or "top level"
     if line:
         fields |= {"line": line, "column": column}
         where += f" (line {line}, column {column})"
-    return InvalidArgumentError(f"{what}: {where}: {said}", **fields)
+    return InvalidArgumentError(f"{what}: {where}: {message}", **fields)
 
 
 def _as_json(value: Any) -> Any:
-    """Return a value as JSON would have it: names are texts, and so are dates."""
+    """Convert a value to JSON's data model: keys and dates become strings."""
     if isinstance(value, Mapping):
         return {_name(name): _as_json(each) for name, each in value.items()}
     if isinstance(value, (list, tuple, set)):

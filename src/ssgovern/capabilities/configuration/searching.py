@@ -1,6 +1,6 @@
-"""Text in the contents of items. Pure.
+"""Case-insensitive text search in item content. Pure.
 
-Letter case does not count. Who searches looks at `limits.CONFIG_SEARCH_BYTES_MAX` for one page.
+The caller ends a page after searching `limits.CONFIG_SEARCH_BYTES_MAX` bytes.
 """
 
 from __future__ import annotations
@@ -10,26 +10,26 @@ from typing import NamedTuple
 _SHOWN_CHARS = 200
 _SHOWN_BEFORE = 60
 ITEM_BYTES = 1 << 10
-"""What it costs to look at an item at all, in bytes of content that are searched meanwhile."""
+"""Fixed cost of visiting an item, charged against the page's byte budget."""
 
 
-class Found(NamedTuple):
-    """The first place of a text."""
+class SearchMatch(NamedTuple):
+    """The first occurrence of the search text."""
 
     line: int
     text: str
-    """As much of that line as is shown."""
+    """An excerpt of the matching line."""
 
 
-def find(content: bytes, wanted: str) -> Found | None:
-    """Return where a text is in a content, if it is there."""
+def find(content: bytes, query: str) -> SearchMatch | None:
+    """Return the first match in `content`, or None."""
     text = content.decode("utf-8", "replace")
     lowered = text.lower()
-    at = lowered.find(wanted.lower())
+    at = lowered.find(query.lower())
     if at < 0:
         return None
     begin = lowered.rfind("\n", 0, at) + 1
     line = lowered.count("\n", 0, begin)
     whole = text.split("\n", line + 1)[line]
     start = max(0, at - begin - _SHOWN_BEFORE) if len(whole) > _SHOWN_CHARS else 0
-    return Found(line + 1, whole[start : start + _SHOWN_CHARS].strip())
+    return SearchMatch(line + 1, whole[start : start + _SHOWN_CHARS].strip())

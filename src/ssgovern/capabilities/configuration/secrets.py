@@ -1,8 +1,7 @@
-"""Keys for the content of secret items, and what they are used for.
+"""Encrypts and decrypts the content of secret items.
 
-Knows versions as far as they have a content. Invariants: the first key encrypts and every key
-decrypts; a content that was encrypted for one item cannot be read as that of another; what is kept
-of a secret does not tell whether a guess at it is right.
+Invariants: the first key encrypts and every key decrypts; ciphertext is bound to its item and does
+not decrypt as another item's; checksums are keyed, so stored bytes cannot confirm a guess.
 """
 
 from __future__ import annotations
@@ -30,11 +29,13 @@ _logger = logging.getLogger("ssgovern.config")
 
 KEY_BYTES = 32
 _NONCE_BYTES = 12
-_HOW = "`ss-govern config new-key FILE` makes one; name the file as config.keys_file on every node"
+_NEW_KEY_HINT = (
+    "`ss-govern config new-key FILE` makes one; name the file as config.keys_file on every node"
+)
 
 
 class _Key:
-    """One key."""
+    """The cipher and the checksum key derived from one secret."""
 
     def __init__(self, secret: bytes) -> None:
         # Only nodes that have keys need the library.
@@ -45,53 +46,55 @@ class _Key:
 
 
 def id_of(secret: bytes) -> str:
-    """Return by what a key is named beside what it encrypted. It is worth nothing to others."""
+    """Return the id that is stored with a key's ciphertext. It does not reveal the key."""
     return hmac.digest(secret, b"ss-govern config key", "sha256")[:4].hex()
 
 
 class Keys:
-    """The keys of one node. Those of a file are read again when the file changes."""
+    """The keys of one node. A key file is reloaded when it changes."""
 
     def __init__(
         self, text: str = "", file: str = "", random_bytes: Callable[[int], bytes] = bytes
     ) -> None:
-        """`text`: the keys, as the file has them; `random_bytes`: where nonces come from."""
+        """`text` holds the keys in hexadecimal; `random_bytes` supplies nonces."""
         self._file = file
         self._random_bytes = random_bytes
         self._keys = _parsed(text)
-        self._seen = self._look_at_file()
+        self._file_stamp = self._stat_file()
 
     def __repr__(self) -> str:
         return f"<Keys {' '.join(self._keys)}>"
 
     def __contains__(self, key_id: str) -> bool:
-        self._look()
+        self._maybe_reload()
         return key_id in self._keys
 
     @property
     def first(self) -> str:
-        """Id of the key that encrypts; empty: there is none."""
-        self._look()
+        """Id of the key that encrypts; empty if the node has no key."""
+        self._maybe_reload()
         return next(iter(self._keys), "")
 
-    def seal(self, item: ServiceKey, version: pb.ConfigVersion, like: str = "") -> None:
+    def seal(self, item: ServiceKey, version: pb.ConfigVersion, checksum_key_id: str = "") -> None:
         """Encrypt the content of a version. Raises InvalidArgumentError if there is no key.
 
-        `like`: id of the key by which the checksum is made, if it is here.
+        The checksum uses the key `checksum_key_id` if this node has it, else the first key.
         """
         key_id = self.first
         if not key_id:
-            raise InvalidArgumentError(f"this node has no key for secrets: {_HOW}", field="secret")
-        name = _name(item)
+            raise InvalidArgumentError(
+                f"this node has no key for secrets: {_NEW_KEY_HINT}", field="secret"
+            )
+        associated = _associated_data(item)
         content, nonce = version.content, self._random_bytes(_NONCE_BYTES)
-        version.content = nonce + self._keys[key_id].cipher.encrypt(nonce, content, name)
-        by = self._keys.get(like, self._keys[key_id])
-        version.checksum = hmac.digest(by.for_checksums, name + content, "sha256")
+        version.content = nonce + self._keys[key_id].cipher.encrypt(nonce, content, associated)
+        checksum_key = self._keys.get(checksum_key_id, self._keys[key_id])
+        version.checksum = hmac.digest(checksum_key.for_checksums, associated + content, "sha256")
         version.key_id = key_id
         version.secret = True
 
     def open(self, item: ServiceKey, version: pb.ConfigVersion) -> None:
-        """Decrypt the content of a version. Raises ConfigError if its key is not here."""
+        """Decrypt the content of a version. Raises ConfigError if its key is missing."""
         if not version.key_id:
             return
         if version.key_id not in self:
@@ -105,31 +108,33 @@ class Keys:
 
         nonce, sealed = version.content[:_NONCE_BYTES], version.content[_NONCE_BYTES:]
         try:
-            version.content = self._keys[version.key_id].cipher.decrypt(nonce, sealed, _name(item))
+            version.content = self._keys[version.key_id].cipher.decrypt(
+                nonce, sealed, _associated_data(item)
+            )
         except InvalidTag as error:
             raise ConfigError(
-                f"version {version.version} of {item.service} is not what was encrypted with the "
+                f"version {version.version} of {item.service} fails to decrypt with the "
                 f"key {version.key_id}: restore the item from an earlier version or a backup"
             ) from error
         version.checksum = hashlib.sha256(version.content).digest()
         version.ClearField("key_id")
 
-    def _look(self) -> None:
-        """Take what the file says now. What is wrong with it changes nothing."""
-        seen = self._look_at_file()
-        if seen == self._seen:
+    def _maybe_reload(self) -> None:
+        """Reload the file if it changed. An invalid or empty file leaves the keys unchanged."""
+        stamp = self._stat_file()
+        if stamp == self._file_stamp:
             return
-        self._seen = seen
+        self._file_stamp = stamp
         try:
             found = _parsed(secret_keys(decode_text(Path(self._file).read_bytes())))
         except (OSError, ValueError) as error:
-            _logger.error("%s: %s: the keys that were there before hold", self._file, error)
+            _logger.error("%s: %s: keeping the previous keys", self._file, error)
             return
         if found:
             self._keys = found
-            _logger.info("keys for secrets from now on: %s", ", ".join(found))
+            _logger.info("reloaded the keys for secrets: %s", ", ".join(found))
 
-    def _look_at_file(self) -> tuple[int, int]:
+    def _stat_file(self) -> tuple[int, int]:
         if not self._file:
             return 0, 0
         try:
@@ -144,13 +149,13 @@ def _parsed(text: str) -> dict[str, _Key]:
     return {id_of(secret): _Key(secret) for secret in secrets}
 
 
-def _name(item: ServiceKey) -> bytes:
-    """Return what binds a content to its item."""
+def _associated_data(item: ServiceKey) -> bytes:
+    """Return the associated data that binds ciphertext to its item."""
     return "\0".join((*item, "")).encode()
 
 
 def used_keys(parts: Iterable[Items]) -> Counter[str]:
-    """Count the versions that are encrypted, by the ids of their keys."""
+    """Count encrypted versions and proposals by key id."""
     found: Counter[str] = Counter()
     for part in parts:
         for item in part.topics.values():

@@ -1,6 +1,6 @@
-"""Publish, read and list items of the configuration: what a node does for whoever asks.
+"""A node's configuration use cases: publish, read, list, approve, rotate keys.
 
-Knows the shards by `RegistryService`, whose log and placement it shares; knows no connection.
+Shares the log and placement of `RegistryService`. Independent of connections and protocols.
 """
 
 from __future__ import annotations
@@ -68,17 +68,17 @@ _ANY_GROUP = topic_of(CONFIG, ServiceKey("", "", "")).group
 
 
 class VersionDraft(NamedTuple):
-    """A version on its way to the log."""
+    """A version that has not been proposed to the log yet."""
 
     location: Location
     entry: pb.ConfigEntry
-    """Its `published` has the version."""
+    """The log entry; the version is in its `published` field."""
     validation: Validation | None
-    """To be run before the version is proposed, if any."""
+    """If set, the caller must run it before proposing the version."""
 
 
 class Resealing(NamedTuple):
-    """Versions that are encrypted anew, and where they are."""
+    """Re-encrypted versions and their shard."""
 
     shard: ShardId
     resealed: pb.ConfigResealed
@@ -93,23 +93,23 @@ class Configuration:
         self.keys = Keys()
         self.releases = ReleaseSteps(registry, self._propose)
         self.is_protected: Callable[[ServiceKey], bool] = lambda _: False
-        """Whether somebody else has to approve what is published of an item."""
+        """Whether publishing an item requires a second person's approval."""
         self.versions_kept = 100
         self.kept_after_ms: Callable[[], int] = lambda: 0
-        """Versions that were published later are kept as well."""
+        """Versions published after this time are kept even beyond `versions_kept`."""
         self.publishes = 0
-        """Taken so far."""
+        """Number of versions proposed to the log."""
         self.reads = 0
 
     @property
-    def held(self) -> int:
-        """How many items are in shards that are held here."""
+    def item_count(self) -> int:
+        """Number of items in this node's shards."""
         return len(self._registry.directories.like(_ANY_GROUP))
 
     def draft(self, request: pb.PublishConfigRequest, author: str, now_ms: float) -> VersionDraft:
         """Check a request and build its log entry.
 
-        The caller runs the draft's validation, which may take long. Raises NotKnownError if the
+        The caller runs the draft's validation, which may take long. Raises NotCachedError if the
         group's schema has to be fetched from another node first.
         """
         name, sent = request.item, request.version
@@ -154,10 +154,10 @@ class Configuration:
             raise InvalidArgumentError(
                 f"{key.service} is a schema, which cannot be secret", field="secret"
             )
-        text = self._text_of(key, item, version)
+        text = self._text_to_validate(key, item, version)
         if text is None:
             return None
-        compared = self._opened(counterpart, compared_with)
+        compared = self._decrypted_text(counterpart, compared_with)
         if key.service.endswith(SCHEMA):
             is_secret = compared_with is not None and compared_with.secret
             return Validation(text, present=None if request.force else compared, secret=is_secret)
@@ -165,21 +165,21 @@ class Configuration:
             compared = self.group_schemas.of(key, now_ms)
         return Validation(text, schema=compared, secret=is_secret)
 
-    def _opened(self, key: ServiceKey, version: pb.ConfigVersion | None) -> Text | None:
+    def _decrypted_text(self, key: ServiceKey, version: pb.ConfigVersion | None) -> Text | None:
         if version is not None:
             self.keys.open(key, version)
         return text_of(key, version)
 
-    def _text_of(
+    def _text_to_validate(
         self, key: ServiceKey, item: Item | None, version: pb.ConfigVersion
     ) -> Text | None:
-        """Return what is to be looked at of a version; None: nothing is."""
+        """Return the text to validate, or None if the version needs no validation."""
         if not version.restores:
             return text_of(key, version)
         if item is None or version.restores == item.number_of(PRESENT):
-            # The version that holds already may go on to, whatever became of its schema.
+            # Restoring the present version is always allowed, even if its schema has changed.
             return None
-        return self._opened(key, item.decoded(version.restores))
+        return self._decrypted_text(key, item.decoded(version.restores))
 
     def publish(
         self, request: pb.PublishConfigRequest, draft: VersionDraft, waiter: Waiter
@@ -202,8 +202,8 @@ class Configuration:
             raise InvalidArgumentError("a release is for all programs", field="audience")
         if self.is_protected(key_from_wire(item)):
             raise PermissionDeniedError(
-                f"somebody else has to approve what is published of {item.service}: publish it by "
-                "itself, not with a release",
+                f"somebody else has to approve changes to {item.service}: publish it by itself, "
+                "not in a release",
                 action="config-approve",
             )
         check_name("release", request.attempt.release)
@@ -225,34 +225,34 @@ class Configuration:
             draft.entry.published.open = True
 
     def _seal(self, key: ServiceKey, item: Item | None, version: pb.ConfigVersion) -> None:
-        """Encrypt the content of what is to be published."""
+        """Encrypt the content of a new version."""
         if version.restores:
             before = None if item is None else item.decoded(version.restores)
             if before is None or before.deleted or before.secret:
-                # It comes from there as it is.
+                # The state machine copies the ciphertext, or rejects the restore.
                 return
             restore_from(version, before)
         elif version.deleted:
             return
         newest = None if item is None else item.decoded(item.last)
-        # By the same key as before, or what is the same would make another version.
+        # Checksum with the previous key, or unchanged content would look like a new version.
         self.keys.seal(key, version, "" if newest is None else newest.key_id)
 
     def changes_of(self, name: ServiceKey, outcome: Outcome) -> list[Changed]:
-        """Return for the audit what a publish that was just applied changed."""
+        """Return the audit diff of a publish that was just applied."""
         key = topic_of(CONFIG, name)
-        told = pb.ConfigVersion.FromString(outcome.encoded)
-        there = self._item(key)
-        version = None if there is None or not told.version else there.decoded(told.version)
-        if not told.version:
+        result = pb.ConfigVersion.FromString(outcome.encoded)
+        item = self._item(key)
+        version = None if item is None or not result.version else item.decoded(result.version)
+        if not result.version:
             part = self._part(shard_of(*key))
-            found = None if part is None else part.proposals.get(key, told.proposal)
-            version = None if found is None else found.wanted.version
+            found = None if part is None else part.proposals.get(key, result.proposal)
+            version = None if found is None else found.published.version
         before = pb.ConfigVersion.FromString(outcome.before) if outcome.before else None
         return [] if version is None else changes_between(before, version)
 
     def read(self, request: pb.ReadConfigRequest) -> pb.ReadConfigResponse:
-        """Return one version with its content, a secret one encrypted, or what is said of many."""
+        """Return one version, or a page of version metadata. Secret content stays encrypted."""
         self.reads += 1
         named = request.item
         key, _, shard, _ = locate(named.namespace, named.group, named.service)
@@ -271,13 +271,13 @@ class Configuration:
             prepared=PREPARED in item.documents,
         )
         if request.before:
-            _add_before(response, item, request.before)
+            _add_history(response, item, request.before)
             return response
         version = item.decoded(request.version) if request.version else item.present
         if version is None:
-            said = f"has no version {request.version}" if request.version else "was deleted"
+            reason = f"has no version {request.version}" if request.version else "was deleted"
             raise NotFoundError(
-                f"{name} {said}; versions {response.oldest} to {item.last} are kept",
+                f"{name} {reason}; versions {response.oldest} to {item.last} are kept",
                 name=name,
                 oldest=response.oldest,
                 newest=item.last,
@@ -286,7 +286,7 @@ class Configuration:
         return response
 
     def groups(self, namespace: str, reach: Reach | None) -> list[str]:
-        """Return the groups of a namespace that have items here which may be told of."""
+        """Return the groups of a namespace that have items on this node within `reach`."""
         check_name("namespace", namespace)
         directory = self._registry.directories.like(_ANY_GROUP).part(reach)
         return [split_group(group)[1] for group in directory.groups(namespace)]
@@ -294,10 +294,9 @@ class Configuration:
     def list_items(
         self, request: pb.ListConfigRequest, reach: Reach | None
     ) -> pb.ListConfigResponse:
-        """Return a page of the items within a reach, in the order of their names.
+        """Return a page of the items within `reach` that match the search, sorted by name.
 
-        Of the shards asked for, each of which must be held here; of all if none is named. With a
-        text to search for only those that have it.
+        This node must hold all requested shards. An empty shard mask requests all shards.
         """
         check_name("namespace", request.namespace)
         check_name("group", request.group)
@@ -311,9 +310,7 @@ class Configuration:
         response = pb.ListConfigResponse()
         filled_bytes = searched_bytes = 0
         directory = self._registry.directories.like(group).part(reach)
-        for looked_at, key in enumerate(
-            directory.after(ServiceKey(request.namespace, group, start))
-        ):
+        for scanned, key in enumerate(directory.after(ServiceKey(request.namespace, group, start))):
             if key[:2] != (request.namespace, group) or not key.service.startswith(request.prefix):
                 break
             if shards == ALL_SHARDS or shards >> shard_of(*key) & 1:
@@ -322,11 +319,11 @@ class Configuration:
                 version = item.present
                 found = None
                 if version is not None and request.search:
-                    # A search would tell whether a guess at a secret is right.
+                    # Searching a secret would confirm guesses at it.
                     content = b"" if version.secret else version.content
                     searched_bytes += searching.ITEM_BYTES + len(content)
                     found = searching.find(content, request.search)
-                # Without a version it is only prepared for a release.
+                # An item that is only prepared for a release has no version.
                 if version is not None and (found is not None or not request.search):
                     line = response.items.add(version=without_content(version))
                     line.item.namespace, line.item.group = request.namespace, request.group
@@ -337,7 +334,7 @@ class Configuration:
                     filled_bytes += line.ByteSize()
             if (
                 len(response.items) == size
-                or looked_at == limits.LIST_SCAN_MAX
+                or scanned == limits.LIST_SCAN_MAX
                 or filled_bytes > limits.CONFIG_PAGE_BYTES_MAX
                 or searched_bytes > limits.CONFIG_SEARCH_BYTES_MAX
             ):
@@ -350,7 +347,7 @@ class Configuration:
     def proposals(
         self, request: pb.ConfigProposalsRequest, reach: Reach | None
     ) -> pb.ConfigProposalsResponse:
-        """Return what waits to be approved in a group, without contents, shard by shard."""
+        """Return a page of a group's pending proposals, without content, in shard order."""
         check_name("namespace", request.namespace)
         check_name("group", request.group)
         shards = mask_from_wire(request.shards) or ALL_SHARDS
@@ -367,14 +364,16 @@ class Configuration:
             for key, found in () if part is None else part.proposals:
                 if key[:2] == (request.namespace, group) and (reach is None or reach.matches(key)):
                     for each in found:
-                        wanted = each.wanted
-                        line = response.proposals.add(item=wanted.item, base=wanted.if_version)
-                        line.version.CopyFrom(without_content(wanted.version))
+                        published = each.published
+                        line = response.proposals.add(
+                            item=published.item, base=published.if_version
+                        )
+                        line.version.CopyFrom(without_content(published.version))
                         filled_bytes += line.ByteSize()
         return response
 
     def proposal(self, request: pb.ReadConfigProposalRequest) -> pb.ConfigProposal:
-        """Return a proposal with its content, a secret one encrypted."""
+        """Return a proposal with its content. Secret content stays encrypted."""
         key = topic_of(CONFIG, checks.service_key(request.item))
         shard = shard_of(*key)
         self._registry.placement.check_read(shard, replica_too=False)
@@ -386,22 +385,24 @@ class Configuration:
             found = next(iter(part.proposals.of(key)), None)
         if found is None:
             raise NotFoundError(
-                f"no proposal {request.proposal} for {key.service} waits: it was decided, or never "
-                "made",
+                f"no proposal {request.proposal} for {key.service} is pending: it was decided, or "
+                "never made",
                 proposal=request.proposal,
             )
-        wanted = found.wanted
-        return pb.ConfigProposal(item=wanted.item, version=wanted.version, base=wanted.if_version)
+        published = found.published
+        return pb.ConfigProposal(
+            item=published.item, version=published.version, base=published.if_version
+        )
 
     def has_proposed(self, request: pb.DecideConfigRequest, author: str) -> bool:
-        """Tell whether a proposal is of the person who asks."""
+        """Whether the person behind `author` made the proposal."""
         key = topic_of(CONFIG, checks.service_key(request.item))
         part = self._part(shard_of(*key))
         found = None if part is None else part.proposals.get(key, request.proposal)
-        return found is not None and found.wanted.person == person_of(author)
+        return found is not None and found.published.person == person_of(author)
 
     def decide(self, request: pb.DecideConfigRequest, author: str, waiter: Waiter) -> None:
-        """Have a proposal published or refused."""
+        """Propose a log entry that approves or refuses a proposal."""
         key = topic_of(CONFIG, checks.service_key(request.item))
         check_text("comment", request.comment.replace("\n", " "), limits.CONFIG_COMMENT_BYTES_MAX)
         shard = shard_of(*key)
@@ -417,16 +418,16 @@ class Configuration:
 
     # --- keys --------------------------------------------------------------------------------
 
-    def lacking_keys(self) -> dict[str, int]:
-        """Return the ids of keys that this node lacks, and of how many versions they are."""
+    def missing_keys(self) -> dict[str, int]:
+        """Return the number of versions encrypted with each key that this node lacks, by key id."""
         used = used_keys(filter(None, map(self._part, range(SHARDS))))
         return {key_id: count for key_id, count in used.items() if key_id not in self.keys}
 
-    def encrypted_before(self, request: pb.RotateConfigKeyRequest) -> Resealing | None:
-        """Return some versions of an item that the first key did not encrypt, done anew by it.
+    def next_resealing(self, request: pb.RotateConfigKeyRequest) -> Resealing | None:
+        """Re-encrypt, with the first key, the next batch of versions that use another key.
 
-        None: there are none in the shards asked for, each of which must be held here. Raises
-        ConfigError if one of them cannot be read.
+        A batch belongs to one item. Returns None if none is left in the requested shards, which
+        this node must hold. Raises ConfigError if a version cannot be decrypted.
         """
         shards = mask_from_wire(request.shards) or ALL_SHARDS
         check_holds(self._registry.placement, shards)
@@ -442,8 +443,8 @@ class Configuration:
             for key, proposals in part.proposals:
                 for each in proposals:
                     if each.key_id not in ("", first):
-                        resealed = pb.ConfigResealed(item=each.wanted.item)
-                        self._reseal(key, each.wanted.version, resealed.proposals)
+                        resealed = pb.ConfigResealed(item=each.published.item)
+                        self._reseal(key, each.published.version, resealed.proposals)
                         return Resealing(ShardId(shard), resealed)
         return None
 
@@ -478,18 +479,18 @@ class Configuration:
         )
 
     def reseal(self, resealing: Resealing, waiter: Waiter) -> None:
-        """Propose versions as they are encrypted now."""
+        """Propose re-encrypted versions to the log."""
         self._registry.placement.check_write(resealing.shard)
         self._propose(resealing.shard, pb.ConfigEntry(resealed=resealing.resealed), waiter)
 
     def _propose(self, shard: ShardId, entry: pb.ConfigEntry, waiter: Waiter) -> None:
         body = entry.SerializeToString(deterministic=True)
-        wanted = log_pb2.CapabilityEntry(name=CONFIG, body=body)
-        self._registry.propose(shard, len(body), wanted, waiter)
+        wrapped = log_pb2.CapabilityEntry(name=CONFIG, body=body)
+        self._registry.propose(shard, len(body), wrapped, waiter)
 
     def _part(self, shard: int) -> Items | None:
         part = self._registry.state_at(ShardId(shard)).parts.get(CONFIG)
-        assert part is None or isinstance(part, Items), f"{part!r} is not ours"
+        assert part is None or isinstance(part, Items), f"{part!r} is not a configuration part"
         return part
 
     def _items(self, shard: ShardId) -> Mapping[ServiceKey, Item]:
@@ -503,14 +504,14 @@ class Configuration:
 def configure(
     service: Configuration, config: ServerConfig, runtime: Runtime, access: Access
 ) -> None:
-    """Give a node's service its keys and the rules of access; say which keys it lacks."""
+    """Set the service's retention, keys and approval rule, and log any missing keys."""
     service.is_protected = lambda key: access.is_granted("config-approve", key)
-    said = config.config
-    service.versions_kept = said.versions_kept
-    if said.days_kept:
-        service.kept_after_ms = lambda: runtime.wall_ms() - said.days_kept * _DAY_MS
-    service.keys = Keys(said.keys, said.keys_file, runtime.random_bytes)
-    for key_id, count in service.lacking_keys().items():
+    settings = config.config
+    service.versions_kept = settings.versions_kept
+    if settings.days_kept:
+        service.kept_after_ms = lambda: runtime.wall_ms() - settings.days_kept * _DAY_MS
+    service.keys = Keys(settings.keys, settings.keys_file, runtime.random_bytes)
+    for key_id, count in service.missing_keys().items():
         _logger.error(
             "%d secret versions cannot be read here: they are encrypted with the key %s, which "
             "this node does not have: add it to config.keys_file",
@@ -520,14 +521,14 @@ def configure(
 
 
 def _is_secret(item: Item | None, request: pb.PublishConfigRequest) -> bool:
-    """Whether what is to be published is to be secret."""
+    """Whether the new version is secret: as requested, or else like the previous one."""
     if request.HasField("secret"):
         return request.secret
     return item is not None and item.is_secret
 
 
-def _add_before(response: pb.ReadConfigResponse, item: Item, before: int) -> None:
-    """Put what is said of versions before a number into an answer, the newest first."""
+def _add_history(response: pb.ReadConfigResponse, item: Item, before: int) -> None:
+    """Add the metadata of versions older than `before` to a response, newest first."""
     newest = min(before - 1, item.last)
     oldest = max(item.oldest, newest - limits.CONFIG_VERSIONS_PAGE_MAX + 1)
     filled_bytes = 0

@@ -1,8 +1,8 @@
-"""Brings releases to an end whose publisher is gone.
+"""Finishes releases whose publisher has crashed or disconnected.
 
-A node abandons what is undecided for too long in the shards that it leads, and lets items there
-know what became of the release that they wait for. Everything is an entry that the publisher may
-have written, too: the first one counts.
+In the shards that it leads, a node abandons releases that stay undecided for too long, and applies
+the decision to items that are still prepared. A live publisher may write the same entries; the
+first one in the log wins.
 """
 
 from __future__ import annotations
@@ -27,17 +27,17 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.config")
 
-_LOOK_S = 1.0
-_ASK_AFTER_S = 2.0
-"""A publisher that lives has settled an item by then."""
+_SCAN_INTERVAL_S = 1.0
+_SETTLE_AFTER_S = 2.0
+"""A live publisher normally settles an item within this time."""
 
 
 async def settle_releases(service: Configuration, gateway: Gateway) -> None:
-    """Look for what is left undone, for ever."""
+    """Scan for unfinished releases until cancelled."""
     loop = asyncio.get_running_loop()
     since: dict[Hashable, float] = {}
     while True:
-        await asyncio.sleep(_LOOK_S)
+        await asyncio.sleep(_SCAN_INTERVAL_S)
         now_s = loop.time()
         seen: dict[Hashable, float] = {}
         waiting: list[tuple[ServiceKey, Attempt]] = []
@@ -47,10 +47,10 @@ async def settle_releases(service: Configuration, gateway: Gateway) -> None:
                 if now_s - seen[key, attempt] >= limits.CONFIG_RELEASE_MS / 1000.0:
                     _abandon(service, key, attempt)
             for topic, prepared in list(items.prepared.items()):
-                waits = topic._replace(group=split_group(topic.group)[1]), prepared.attempt
-                seen[waits] = since.get(waits, now_s)
-                if now_s - seen[waits] >= _ASK_AFTER_S:
-                    waiting.append(waits)
+                pending = topic._replace(group=split_group(topic.group)[1]), prepared.attempt
+                seen[pending] = since.get(pending, now_s)
+                if now_s - seen[pending] >= _SETTLE_AFTER_S:
+                    waiting.append(pending)
         since = seen
         for key, attempt in waiting:
             try:
@@ -65,13 +65,13 @@ def _abandon(service: Configuration, key: ServiceKey, attempt: Attempt) -> None:
     try:
         service.releases.decide(abandoned, "", NOBODY_WAITS)
     except SsGovernError as error:
-        _logger.info("release %s stays for now: %s", attempt, error)
+        _logger.info("release %s cannot be abandoned yet: %s", attempt, error)
 
 
 async def _settle(
     service: Configuration, gateway: Gateway, key: ServiceKey, attempt: Attempt
 ) -> None:
-    """Ask what became of the release that an item waits for, and let the item know."""
+    """Look up the release that an item is prepared for, and settle the item if it is decided."""
     release = key._replace(service=attempt.release)
     found = await gateway.call(
         MessageType.CAPABILITY,
@@ -83,7 +83,7 @@ async def _settle(
         key=topic_of(CONFIG, release),
     )
     if LogPosition(found.epoch, found.revision) < attempt.began:
-        # A node that does not know yet that it began.
+        # Stale answer: that node has not applied the attempt's first entry yet.
         return
     settled = pb.ConfigSettled(item=key_to_wire(key), attempt=attempt_to_wire(attempt))
     if found.HasField("attempt") and attempt_from_wire(found.attempt) == attempt:

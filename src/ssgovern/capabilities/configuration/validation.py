@@ -1,6 +1,6 @@
-"""What is looked at before a version is published: its syntax, and the schema it has to fit.
+"""Checks a version's syntax and schema before it is published.
 
-Pure: the texts come in as they are, so that this can be done beside the node's loop.
+Pure: all texts are passed in, so validation can run off the event loop.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from ssgovern.model.topics import SCHEMA
 
 _GRAMMAR = "rfc3987_syntax"
 WITH_SCHEMA = ("json", "yaml", "toml", "properties")
-"""Types of items that hold values."""
+"""Item types that a JSON Schema can describe."""
 
 
 class Text(NamedTuple):
-    """A version of an item, as much as is looked at."""
+    """The fields of a version that validation needs."""
 
     name: str
     type: str
@@ -29,19 +29,19 @@ class Text(NamedTuple):
 
 
 class Validation(NamedTuple):
-    """What is to be looked at."""
+    """The inputs of one validation."""
 
     text: Text
     schema: Text | None = None
-    """What it has to fit."""
+    """The schema that `text` must match."""
     present: Text | None = None
-    """It is a schema, and this is what has to fit it."""
+    """If `text` is a schema, the present version that must match it."""
     secret: bool = False
-    """Whether what is wrong may not be said, which quotes the content."""
+    """Whether to hide error details, which quote the content."""
 
     @property
     def is_long(self) -> bool:
-        """Whether it is to be done beside the loop."""
+        """Whether it may be slow, and so must run off the event loop."""
         if self.schema is not None or self.text.name.endswith(SCHEMA):
             return True
         return len(self.text.content) > limits.CONFIG_READ_AT_ONCE_BYTES_MAX
@@ -53,7 +53,7 @@ def validate(validation: Validation) -> None:
     try:
         _validate(validation.text, validation.schema, validation.present)
     except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError) as error:
-        # Of libraries, which expect no such text.
+        # Parser libraries raise these on input that they do not expect.
         why = "" if validation.secret else f" ({error!r:.200})"
         raise InvalidArgumentError(
             f"{name} cannot be checked{why}: make it simpler", field="content"
@@ -62,8 +62,8 @@ def validate(validation: Validation) -> None:
         if not validation.secret:
             raise
         raise InvalidArgumentError(
-            f"{name} is not valid, or does not fit its schema. As this is about a secret, no more "
-            "is said: check it where it is from",
+            f"{name} is not valid, or does not fit its schema. Details are hidden because a "
+            "secret is involved: validate the source file",
             field="content",
         ) from None
 
@@ -82,7 +82,7 @@ def _validate(text: Text, schema: Text | None, present: Text | None) -> None:
             except InvalidArgumentError as error:
                 raise InvalidArgumentError(
                     f"the present version of {error.message}. Change that first, or publish the"
-                    " schema with `force` (--force): it then holds from the next version on",
+                    " schema with `force` (--force): it then applies from the next version on",
                     **error.fields,
                 ) from None
     if schema is not None:
@@ -92,8 +92,8 @@ def _validate(text: Text, schema: Text | None, present: Text | None) -> None:
 def _check_fits(item: Text, schema: Text) -> None:
     if item.type not in WITH_SCHEMA:
         raise InvalidArgumentError(
-            f"{item.name} is of the type {item.type}, which has no values that {schema.name} could"
-            f" be for: it takes {', '.join(WITH_SCHEMA)}",
+            f"{item.name} has the type {item.type}, which {schema.name} cannot describe:"
+            f" use one of {', '.join(WITH_SCHEMA)}",
             field="type",
         )
     _schemas().check_fits(
@@ -102,15 +102,15 @@ def _check_fits(item: Text, schema: Text) -> None:
 
 
 def _schemas() -> ModuleType:
-    # Formats are not checked here, and where this is installed, jsonschema reads it for seconds.
-    is_left_out = sys.modules.setdefault(_GRAMMAR, cast("ModuleType", None)) is None
+    # Hide this optional package: jsonschema loads it for seconds, and we check no formats.
+    is_hidden = sys.modules.setdefault(_GRAMMAR, cast("ModuleType", None)) is None
     try:
         return import_module("ssgovern.capabilities.configuration.schema")
     except ImportError as error:
         raise InvalidArgumentError(
-            f"reading a JSON Schema takes a library ({error}): pip install 'ss-govern[server]'",
+            f"reading a JSON Schema requires a library ({error}): pip install 'ss-govern[server]'",
             field="content",
         ) from None
     finally:
-        if is_left_out:
+        if is_hidden:
             del sys.modules[_GRAMMAR]

@@ -1,11 +1,10 @@
-"""Items in zip files, in the layouts that this program, Nacos and Apollo export.
+"""Reads and writes zip archives of items, in the export layouts of ss-govern, Nacos and Apollo.
 
-Reads one content at a time, and puts no file anywhere. Invariants: what a file says of its own
-sizes is not believed; what takes more than `limits` allow is refused before memory is spent on it;
-so is a name that leads out of the folder it is in, and one that is there twice.
+Reads one entry at a time and extracts nothing to disk. Invariants: declared sizes are not trusted;
+`limits` are enforced before memory is allocated; path traversal and duplicate names are rejected.
 
-Nacos has `GROUP/ITEM`, and types and descriptions in `.metadata.yml`; what is exported here has the
-same. Apollo has `OWNER/APP/ENVIRONMENT/APP+CLUSTER+NAMESPACE`, each a list of names with values.
+Nacos and ss-govern use `GROUP/ITEM`, with types and descriptions in `.metadata.yml`. Apollo uses
+`OWNER/APP/ENVIRONMENT/APP+CLUSTER+NAMESPACE`, each a list of key-value pairs.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from ssgovern.model.topics import SCHEMA
 from ssgovern.text import decode_text, looks_like
 
 METADATA = ".metadata.yml"
-"""What Nacos says of items besides their contents, since its version 2."""
+"""The item metadata file of Nacos 2 and later."""
 _METADATA_V1 = ".meta.yml"
 _IN_UTF8 = 1 << 11
 _ENCRYPTED = 1
@@ -42,7 +41,7 @@ class Packed(NamedTuple):
     """An item in a zip file."""
 
     group: str
-    """Empty: the file says none."""
+    """Empty if the archive names no group."""
     name: str
     type: str
     description: str
@@ -51,18 +50,18 @@ class Packed(NamedTuple):
 
 
 class Archive:
-    """A zip file with items. `close` it."""
+    """An open zip file of items. The caller must `close` it."""
 
     def __init__(self, file: IO[bytes], layout: str = "", environment: str = "") -> None:
-        """`layout`: nacos or apollo; empty: as it looks. `environment`: which one of Apollo's."""
+        """`layout` is nacos, apollo, or empty to detect it. `environment` is for Apollo only."""
         _check_directory(file)
         try:
             self._zip = zipfile.ZipFile(file)
         except (zipfile.BadZipFile, NotImplementedError, ValueError) as error:
-            raise InvalidArgumentError(f"this is no zip file that can be read: {error}") from error
+            raise InvalidArgumentError(f"this is not a readable zip file: {error}") from error
         self._read_bytes = 0
         entries = dict(self._entries())
-        if not layout and any(map(_is_apollos, entries)):
+        if not layout and any(map(_is_apollo_path, entries)):
             layout = "apollo"
         self._is_apollo = layout == "apollo"
         if environment and not self._is_apollo:
@@ -75,7 +74,7 @@ class Archive:
         )
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the archive."""
         self._zip.close()
 
     # --- names -----------------------------------------------------------------------------
@@ -83,28 +82,28 @@ class Archive:
     def _entries(self) -> Iterator[tuple[str, zipfile.ZipInfo]]:
         known: set[str] = set()
         for entry in self._zip.infolist():
-            # Windows may separate folders with its own sign.
+            # Archives made on Windows may use backslashes.
             name = _name_of(entry).replace("\\", "/")
             if name.endswith("/"):
                 continue
             if any(part in ("", ".", "..") for part in name.split("/")):
-                raise InvalidArgumentError(f"{name!r} is no name of a file in a folder")
+                raise InvalidArgumentError(f"{name!r} is not a safe relative path")
             if name in known:
                 raise InvalidArgumentError(f"{name!r} is in the zip file twice")
             known.add(name)
             yield name, entry
 
     def _of_nacos(self, entries: Mapping[str, zipfile.ZipInfo]) -> Iterator[Packed]:
-        said: dict[str, dict[str, Any]] = {}
+        metadata: dict[str, dict[str, Any]] = {}
         if METADATA in entries:
-            # Nacos may name its own classes in it.
+            # Nacos may write Java class tags, which the safe YAML loader rejects.
             text = _JAVA_CLASS.sub("", self._text(entries[METADATA]))
             found = plain_value(text, "yaml")
             lines = found.get("metadata") if isinstance(found, dict) else None
             for each in filter(lambda line: isinstance(line, dict), lines or ()):
-                said[f"{each.get('group')}/{each.get('dataId')}"] = each
+                metadata[f"{each.get('group')}/{each.get('dataId')}"] = each
         for path, entry in entries.items():
-            about = said.get(path, {})
+            about = metadata.get(path, {})
             is_hidden = any(part.startswith((".", "__MACOSX")) for part in path.split("/"))
             if path in (METADATA, _METADATA_V1) or (
                 is_hidden and not about and path.rpartition("/")[2] != SCHEMA
@@ -151,7 +150,7 @@ class Archive:
     # --- contents --------------------------------------------------------------------------
 
     def content(self, item: Packed) -> bytes:
-        """Return what an item says, in UTF-8 if it is a text at all."""
+        """Return an item's content. Structured types are converted to UTF-8."""
         raw = self._read(item.entry)
         if self._is_apollo:
             return _from_apollo(raw, item.type)
@@ -171,34 +170,34 @@ class Archive:
             return decode_text(raw)
         except UnicodeDecodeError as error:
             raise InvalidArgumentError(
-                f"byte {error.start + 1} of {name} is no UTF-8, this looks like {looks_like(raw)}:"
+                f"byte {error.start + 1} of {name} is not UTF-8, this looks like {looks_like(raw)}:"
                 " save it as UTF-8",
                 field="content",
             ) from error
 
     def _read(
-        self, entry: zipfile.ZipInfo, most: int = 2 * limits.CONFIG_CONTENT_BYTES_MAX
+        self, entry: zipfile.ZipInfo, limit: int = 2 * limits.CONFIG_CONTENT_BYTES_MAX
     ) -> bytes:
         name = entry.filename
         if entry.flag_bits & _ENCRYPTED:
             raise InvalidArgumentError(f"{name!r} is encrypted: make a zip file without a password")
         if entry.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED):
-            raise InvalidArgumentError(f"{name!r} is compressed in a way that is not known here")
+            raise InvalidArgumentError(f"{name!r} uses an unsupported compression method")
         try:
             with self._zip.open(entry) as file:
-                content = file.read(most + 1)
+                content = file.read(limit + 1)
         except (zipfile.BadZipFile, DeflateError, EOFError) as error:
             raise InvalidArgumentError(f"{name!r} is damaged: {error}") from error
         self._read_bytes += len(content)
-        if len(content) > most or self._read_bytes > limits.CONFIG_ZIP_BYTES_MAX:
+        if len(content) > limit or self._read_bytes > limits.CONFIG_ZIP_BYTES_MAX:
             raise LimitExceededError(
-                f"{name!r} is longer than an item may be, or all are together", limit=most
+                f"{name!r} exceeds the size limit of an item or of the archive", limit=limit
             )
         return content
 
 
-def _is_apollos(path: str) -> bool:
-    """Whether only Apollo has files that are called so: .metadata, or APP+CLUSTER+NAMESPACE."""
+def _is_apollo_path(path: str) -> bool:
+    """Whether a path is specific to Apollo: `*.metadata` or `APP+CLUSTER+NAMESPACE`."""
     folders, _, name = path.rpartition("/")
     return name.endswith(".metadata") or (folders.count("/") >= 1 and name.count("+") == 2)
 
@@ -215,7 +214,7 @@ class Unpacked(NamedTuple):
 
 
 def unpack(raw: bytes, environment: str, bytes_max: int) -> list[Unpacked]:
-    """Return all items of a file that is not long."""
+    """Read all items of a small archive into memory."""
     archive = Archive(io.BytesIO(raw), environment=environment)
     found: list[Unpacked] = []
     size = 0
@@ -225,7 +224,7 @@ def unpack(raw: bytes, environment: str, bytes_max: int) -> list[Unpacked]:
         if size > bytes_max or len(found) == limits.CONFIG_CONSOLE_ZIP_FILES_MAX:
             raise LimitExceededError(
                 f"more than {limits.CONFIG_CONSOLE_ZIP_FILES_MAX} items or {bytes_max >> 20} MiB:"
-                " ss-govern config import takes them",
+                " use ss-govern config import",
                 limit=bytes_max,
             )
         labels = tuple(sorted(item.labels.items()))
@@ -234,31 +233,31 @@ def unpack(raw: bytes, environment: str, bytes_max: int) -> list[Unpacked]:
 
 
 def _check_directory(file: IO[bytes]) -> None:
-    """Raise if the list of files is longer than there may be: it is read as a whole."""
+    """Reject an oversized central directory before `zipfile` loads all of it."""
     size = file.seek(0, 2)
     file.seek(max(0, size - _END_WITH_COMMENT_BYTES))
     tail = file.read(_END_WITH_COMMENT_BYTES)
-    # As `zipfile` looks for it.
+    # Locate the end record the same way as `zipfile`.
     last = tail[-_END_BYTES:]
     at = len(tail) - _END_BYTES
     if not (last.startswith(_END) and last.endswith(b"\0\0")):
         at = tail.rfind(_END)
     if at < 0 or len(tail) - at < _END_BYTES:
-        raise InvalidArgumentError("this is no zip file, or the end of it is missing")
+        raise InvalidArgumentError("this is not a zip file, or it is truncated")
     count = int.from_bytes(tail[at + 10 : at + 12], "little")
     directory_bytes = int.from_bytes(tail[at + 12 : at + 16], "little")
     if (
         count > limits.CONFIG_ZIP_FILES_MAX
         or directory_bytes > limits.CONFIG_ZIP_DIRECTORY_BYTES_MAX
     ):
-        most = limits.CONFIG_ZIP_FILES_MAX
+        limit = limits.CONFIG_ZIP_FILES_MAX
         raise LimitExceededError(
-            f"the zip file has more than {most} files, or too long names: split it", limit=most
+            f"the zip file has more than {limit} files, or too long names: split it", limit=limit
         )
 
 
 def _name_of(entry: zipfile.ZipInfo) -> str:
-    """Return a name as it was meant. Without a mark it is in the encoding of who made the file."""
+    """Decode an entry's name. Without the UTF-8 flag, it is in the creator's local encoding."""
     name = entry.filename
     if entry.flag_bits & _IN_UTF8 or name.isascii():
         return name
@@ -269,13 +268,12 @@ def _name_of(entry: zipfile.ZipInfo) -> str:
         except UnicodeDecodeError:
             continue
     raise InvalidArgumentError(
-        f"the name {name!r} is in an encoding that the zip file does not say: make it with names in"
-        " UTF-8"
+        f"the name {name!r} is in an unknown encoding: create the zip file with names in UTF-8"
     )
 
 
 def _labels_of(tags: str) -> dict[str, str]:
-    """Return labels from what Nacos calls tags: words with commas between them."""
+    """Convert Nacos's comma-separated tags to labels."""
     found = {}
     for tag in filter(None, map(str.strip, tags.split(","))):
         name, _, value = tag.partition("=")
@@ -287,7 +285,7 @@ def _labels_of(tags: str) -> dict[str, str]:
 
 
 def _from_apollo(raw: bytes, type_: str) -> bytes:
-    """Return a content from a list of names and values; older versions have it as it is."""
+    """Convert Apollo's key-value list to content. Older exports hold the content itself."""
     text = decode_text(raw)
     try:
         lines = json.loads(text)
@@ -301,17 +299,17 @@ def _from_apollo(raw: bytes, type_: str) -> bytes:
     return "".join(map(_property, lines)).encode()
 
 
-def _property(said: Mapping[str, Any]) -> str:
-    """Return a name with its value as a line of properties, behind its comment."""
+def _property(entry: Mapping[str, Any]) -> str:
+    """Format an Apollo entry as a properties line, preceded by its comment."""
     comment = "".join(
         f"{line if line.lstrip()[:1] in ('#', '!') else f'# {line}'}\n"
-        for line in str(said.get("comment") or "").splitlines()
+        for line in str(entry.get("comment") or "").splitlines()
     )
-    key = str(said.get("key") or "")
+    key = str(entry.get("key") or "")
     if not key:
         return comment or "\n"
     name = re.sub(r"([\\\s=:#!])", _escaped, key)
-    value = re.sub(r"([\\\n\r\t\f]|^ )", _escaped, str(said.get("value") or ""))
+    value = re.sub(r"([\\\n\r\t\f]|^ )", _escaped, str(entry.get("value") or ""))
     return f"{comment}{name} = {value}\n"
 
 
@@ -324,7 +322,7 @@ def _escaped(found: re.Match[str]) -> str:
 
 @contextmanager
 def write_archive(file: IO[bytes], group: str) -> Iterator[Callable[[str, ConfigVersion], None]]:
-    """Yield what adds an item of a group, by its name and its version with the content."""
+    """Yield a function `add(name, version)` that writes one item of the group."""
     metadata: list[dict[str, str]] = []
 
     def add(name: str, version: ConfigVersion) -> None:
@@ -338,7 +336,7 @@ def write_archive(file: IO[bytes], group: str) -> Iterator[Callable[[str, Config
         metadata.append(
             {
                 "appName": "",
-                "configTags": ",".join(f"{each}={said}" for each, said in version.labels.items()),
+                "configTags": ",".join(f"{each}={value}" for each, value in version.labels.items()),
                 "dataId": name,
                 "desc": version.description,
                 "group": group,
@@ -348,6 +346,6 @@ def write_archive(file: IO[bytes], group: str) -> Iterator[Callable[[str, Config
 
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         yield add
-        # What is JSON is YAML, too.
+        # JSON is valid YAML.
         text = json.dumps({"metadata": metadata}, ensure_ascii=False, indent=1)
         archive.writestr(METADATA, text.encode())

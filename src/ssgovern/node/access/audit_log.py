@@ -1,10 +1,10 @@
-"""The audit on disk: lines of JSON in the data directory, the oldest files going first.
+"""Writes the audit to rotating JSON-lines files in the data directory.
 
-`audit.jsonl` is written to, `audit.1.jsonl` and on are older. What the disk does not take is
-counted and said in the log: a node does not stop for it. Entries are synced, some together.
-Failed requests of strangers are in files of their own, `audit.strangers.jsonl` and on: however many
-there are, they remove no entry of a known person.
-Invariant: a line that was torn, by a full disk or the end of a life, costs no other.
+`audit.jsonl` is current; `audit.1.jsonl` and higher are older. Entries are fsynced in batches. A
+failed write is counted and logged, and does not stop the node. Failed requests of unauthenticated
+callers go to `audit.strangers.jsonl`, so a flood of them cannot rotate out other entries.
+
+Invariant: a line torn by a full disk or a crash does not corrupt any other line.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 
 from ssgovern import limits
 from ssgovern.runtime import Disk
-from ssgovern.service.audit import Audit, is_strangers
+from ssgovern.service.audit import Audit, is_anonymous_failure
 from ssgovern.wire.pb import native_pb2
 
 log = logging.getLogger("ssgovern.node")
 
 
 class AuditLog:
-    """Keeps the entries of an audit. `open` it once the directory is there; `run` is its task."""
+    """Persists an audit. Call `open` once the directory exists, and run `run` as a task."""
 
     def __init__(self, audit: Audit, file_bytes: int = limits.AUDIT_FILE_BYTES) -> None:
         self._audit = audit
@@ -36,32 +36,32 @@ class AuditLog:
         audit.on_entry = self._on_entry
 
     def open(self, disk: Disk, node_id: int) -> None:
-        """Read the newest entries of earlier lives. A line that was torn is passed over."""
+        """Load the newest entries of earlier runs, skipping torn lines."""
         self._disk = disk
         self._audit.node_id = node_id
         entries = [*self._files.open(disk), *self._strangers.open(disk)]
         self._audit.restore(sorted(entries, key=lambda entry: entry.number))
-        if self._files.waiting or self._strangers.waiting:
+        if self._files.queued or self._strangers.queued:
             self._woken.set()
 
     def _on_entry(self, entry: native_pb2.AuditEntry) -> None:
-        waiting = (self._strangers if is_strangers(entry) else self._files).waiting
-        if len(waiting) >= limits.AUDIT_WAITING_MAX:
+        queued = (self._strangers if is_anonymous_failure(entry) else self._files).queued
+        if len(queued) >= limits.AUDIT_WAITING_MAX:
             self._audit.lost += 1
             return
         line = json.dumps(MessageToDict(entry, preserving_proto_field_name=True), sort_keys=True)
-        waiting.append(line.encode() + b"\n")
+        queued.append(line.encode() + b"\n")
         self._woken.set()
 
     async def run(self) -> None:
-        """Write what is noted, for ever."""
+        """Write new entries until cancelled."""
         while True:
             await self._woken.wait()
             self._woken.clear()
             await self.flush()
 
     async def flush(self) -> None:
-        """Write what waits."""
+        """Write the queued entries."""
         if self._disk is None:
             return
         for files in (self._files, self._strangers):
@@ -69,21 +69,21 @@ class AuditLog:
 
 
 class _Files:
-    """The current file of entries, and older ones with a number in their names."""
+    """The current audit file and its numbered predecessors."""
 
     def __init__(self, name: str, file_bytes: int) -> None:
         self._name = name
         self._file_bytes = file_bytes
         self._bytes = 0
         self._torn = False
-        """The file may end within a line."""
-        self.waiting: deque[bytes] = deque()
+        """Whether the file may end in a partial line."""
+        self.queued: deque[bytes] = deque()
 
     def open(self, disk: Disk) -> list[native_pb2.AuditEntry]:
         """Return the newest entries."""
         names = disk.names()
         found: list[native_pb2.AuditEntry] = []
-        # Also the file before it: the current one may have begun just before the node ended.
+        # Read the previous file too: rotation may have happened just before the node stopped.
         for name in (self._numbered(1), self._numbered(0)):
             if name in names:
                 start = max(0, disk.size(name) - limits.AUDIT_READ_BYTES)
@@ -96,14 +96,14 @@ class _Files:
         return found
 
     async def flush(self, disk: Disk) -> int:
-        """Write what waits; return how many entries the disk did not take."""
-        if not self.waiting:
+        """Write the queued entries; return how many could not be written."""
+        if not self.queued:
             return 0
-        lines = list(self.waiting)
-        self.waiting.clear()
+        lines = list(self.queued)
+        self.queued.clear()
         try:
             if self._bytes >= self._file_bytes:
-                await self._roll(disk)
+                await self._rotate(disk)
                 self._bytes, self._torn = 0, False
             written = [b"\n", *lines] if self._torn else lines
             self._torn = True
@@ -117,7 +117,7 @@ class _Files:
             return len(lines)
         return 0
 
-    async def _roll(self, disk: Disk) -> None:
+    async def _rotate(self, disk: Disk) -> None:
         names = disk.names()
         for number in range(limits.AUDIT_FILES_KEPT - 1, -1, -1):
             name = self._numbered(number)

@@ -1,1 +1,1 @@
-"""Configuration in programs: what `ssgovern` hands out of it."""
+"""The configuration part of the SDK."""

@@ -1,4 +1,4 @@
-"""What has to be approved by somebody else: the part of `Configuration` that knows proposals."""
+"""SDK calls that list, approve and refuse proposals."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 class Approving:
-    """See `Configuration`."""
+    """The proposal methods of `Configuration`."""
 
     _client: CapabilityClient
 
     async def proposals(
         self, *, group: str = DEFAULT_GROUP, timeout: float | None = None
     ) -> list[ConfigProposal]:
-        """Return what waits to be approved in a group, without contents."""
+        """Return a group's pending proposals, without their content."""
         check_name("group", arguments.text("group", group))
         namespace = self._client.namespace
 
@@ -71,10 +71,10 @@ class Approving:
         group: str = DEFAULT_GROUP,
         timeout: float | None = None,
     ) -> ConfigVersion:
-        """Publish what somebody else proposed, and return the version that it became.
+        """Publish another person's proposal, and return the new version.
 
-        Raises RevisionConflictError if the item was changed since, PermissionDeniedError for a
-        proposal of one's own.
+        Raises RevisionConflictError if the item has changed since it was proposed, and
+        PermissionDeniedError for the caller's own proposal.
         """
         return await self._decide(name, number, group, timeout)
 
@@ -87,7 +87,7 @@ class Approving:
         comment: str = "",
         timeout: float | None = None,
     ) -> None:
-        """Forget a proposal. The audit keeps who refused it, and the comment."""
+        """Discard a proposal. The audit records the caller and the comment."""
         await self._decide(name, number, group, timeout, refused=True, comment=comment)
 
     async def _decide(

@@ -1,4 +1,4 @@
-"""Whether a program is among those with which a version is on trial. Pure."""
+"""Decides whether a program is in the audience of a trial. Pure."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from ssgovern.capabilities.configuration.sdk.values import Audience
 
 
 class Identity(NamedTuple):
-    """What a program says of itself."""
+    """The attributes of a program that audiences select on."""
 
     key: str
-    """Decides whether it is in a share; the same over its lives."""
+    """Stable across restarts; hashed to select a percentage of programs."""
     names: tuple[str, ...]
     zone: str
     labels: Mapping[str, str]
 
 
 def is_in(audience: Audience, identity: Identity, item: str) -> bool:
-    """Tell whether a program is in an audience."""
+    """Whether a program is in an audience."""
     if audience.names and not set(audience.names) & {identity.key, *identity.names}:
         return False
     if audience.zones and identity.zone not in audience.zones:
         return False
     if any(identity.labels.get(name) != value for name, value in audience.labels.items()):
         return False
-    # Each item has others, or the same few programs would try everything.
+    # Hash the item name too, or the same few programs would get every trial.
     digest = hashlib.sha256(f"{item}\0{identity.key}".encode()).digest()
     return int.from_bytes(digest[:8], "big") % 100 < audience.percent

@@ -1,4 +1,4 @@
-"""What is published, as a caller hands it over. Pure."""
+"""The type, encoding and size limit of published content. Pure."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ _TYPES = {
 
 
 def type_of(name: str) -> str:
-    """Return the type that the name of an item says."""
+    """Return the type implied by an item name's extension."""
     return _TYPES.get(name.rpartition(".")[2].lower(), "text")
 
 
 def bytes_of(content: str | bytes) -> bytes:
-    """Return a content as it is kept. Raises InvalidArgumentError."""
+    """Return content as bytes, encoding text as UTF-8. Raises InvalidArgumentError."""
     if isinstance(content, str):
         return content.encode()
     if not isinstance(content, bytes):
@@ -30,11 +30,11 @@ def bytes_of(content: str | bytes) -> bytes:
 
 
 def check_size(content: bytes) -> None:
-    """Raise unless an item may have so long a content."""
-    size_bytes, most = len(content), limits.CONFIG_CONTENT_BYTES_MAX
-    if size_bytes > most:
+    """Raise LimitExceededError if the content is too large for an item."""
+    size_bytes, limit = len(content), limits.CONFIG_CONTENT_BYTES_MAX
+    if size_bytes > limit:
         raise LimitExceededError(
-            f"the content has {size_bytes} bytes: at most {most} are allowed",
+            f"the content has {size_bytes} bytes: at most {limit} are allowed",
             field="content",
-            limit=most,
+            limit=limit,
         )

@@ -1,4 +1,4 @@
-"""Versions of items as they travel, and as programs see them."""
+"""Converts between configuration wire messages and the SDK's values."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _PREPARED = "prepared"
 
 
 def prepared_in(documents: Iterable[ReceivedDocument]) -> str:
-    """Return the name of the release that an item waits for; empty: for none."""
+    """Return the name of the release that an item is prepared for, or an empty string."""
     for document in documents:
         if document.id == _PREPARED:
             return decode(pb.ConfigVersion, document.encoded).prepared_for
@@ -31,19 +31,19 @@ def prepared_in(documents: Iterable[ReceivedDocument]) -> str:
 def versions_in(
     documents: Iterable[ReceivedDocument],
 ) -> Iterator[tuple[ReceivedDocument, ConfigVersion]]:
-    """Yield the versions that followers of an item are told, and as what they are."""
+    """Yield each pushed document that holds a version, with the decoded version."""
     for document in documents:
         if document.id != _PREPARED:
             yield document, read_version(document)
 
 
 def read_version(document: ReceivedDocument) -> ConfigVersion:
-    """Return the version that followers of an item are told. Raises InvalidArgumentError."""
+    """Decode a pushed document. Raises InvalidArgumentError."""
     return version_from_wire(decode(pb.ConfigVersion, document.encoded))
 
 
 def write_version(version: ConfigVersion) -> ReceivedDocument:
-    """Return the document that a version is read from."""
+    """Encode a version as a document; the inverse of `read_version`."""
     return ReceivedDocument(version.id, encode(version_to_wire(version)))
 
 

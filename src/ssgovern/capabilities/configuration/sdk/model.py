@@ -1,7 +1,7 @@
-"""From what an item holds to a value of the type that a program wants.
+"""Converts parsed content to a program's model type. Pure.
 
-Knows dataclasses; a type of pydantic or msgspec converts itself. Raises InvalidArgumentError that
-names the place in the value. Pure.
+Dataclasses are converted here; pydantic and msgspec types by their libraries. A mismatch raises
+InvalidArgumentError with the path of the offending value.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ from ssgovern.errors import InvalidArgumentError
 T = TypeVar("T")
 
 _NAMES = {str: "text", int: "a whole number", float: "a number", bool: "true or false"}
-_WORDS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
+_BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
 
 
-def converted(value: Any, wanted: type[T]) -> T:
-    """Return a plain value as one of a type. Raises InvalidArgumentError."""
-    validate = getattr(wanted, "model_validate", None)
+def converted(value: Any, model: type[T]) -> T:
+    """Convert a plain value to `model`. Raises InvalidArgumentError."""
+    validate = getattr(model, "model_validate", None)
     if validate is not None:
         return cast("T", _by_library(lambda: validate(value)))
-    if hasattr(wanted, "__struct_fields__"):
+    if hasattr(model, "__struct_fields__"):
         convert = sys.modules["msgspec"].convert
-        return cast("T", _by_library(lambda: convert(value, wanted, strict=False)))
-    return cast("T", _convert(value, wanted, ""))
+        return cast("T", _by_library(lambda: convert(value, model, strict=False)))
+    return cast("T", _convert(value, model, ""))
 
 
-def unknown_names(value: Any, wanted: Any) -> list[str]:
-    """Return what a value names and a dataclass does not have: a slip of the pen, most likely."""
-    if not (dataclasses.is_dataclass(wanted) and isinstance(value, dict)):
+def unknown_names(value: Any, model: Any) -> list[str]:
+    """Return the keys that a dataclass does not declare, which are probably typos."""
+    if not (dataclasses.is_dataclass(model) and isinstance(value, dict)):
         return []
-    known = {field.name for field in dataclasses.fields(wanted)}
+    known = {field.name for field in dataclasses.fields(model)}
     return [str(name) for name in value if str(name).replace("-", "_") not in known]
 
 
@@ -48,74 +48,81 @@ def _by_library(convert: Any) -> Any:
         raise InvalidArgumentError(str(error), field="content") from error
 
 
-def _convert(value: Any, wanted: Any, at: str) -> Any:
-    origin, inner = get_origin(wanted), get_args(wanted)
-    if wanted is Any or wanted is object:
+def _convert(value: Any, model: Any, path: str) -> Any:
+    origin, inner = get_origin(model), get_args(model)
+    if model is Any or model is object:
         return value
     if origin in (Union, types.UnionType):
-        return _one_of(value, inner, at)
+        return _one_of(value, inner, path)
     if origin is Literal:
         if value in inner:
             return value
-        raise _misfit(at, value, f"one of {', '.join(map(str, inner))}")
-    if dataclasses.is_dataclass(wanted):
-        return _dataclass(value, cast("type", wanted), at)
-    if isinstance(wanted, type) and issubclass(wanted, enum.Enum):
-        for member in wanted:
+        raise _mismatch(path, value, f"one of {', '.join(map(str, inner))}")
+    if dataclasses.is_dataclass(model):
+        return _dataclass(value, cast("type", model), path)
+    if isinstance(model, type) and issubclass(model, enum.Enum):
+        for member in model:
             if value in (member.value, member.name):
                 return member
-        raise _misfit(at, value, f"one of {', '.join(str(each.value) for each in wanted)}")
-    kind = origin or wanted
+        raise _mismatch(path, value, f"one of {', '.join(str(each.value) for each in model)}")
+    kind = origin or model
     if kind in (list, tuple, set, frozenset) and isinstance(value, list):
-        of = inner[0] if inner else Any
-        return kind(_convert(each, of, f"{at}[{number}]") for number, each in enumerate(value))
+        element_type = inner[0] if inner else Any
+        return kind(
+            _convert(each, element_type, f"{path}[{number}]") for number, each in enumerate(value)
+        )
     if kind in (dict, Mapping) and isinstance(value, dict):
-        of = inner[1] if inner else Any
-        return {name: _convert(each, of, _under(at, name)) for name, each in value.items()}
-    return _scalar(value, kind, at)
+        element_type = inner[1] if inner else Any
+        return {
+            name: _convert(each, element_type, _child_path(path, name))
+            for name, each in value.items()
+        }
+    return _scalar(value, kind, path)
 
 
-def _one_of(value: Any, kinds: tuple[Any, ...], at: str) -> Any:
+def _one_of(value: Any, kinds: tuple[Any, ...], path: str) -> Any:
     if value is None and type(None) in kinds:
         return None
     last: InvalidArgumentError | None = None
     for kind in kinds:
         if kind is not type(None):
             try:
-                return _convert(value, kind, at)
+                return _convert(value, kind, path)
             except InvalidArgumentError as error:
                 last = error
     assert last is not None, "a union has a type that is not None"
     raise last
 
 
-def _dataclass(value: Any, wanted: type, at: str) -> Any:
-    if value is None and not at:
-        # A file with nothing in it, or with comments alone.
+def _dataclass(value: Any, model: type, path: str) -> Any:
+    if value is None and not path:
+        # The file is empty or has only comments.
         value = {}
     if not isinstance(value, dict):
-        raise _misfit(at, value, "names with values")
-    hints = get_type_hints(wanted)
+        raise _mismatch(path, value, "a mapping")
+    hints = get_type_hints(model)
     given: dict[str, Any] = {}
-    # Names are written with dashes or underscores.
-    said = {str(name).replace("-", "_"): each for name, each in value.items()}
-    for field in dataclasses.fields(wanted):
+    # Keys may use dashes instead of underscores.
+    by_field = {str(name).replace("-", "_"): each for name, each in value.items()}
+    for field in dataclasses.fields(model):
         if not field.init:
             continue
-        if field.name in said:
+        if field.name in by_field:
             given[field.name] = _convert(
-                said[field.name], hints[field.name], _under(at, field.name)
+                by_field[field.name], hints[field.name], _child_path(path, field.name)
             )
         elif field.default is field.default_factory is dataclasses.MISSING:
-            raise InvalidArgumentError(f"{_under(at, field.name)} is missing", field="content")
-    return wanted(**given)
+            raise InvalidArgumentError(
+                f"{_child_path(path, field.name)} is missing", field="content"
+            )
+    return model(**given)
 
 
-def _scalar(value: Any, kind: Any, at: str) -> Any:
-    """Return a number, a word or yes and no, also if the file has it as text."""
-    wanted = _NAMES.get(kind, getattr(kind, "__name__", str(kind)))
-    if kind is bool and isinstance(value, str) and value.lower() in _WORDS:
-        return _WORDS[value.lower()]
+def _scalar(value: Any, kind: Any, path: str) -> Any:
+    """Convert a scalar. Numbers and booleans may be written as strings."""
+    expected = _NAMES.get(kind, getattr(kind, "__name__", str(kind)))
+    if kind is bool and isinstance(value, str) and value.lower() in _BOOLEANS:
+        return _BOOLEANS[value.lower()]
     if (
         kind in (int, float)
         and not isinstance(value, bool)
@@ -124,20 +131,20 @@ def _scalar(value: Any, kind: Any, at: str) -> Any:
         try:
             number = kind(value)
         except ValueError:
-            raise _misfit(at, value, wanted) from None
+            raise _mismatch(path, value, expected) from None
         if isinstance(value, str) or number == value:
             return number
     if isinstance(kind, type) and isinstance(value, kind) and type(value) is not bool:
         return value
     if kind is bool and isinstance(value, bool):
         return value
-    raise _misfit(at, value, wanted)
+    raise _mismatch(path, value, expected)
 
 
-def _under(at: str, name: object) -> str:
-    return f"{at}.{name}" if at else str(name)
+def _child_path(path: str, name: object) -> str:
+    return f"{path}.{name}" if path else str(name)
 
 
-def _misfit(at: str, value: Any, wanted: str) -> InvalidArgumentError:
-    place = f"{at}: " if at else ""
-    return InvalidArgumentError(f"{place}{wanted} is needed, not {value!r:.80}", field="content")
+def _mismatch(path: str, value: Any, expected: str) -> InvalidArgumentError:
+    place = f"{path}: " if path else ""
+    return InvalidArgumentError(f"{place}{expected} is needed, not {value!r:.80}", field="content")

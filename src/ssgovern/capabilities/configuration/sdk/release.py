@@ -1,9 +1,8 @@
-"""Publishes several items as one.
+"""Drives the two-phase commit that publishes several items atomically.
 
-Every item gets its version prepared, then one entry in the shard of the release's name decides,
-then every item learns of it. Nodes do the rest for a publisher that is gone (`settling`): they
-abandon what is not decided in time. Invariant: nothing is decided before all items are prepared in
-the same attempt.
+The publisher prepares every item, writes the decision to the shard of the release's name, and then
+settles every item. If it dies, nodes finish or abandon the release (see `settling`). Invariant: a
+release is published only after all its items are prepared in the same attempt.
 """
 
 from __future__ import annotations
@@ -36,44 +35,43 @@ T = TypeVar("T")
 
 
 class ToRelease(NamedTuple):
-    """What an item is to be; `if_version`: only if that is its newest version, 0: it has none."""
+    """One item's new version in a release. The options are as in `Configuration.publish`."""
 
     version: pb.ConfigVersion
     if_version: int | None = None
     force: bool = False
     secret: bool | None = None
-    """These two as in `Configuration.publish`."""
 
 
 class ReleasePublisher:
-    """One release, from its first entry to its last."""
+    """Publishes one release."""
 
     def __init__(
         self,
         client: CapabilityClient,
         key: ServiceKey,
-        wanted: Mapping[str, ToRelease],
+        items: Mapping[str, ToRelease],
         author: str,
     ) -> None:
-        if not wanted:
+        if not items:
             raise InvalidArgumentError("a release has at least one item", field="items")
         self._client = client
         self._key = key
-        self._wanted = {client.key(name, key.group): wanted[name] for name in sorted(wanted)}
+        self._items = {client.key(name, key.group): items[name] for name in sorted(items)}
         self._author = author
         self._deadline = 0.0
 
     async def publish(self, timeout: float | None) -> ConfigRelease:
-        """Publish it and return what it is.
+        """Publish the release and return it.
 
-        Raises why nothing was published; DeadlineExceededError or UnavailableError if that is not
-        known, or if it is published and some items cannot be reached.
+        After DeadlineExceededError or UnavailableError, the outcome is unknown, or the release is
+        published but some items are unreachable. After any other error nothing was published.
         """
         seconds = self._client.seconds(timeout)
         self._deadline = asyncio.get_running_loop().time() + seconds
         tries = self._client.tries(self._deadline)
         while True:
-            begun = await self._ask(
+            begun = await self._send(
                 "begin_release", self._key, pb.ConfigBegun(release=self._wire_key)
             )
             attempt = pb.ConfigAttempt(
@@ -85,16 +83,16 @@ class ReleasePublisher:
                 await self._decide(attempt, members)
             except SsGovernError as error:
                 if not await self._is_published(attempt):
-                    # Another release has some of the items, for a moment.
+                    # Retry if another release has locked some of the items.
                     if "release" in error.fields and await tries.pause(error):
                         continue
                     raise
             release = pb.ConfigRelease(name=self._key.service, members=members)
-            left = await self._settle(attempt, release)
-            if left:
+            unreachable = await self._settle(attempt, release)
+            if unreachable:
                 raise UnavailableError(
-                    f"release {release.name} is published, and {', '.join(left)} cannot be"
-                    " reached: they change as soon as they can"
+                    f"release {release.name} is published, and {', '.join(unreachable)} cannot be"
+                    " reached: they are updated once their shards are available"
                 )
             return release_from_wire(release)
 
@@ -104,7 +102,7 @@ class ReleasePublisher:
 
     async def _prepare(self, attempt: pb.ConfigAttempt) -> list[pb.ConfigMember]:
         async def prepare(key: ServiceKey) -> pb.ConfigMember:
-            version, if_version, force, secret = self._wanted[key]
+            version, if_version, force, secret = self._items[key]
             version.author = self._author
             publish = pb.PublishConfigRequest(
                 item=key_to_wire(key),
@@ -114,22 +112,22 @@ class ReleasePublisher:
                 force=force,
             )
             request = pb.PrepareConfigRequest(publish=publish, attempt=attempt)
-            return (await self._ask("prepare_release", key, request)).member
+            return (await self._send("prepare_release", key, request)).member
 
         members: list[pb.ConfigMember] = []
         failed: list[SsGovernError] = []
-        for found in await self._of_all(prepare):
+        for found in await self._for_each_item(prepare):
             if isinstance(found, SsGovernError):
                 failed.append(found)
             else:
                 members.append(found)
         if failed:
-            # That another release has an item passes: what does not is to be said first.
+            # Prefer a permanent error to a transient conflict with another release.
             raise min(failed, key=lambda error: "release" in error.fields)
         return members
 
     async def _decide(self, attempt: pb.ConfigAttempt, members: list[pb.ConfigMember]) -> None:
-        comment = next(iter(self._wanted.values())).version.comment
+        comment = next(iter(self._items.values())).version.comment
         decided = pb.ConfigReleaseDecided(
             release=self._wire_key,
             attempt=attempt,
@@ -137,17 +135,19 @@ class ReleasePublisher:
             author=self._author,
             comment=comment,
         )
-        await self._ask("decide_release", self._key, decided)
+        await self._send("decide_release", self._key, decided)
 
     async def _is_published(self, attempt: pb.ConfigAttempt) -> bool:
         """Abandon an attempt that failed, unless it turns out to be published."""
         try:
             abandoned = pb.ConfigReleaseDecided(release=self._wire_key, attempt=attempt)
-            await self._ask("decide_release", self._key, abandoned)
+            await self._send("decide_release", self._key, abandoned)
         except RevisionConflictError:
             return True
         except SsGovernError as error:
-            _logger.info("release %s is left to the nodes: %s", self._key, error)
+            _logger.info(
+                "release %s could not be abandoned, nodes will finish it: %s", self._key, error
+            )
             return False
         await self._settle(attempt, None)
         return False
@@ -155,40 +155,42 @@ class ReleasePublisher:
     async def _settle(
         self, attempt: pb.ConfigAttempt, release: pb.ConfigRelease | None
     ) -> list[str]:
-        """Let all items know what was decided; return those that cannot be reached."""
+        """Apply the decision to all items; return the names of the unreachable ones."""
 
         async def settle(key: ServiceKey) -> None:
             request = pb.ConfigSettled(item=key_to_wire(key), attempt=attempt, release=release)
-            done = await self._ask("settle_release", key, request)
+            done = await self._send("settle_release", key, request)
             self._client.note_written(key, done.epoch, done.revision)
 
-        found = await self._of_all(settle)
+        found = await self._for_each_item(settle)
         return [
             key.service
-            for key, each in zip(self._wanted, found, strict=True)
+            for key, each in zip(self._items, found, strict=True)
             if isinstance(each, SsGovernError)
         ]
 
-    async def _of_all(self, ask: Callable[[ServiceKey], Awaitable[T]]) -> list[T | SsGovernError]:
-        """Ask for all items at once; return the answers and errors in their order."""
+    async def _for_each_item(
+        self, call: Callable[[ServiceKey], Awaitable[T]]
+    ) -> list[T | SsGovernError]:
+        """Run `call` for all items concurrently; return results and errors in item order."""
 
-        async def ask_one(key: ServiceKey) -> T | SsGovernError:
+        async def call_one(key: ServiceKey) -> T | SsGovernError:
             try:
-                return await ask(key)
+                return await call(key)
             except SsGovernError as error:
                 return error
 
         async with TaskGroup() as tasks:
-            asked = [tasks.create_task(ask_one(key)) for key in self._wanted]
-        return [each.result() for each in asked]
+            calls = [tasks.create_task(call_one(key)) for key in self._items]
+        return [each.result() for each in calls]
 
-    async def _ask(self, step: str, key: ServiceKey, request: Message) -> pb.ReleaseConfigResponse:
+    async def _send(self, step: str, key: ServiceKey, request: Message) -> pb.ReleaseConfigResponse:
         return await self._client.ask(
             step,
             request,
             pb.ReleaseConfigResponse,
             key=key,
-            # Whatever is done already is not done again, and who begins again has another attempt.
+            # A repeated begin starts a new attempt; all other steps are idempotent.
             repeatable=True,
             timeout=max(0.001, self._deadline - asyncio.get_running_loop().time()),
         )

@@ -1,7 +1,4 @@
-"""Several items published as one, for who keeps them.
-
-Knows how a release is worded; how it comes about is `ReleasePublisher`'s.
-"""
+"""SDK calls that publish, read and roll back releases. `ReleasePublisher` runs the protocol."""
 
 from __future__ import annotations
 
@@ -20,7 +17,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 def rolled_back(release: ConfigRelease, comment: str = "") -> dict[str, ToRelease]:
-    """Return what the items of a release were before it, if they have not changed since."""
+    """Return the versions that undo a release, each conditional on its item being unchanged."""
     comment = comment or f"rolled back {release.name}"
     return {
         member.item: ToRelease(
@@ -32,7 +29,7 @@ def rolled_back(release: ConfigRelease, comment: str = "") -> dict[str, ToReleas
 
 
 class ReleaseCalls:
-    """The part of `Configuration` that knows releases."""
+    """The release methods of `Configuration`."""
 
     _client: CapabilityClient
 
@@ -46,10 +43,11 @@ class ReleaseCalls:
         if_versions: Mapping[str, int] | None = None,
         timeout: float | None = None,
     ) -> ConfigRelease:
-        """Publish several items as one: programs that use some of them see all of it or none.
+        """Publish several items atomically: a program sees all of the changes or none.
 
-        None deletes an item. `name` is new, and says in the history of each item with what it was
-        published. `if_versions` as in `publish`, by items: all have to hold, else nothing changes.
+        A content of None deletes the item. `name` must be unused, and appears in each item's
+        history. `if_versions` maps items to an `if_version` as in `publish`; if any condition
+        fails, nothing changes.
         """
         comment = arguments.text("comment", comment)
         conditions = if_versions or {}
@@ -79,10 +77,10 @@ class ReleaseCalls:
         comment: str = "",
         timeout: float | None = None,
     ) -> ConfigRelease:
-        """Publish what the items of a release were before it, as a release `name`.
+        """Restore a release's items to their previous versions, as a new release.
 
-        By default it is called as the other with `-rolled-back`. Raises RevisionConflictError if an
-        item has changed since.
+        `name` defaults to the release's name plus `-rolled-back`. Raises RevisionConflictError if
+        an item has changed since.
         """
         before = await self.released(release, group=group, timeout=timeout)
         wanted = rolled_back(before, arguments.text("comment", comment))
@@ -92,7 +90,7 @@ class ReleaseCalls:
     async def released(
         self, name: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
     ) -> ConfigRelease:
-        """Return what was published as a release. Raises NotFoundError."""
+        """Return a published release. Raises NotFoundError."""
         key = self._client.key(name, group)
         found = await self._client.ask(
             "read_release",
@@ -115,6 +113,6 @@ class ReleaseCalls:
         author: str = "",
         timeout: float | None = None,
     ) -> ConfigRelease:
-        """Publish versions as one, for who words them. `author` is heard of nodes alone."""
+        """Like `release`, for prebuilt versions. `author` is ignored unless a node sends it."""
         key = self._client.key(name, group)
         return await ReleasePublisher(self._client, key, wanted, author).publish(timeout)

@@ -1,7 +1,7 @@
-"""From the text of an item to what it holds, as its type says.
+"""Parses item content according to its type.
 
-Raises InvalidArgumentError that says what is wrong, with line and column where they are known, and
-shows the line. Pure: no entity of XML is resolved, and nothing that a text names is fetched.
+A syntax error raises InvalidArgumentError with the line, the column and an excerpt, where known.
+Pure: XML entities are not resolved, and nothing is fetched.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from ssgovern.limits import CONFIG_WRITTEN_OUT_MAX
 from ssgovern.text import looks_like
 
 TYPES = ("text", "json", "yaml", "toml", "properties", "xml")
-"""What items can be."""
+"""The supported item types."""
 _SHOWN_CHARS = 80
-"""As much of a line is shown: some files are one line."""
+"""Maximum length of an excerpt, because some files are one long line."""
 _TOML_PLACE = re.compile(r" \(at line (\d+), column (\d+)\)$")
 _NO_JSON = re.compile(r'"(?:[^"\\]|\\.)*"|(-?Infinity|NaN)')
 _XML_PIECE_CHARS = 1 << 16
 
 
 class _SyntaxError(ValueError):
-    """Something wrong at a place, which counts from 1."""
+    """A syntax error at a 1-based line and column; 0 if unknown."""
 
     def __init__(self, problem: str, line: int = 0, column: int = 0) -> None:
         super().__init__(problem)
@@ -36,7 +36,7 @@ class _SyntaxError(ValueError):
 
 
 def plain_value(text: str, type_: str) -> Any:
-    """Return what an item says: text, or for json, toml, yaml and properties what they hold."""
+    """Parse json, toml, yaml or properties into plain values; return other types as text."""
     text = text.removeprefix("\ufeff")
     try:
         match type_:
@@ -57,14 +57,14 @@ def plain_value(text: str, type_: str) -> Any:
 
 
 def check_syntax(content: bytes, type_: str) -> None:
-    """Raise unless a content is what its type says. Of a text nothing is asked."""
+    """Raise unless the content is valid for its type. The type `text` accepts any bytes."""
     if type_ in ("text", ""):
         return
     try:
         text = content.decode()
     except UnicodeDecodeError as error:
         raise InvalidArgumentError(
-            f"not valid {type_}: byte {error.start + 1} is no UTF-8, this looks like"
+            f"not valid {type_}: byte {error.start + 1} is not UTF-8, this looks like"
             f" {looks_like(content)}: save it as UTF-8",
             field="content",
         ) from None
@@ -76,7 +76,7 @@ def check_syntax(content: bytes, type_: str) -> None:
         if type_ == "xml":
             _check_xml(text)
         else:
-            # Some programs take several documents in one file.
+            # Some programs read multi-document YAML.
             for _ in _yaml(text, several=True):
                 pass
     except _SyntaxError as fault:
@@ -112,7 +112,7 @@ def _place_of(text: str, index: int) -> tuple[int, int]:
 def _json(text: str) -> Any:
     def refuse(word: str) -> NoReturn:
         at = next((each.start() for each in _NO_JSON.finditer(text) if each[1] == word), 0)
-        raise _SyntaxError(f"{word} is no value of JSON", *_place_of(text, at))
+        raise _SyntaxError(f"{word} is not a JSON value", *_place_of(text, at))
 
     try:
         return json.loads(text, parse_constant=refuse)
@@ -124,12 +124,12 @@ def _toml(text: str) -> Any:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        said = str(error)
-        place = _TOML_PLACE.search(said)
+        message = str(error)
+        place = _TOML_PLACE.search(message)
         if place is None:
             end = _place_of(text, len(text.rstrip()))
-            raise _SyntaxError(said.removesuffix(" (at end of document)"), *end) from error
-        raise _SyntaxError(said[: place.start()], int(place[1]), int(place[2])) from error
+            raise _SyntaxError(message.removesuffix(" (at end of document)"), *end) from error
+        raise _SyntaxError(message[: place.start()], int(place[1]), int(place[2])) from error
 
 
 def _yaml(text: str, *, several: bool) -> Iterator[Any]:
@@ -137,7 +137,7 @@ def _yaml(text: str, *, several: bool) -> Iterator[Any]:
         yaml = import_module("yaml")
     except ImportError:
         raise InvalidArgumentError(
-            "reading YAML takes a library: pip install 'ss-govern[yaml]'", field="content"
+            "reading YAML requires a library: pip install 'ss-govern[yaml]'", field="content"
         ) from None
     # CSafeLoader is libyaml, several times as fast and not in every build of PyYAML.
     load = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -156,26 +156,26 @@ def _yaml(text: str, *, several: bool) -> Iterator[Any]:
         at = text.find(chr(error.character))
         raise _SyntaxError(problem, *_place_of(text, max(0, at))) from error
     except (ArithmeticError, AttributeError, LookupError, TypeError) as error:
-        # PyYAML lets them out for `!!bool maybe` and the like.
+        # PyYAML raises these for input such as `!!bool maybe`.
         raise ValueError(f"a value does not fit its type ({error!r})") from error
 
 
 def _document(loader: Any, root: Any, text: str) -> Any:
     if "*" in text:
-        _written_out(root, {})
+        _expanded_length(root, {})
     return loader.construct_document(root)
 
 
-def _written_out(node: Any, known: dict[int, int]) -> int:
-    """Return about how long a node is with its aliases written out. Raises ValueError if too long.
+def _expanded_length(node: Any, known: dict[int, int]) -> int:
+    """Estimate a node's length with aliases expanded. Raises ValueError if it is too long.
 
-    A few lines of aliases to aliases stand for billions of values. They take memory when they are
-    merged, converted or shown, not when they are parsed.
+    A few lines of nested aliases can stand for billions of values. Parsing them is cheap, but
+    merging, converting or printing them exhausts memory.
     """
     length = known.get(id(node))
     if length is not None:
         return length
-    # Whoever contains itself has no end.
+    # A node that contains itself reads this value and exceeds the limit.
     known[id(node)] = CONFIG_WRITTEN_OUT_MAX
     length = 1
     if isinstance(node.value, str):
@@ -183,7 +183,7 @@ def _written_out(node: Any, known: dict[int, int]) -> int:
     else:
         for child in node.value:
             for each in child if isinstance(child, tuple) else (child,):
-                length += _written_out(each, known)
+                length += _expanded_length(each, known)
                 if length > CONFIG_WRITTEN_OUT_MAX:
                     raise ValueError(
                         f"longer than {CONFIG_WRITTEN_OUT_MAX} characters with each alias (*name)"
@@ -213,7 +213,7 @@ def _properties(text: str) -> dict[str, str]:
         try:
             found[_unescaped(line[:end])] = _unescaped(value)
         except ValueError:
-            problem = "four hexadecimal digits are needed behind \\u"
+            problem = "four hexadecimal digits are needed after \\u"
             column = text.split("\n")[number - 1].find("\\u") + 1
             raise _SyntaxError(problem, number, column) from None
     return found
@@ -243,14 +243,14 @@ def _unescaped(text: str) -> str:
 
 
 def _check_xml(text: str) -> None:
-    """Raise unless a text is one well-formed element, with what may stand around it."""
+    """Raise unless `text` is a well-formed XML document."""
     parser = expat.ParserCreate()
-    # With it, references to entities are passed on as they are.
+    # Setting a default handler disables entity expansion.
     parser.DefaultHandler = lambda _piece: None
     try:
         for begin in range(0, len(text), _XML_PIECE_CHARS):
             parser.Parse(text[begin : begin + _XML_PIECE_CHARS])
-        parser.Parse("", True)  # noqa: FBT003 (it takes no names)
+        parser.Parse("", True)  # noqa: FBT003 (positional only)
     except expat.ExpatError as error:
         problem = expat.ErrorString(error.code) or "not well-formed"
         raise _SyntaxError(problem, error.lineno, error.offset + 1) from error

@@ -1,4 +1,4 @@
-"""Values of the configuration that the SDK hands to its callers. Frozen; pure."""
+"""Immutable values that the configuration SDK returns."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from ssgovern.model import LogPosition
 
 @dataclass(frozen=True, slots=True)
 class Audience:
-    """Some of the programs that follow an item: all that is said must hold.
+    """Selects the programs that receive a trial version. All given criteria must match.
 
-    `names`: of their hosts or clients, or what they call themselves, one of these; `zones`: one of
-    these; `labels`: programs that say all of these; `percent`: so many in a hundred of them, always
-    the same ones, and still among them when there are to be more.
+    `names` must contain the program's host name, client name or key, and `zones` its zone. The
+    program must have all of `labels`. `percent` selects a stable share of the matching programs:
+    raising it keeps those already selected.
     """
 
     names: tuple[str, ...] = ()
@@ -27,19 +27,19 @@ class Audience:
 
 @dataclass(frozen=True, slots=True)
 class ConfigMember:
-    """An item in a release: the version it has by that, and the one before, 0 for none."""
+    """An item in a release, with its new version and its previous one (0 if it had none)."""
 
     item: str
     version: int
     before: int
     deleted: bool
     prepared_at: LogPosition = field(repr=False)
-    """In the log of the item's shard."""
+    """Position of the prepare entry in the log of the item's shard."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigRelease:
-    """Several items that were published as one."""
+    """Several items that were published atomically."""
 
     name: str
     members: tuple[ConfigMember, ...]
@@ -47,11 +47,11 @@ class ConfigRelease:
 
 @dataclass(frozen=True, slots=True)
 class ConfigVersion:
-    """One version of an item of the configuration. It never changes.
+    """One immutable version of a configuration item.
 
-    `content` is None where only what is said of a version was asked for, or it is secret;
-    `restores` is the earlier version whose content it has again, 0 for none; with `deleted` the
-    item ended. With an `audience` it was on trial with some programs.
+    `content` is None if only metadata was requested, or if it is a masked secret. `restores` is the
+    earlier version that this one republishes, or 0. `deleted` marks a deletion, and `audience` a
+    trial version.
     """
 
     version: int
@@ -59,7 +59,7 @@ class ConfigVersion:
     content: bytes | None = field(repr=False)
     size_bytes: int
     checksum: str
-    """SHA-256 of the content, in hexadecimal; empty: it is secret and not here."""
+    """SHA-256 of the content, in hexadecimal; empty for a masked secret."""
     published_at_ms: int
     author: str
     comment: str
@@ -71,23 +71,23 @@ class ConfigVersion:
     audience: Audience | None = None
     secret: bool = False
     proposal: int = 0
-    """Of one that had to be approved: its number. With `version` 0 nobody has decided yet."""
+    """The proposal number, if approval was required. `version` is 0 while it is pending."""
     approved_by: str = ""
     release: ConfigRelease | None = None
-    """Published with others as one."""
+    """The release that published this version, if any."""
     id: str = field(default="", repr=False)
 
     @property
     def text(self) -> str:
         """The content as text."""
         if self.content is None and self.secret:
-            raise NotFoundError("it is secret, which takes the right 'config-read-secret'")
+            raise NotFoundError("the content is secret and requires the right 'config-read-secret'")
         if self.content is None:
-            raise NotFoundError("the content was not asked for: read this version")
+            raise NotFoundError("the content was not requested: read this version")
         return self.content.decode("utf-8")
 
     def says_the_same(self, other: ConfigVersion) -> bool:
-        """Whether a program reads the same in both."""
+        """Whether both versions have the same content and type."""
         return (self.checksum, self.type) == (other.checksum, other.type)
 
     @property
@@ -98,7 +98,7 @@ class ConfigVersion:
 
 @dataclass(frozen=True, slots=True)
 class ConfigProposal:
-    """A version that waits until somebody else approves it; `base`: it takes the place of that."""
+    """A version that awaits a second person's approval. It would replace version `base`."""
 
     name: str
     number: int
@@ -108,10 +108,10 @@ class ConfigProposal:
 
 @dataclass(frozen=True, slots=True)
 class ConfigItem:
-    """One line of a list of items: its name, and its present version without the content.
+    """An entry of an item list: the name, and the present version without its content.
 
-    `trial` is the version that is on trial beside it, 0 if none is. Where a text was searched for,
-    `found` is the first line with it, and `line` its number.
+    `trial` is the version on trial, or 0. After a search, `found` is the first matching line and
+    `line` its number.
     """
 
     name: str
