@@ -1,4 +1,4 @@
-"""What every test shares: options, what CI may skip, and that nothing a test began outlives it."""
+"""Shared by all tests: options, the rule against skips in CI, and leak checks."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption(
         "--rewrite",
         action="store_true",
-        help="write what happened into the scenarios instead of comparing; review the diff",
+        help="update the scenarios and the seeds that find planted bugs; review the diff",
     )
     parser.addoption(
         "--rewrite-golden",
@@ -43,14 +43,26 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector away from modules and collected tests, which never die."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(20_000)
+        gc.enable()
+
+
 CI_MAY_SKIP = ("this machine has no IPv6",)
-"""What a machine of CI may lack. Programs are no reason: `.ci/run` installs them."""
+"""Accepted reasons for a skip in CI. A missing program is none: `.ci/run` installs it."""
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
 
 def _without_silent_skip(report: Report) -> Report:
-    """Fail what CI skips for any other reason: a green run has tested what it promises."""
+    """In CI, turn any other skip into a failure, so that a green run is a complete one."""
     if os.environ.get("CI") == "true" and report.skipped and not hasattr(report, "wasxfail"):
         reason = str(report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr)
         if not any(allowed in reason for allowed in CI_MAY_SKIP):
@@ -80,7 +92,7 @@ def _no_thread_left() -> Iterator[None]:
     yield
     left = [thread for thread in threading.enumerate() if thread not in before]
     for thread in left:
-        # One that was told to end may need a moment; one that was not will not use it.
+        # A thread that is already stopping may need a moment.
         thread.join(2.0)
     left = [thread.name for thread in left if thread.is_alive()]
     assert not left, f"threads left running: {left}"
