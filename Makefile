@@ -1,4 +1,4 @@
-# The verbs of this project, the same for people and in CI. `make help` lists them.
+# The project's commands, the same locally and in CI. `make help` lists them.
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -10,8 +10,8 @@ ARGS ?=
 .DEFAULT_GOAL := help
 .PHONY: help run test check lint format sim bench docs proto lock audit release clean distclean venv venv-dev
 
-help: ## Show this
-	@echo "ss-govern: what you can make"
+help: ## Show this list
+	@echo "ss-govern: make targets"
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1	\2/p' Makefile | expand -t 20
 	@echo
 	@echo "Start with: make run"
@@ -22,14 +22,14 @@ venv:
 venv-dev:
 	@scripts/venv.sh dev
 
-run: venv ## Set up, start NODES=1 nodes, show what they do, stay until Ctrl-C (DEMO_EXIT=1: leave)
+run: venv ## Install, start NODES=1 nodes and run a demo until Ctrl-C (DEMO_EXIT=1: exit after it)
 	@echo "==> run: a demonstration in .run/"
 	@$(BIN)/ss-govern demo --data-dir .run --nodes $(NODES) $(if $(DEMO_EXIT),--exit) $(ARGS)
 
-test: venv-dev ## All that CI runs: lint, every test, simulation
+test: venv-dev ## Everything that CI runs: lint, every test, simulation
 	@scripts/test.sh all
 
-check: venv-dev ## What to run at every change: lint and the fast tests, two to three minutes
+check: venv-dev ## Lint and the fast tests: run this after every change
 	@scripts/test.sh check
 
 lint: venv-dev ## Style, types, import contracts, generated code
@@ -45,10 +45,10 @@ sim: venv-dev ## Simulate with many seeds: make sim SEEDS=0-1999
 	@$(BIN)/python -m ssgovern.sim --seeds $(SEEDS) $(ARGS)
 
 bench: venv-dev ## Measure against etcd and ZooKeeper, print the table
-	@echo "==> bench: this takes some minutes and wants a machine with nothing else to do"
+	@echo "==> bench: takes several minutes and needs an idle machine"
 	@$(BIN)/python -m benchmarks $(ARGS)
 
-docs: venv-dev ## Check the documents: every link leads somewhere
+docs: venv-dev ## Check the links in the documents
 	@echo "==> docs: links"
 	@$(BIN)/python scripts/check_docs.py
 
@@ -61,19 +61,19 @@ lock: ## Lock the newest versions that pyproject.toml allows, with hashes, in re
 	@echo "==> lock: requirements/ (a minute)"
 	@$(BIN)/python scripts/lock.py
 
-audit: venv-dev ## What is known of the locked versions: withdrawn, outdated, licences, hashes
-	@echo "==> audit: asks the package index of each package (a minute)"
+audit: venv-dev ## Audit the locked versions: yanked, outdated, licences, hashes
+	@echo "==> audit: querying the package index (a minute)"
 	@$(BIN)/python scripts/audit.py
 
-release: venv-dev ## Wheel, source package, what is in them, changes and checksums, in dist/
-	@echo "==> release: dist/, from what is committed"
+release: venv-dev ## Build wheel, source package, SBOM, release notes and checksums in dist/
+	@echo "==> release: dist/, from the current commit"
 	@$(BIN)/python scripts/release.py $(ARGS)
 
-clean: ## Remove what runs and checks left behind
+clean: ## Remove caches, demo data and build output
 	@echo "==> clean: caches, .run, .bench, dist"
 	@rm -rf .run .bench dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	@find src tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} + 2>/dev/null || true
 
-distclean: clean ## The same, and the virtual environment
+distclean: clean ## Like clean, and also remove the virtual environment
 	@echo "==> distclean: $(VENV)"
 	@rm -rf $(VENV)

@@ -1,7 +1,7 @@
-"""Say what is known of the locked packages and of files of other projects in this repository.
+"""Audit the locked packages and the vendored files.
 
-Asks the package index that pip is set up for, and nothing else. Fails if something has to be done:
-a version that was withdrawn, a package without a hash, a vendored file that was changed.
+Contacts only the package index that pip is configured for. Fails on a yanked version, a package
+without a hash, or a modified vendored file.
 """
 
 from __future__ import annotations
@@ -26,22 +26,24 @@ def locked(name: str) -> dict[str, tuple[str, list[str]]]:
 
 
 def licence(name: str) -> str:
-    """Return what an installed package says of its licence."""
+    """Return the licence that an installed package declares."""
     try:
-        said = metadata.metadata(name)
+        declared = metadata.metadata(name)
     except metadata.PackageNotFoundError:
         return "not installed here"
     classifiers = [
         each.rpartition(" :: ")[2]
-        for each in said.get_all("Classifier", [])
+        for each in declared.get_all("Classifier", [])
         if each.startswith("License :: ") and each.count(" :: ") > 1
     ]
-    text = (said["License-Expression"] or ", ".join(classifiers) or said["License"] or "").strip()
+    text = (
+        declared["License-Expression"] or ", ".join(classifiers) or declared["License"] or ""
+    ).strip()
     return text.partition("\n")[0] or "not stated"
 
 
 def vendored() -> tuple[list[str], list[str]]:
-    """Return what was vendored, and which of these files were changed."""
+    """Return descriptions of the vendored files, and the paths of modified ones."""
     about, changed = [], []
     for line in (FOLDER / "vendored.sha256").read_text("utf-8").splitlines()[1:]:
         if line.startswith("#"):
@@ -102,13 +104,11 @@ def main() -> None:
     show("Licences", [f"{each}: {', '.join(names)}" for each, names in sorted(licences.items())])
     show("Vendored", about)
     show("Vendored and changed", changed)
-    print("Not found out:")
+    print("Not checked:")
     if unanswered:
         print("    withdrawn and newer versions: the package index does not answer")
-    print("    newer versions of what is vendored")
-    print(
-        "    known vulnerabilities: these databases are no package index. Where one is reachable:"
-    )
+    print("    newer versions of vendored files")
+    print("    known vulnerabilities: with access to a vulnerability database, run")
     print("        pip-audit --disable-pip --require-hashes -r requirements/dev.txt")
     if bare or withdrawn or changed:
         sys.exit(1)

@@ -27,7 +27,7 @@ def documents() -> list[Path]:
 
 
 def broken(document: Path) -> list[str]:
-    """Return what is wrong in one document."""
+    """Return the broken links of one document."""
     text = document.read_text(encoding="utf-8")
     found = []
     for match in LINK.finditer(FENCE.sub("", text)):

@@ -58,7 +58,7 @@ def main() -> None:
     needed = re.search(r"Python Version: ([0-9.]+)", (TARGET / "model_pb2.py").read_text())
     assert needed is not None, "the generator names its version in every file"
     if f'"protobuf>={needed[1]},' not in (ROOT / "pyproject.toml").read_text():
-        sys.exit(f"the generated code needs protobuf {needed[1]}: say so in pyproject.toml")
+        sys.exit(f"the generated code needs protobuf {needed[1]}: require it in pyproject.toml")
 
 
 if __name__ == "__main__":

@@ -3,8 +3,8 @@
     python scripts/keep_format.py tests/formats/VERSION
 
 starts one node and a cluster of three, each of the version that is installed, registers a few
-instances, lets an operator decide something, and packs what is on disk after a clean stop.
-`tests/integration/test_old_directories.py` says what has to be there afterwards.
+instances, disables one as an operator, and archives the directories after a clean stop.
+`tests/integration/test_old_directories.py` checks their content.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from pathlib import Path
 import ssgovern
 
 PORTS = (17690, 17692, 17694)
-"""Nodes of a cluster know each other by these: the test opens them there."""
+"""Stored in the cluster's metadata, so the test has to use the same ports."""
 SMALL = "[storage]\nsegment_bytes = 1048576\n"
 LEASE_MS = 3_600_000
 
@@ -65,17 +65,17 @@ def lease(token: str | None) -> None:
 
 
 def keep(target: Path, nodes: int) -> None:
-    """Run so many nodes, fill them, stop them, and pack their directories."""
+    """Start the nodes, fill them, stop them, and pack their directories."""
     command = [sys.executable, "-m", "ssgovern.cli.main"]
     with tempfile.TemporaryDirectory() as scratch:
         root = Path(scratch)
         token: str | None = None
         if nodes == 1:
-            said = subprocess.run(
+            done = subprocess.run(
                 [*command, "access", "init", "--json", "--data-dir", str(root / "node-1")],
                 check=True, capture_output=True, text=True,
             )  # fmt: skip
-            token = json.loads(said.stdout)["token"]
+            token = json.loads(done.stdout)["token"]
             (root / "token").write_text(token)
         running = []
         for number in range(1, nodes + 1):

@@ -1,7 +1,7 @@
-"""Lock what set-up, CI, the image and releases install: versions and hashes, in requirements/.
+"""Lock versions and hashes in requirements/, for set-up, CI, the image and releases.
 
-`make lock` takes the newest versions that pyproject.toml allows. `--check` compares the files with
-pyproject.toml and asks no package index: it runs with Python alone, before anything is installed.
+`make lock` picks the newest versions that pyproject.toml allows. `--check` compares the files with
+pyproject.toml offline and with the standard library only, so it can run before any install.
 """
 
 from __future__ import annotations
@@ -25,20 +25,20 @@ SYSTEMS = (("linux", "Linux"), ("darwin", "Darwin"))
 MACHINES = ("x86_64", "aarch64", "arm64")
 
 HEAD = "# Made by `make lock`, which takes the newest versions that pyproject.toml allows. For:\n"
-ASKED = "#   "
+REQUIREMENT_PREFIX = "#   "
 
 
 class File(NamedTuple):
-    """A file that an index has of a package."""
+    """A wheel or source archive on the package index."""
 
     version: str
     sha256: str
     yanked: str | None
-    """Why it should not be used any more."""
+    """The reason, if the file was yanked."""
 
 
-def asked_for() -> dict[str, list[str]]:
-    """Return what pyproject.toml asks for, by the file that answers it."""
+def declared_requirements() -> dict[str, list[str]]:
+    """Return the requirements in pyproject.toml, by the name of their lock file."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
     extras = project["project"]["optional-dependencies"]
     server = [
@@ -56,19 +56,23 @@ def asked_for() -> dict[str, list[str]]:
 
 
 def faults() -> Iterator[str]:
-    """Yield where pyproject.toml and the lock disagree."""
-    for name, wanted in asked_for().items():
+    """Yield the differences between pyproject.toml and the lock."""
+    for name, wanted in declared_requirements().items():
         path = FOLDER / f"{name}.txt"
         lines = path.read_text("utf-8").splitlines() if path.exists() else []
-        answered = {line.removeprefix(ASKED) for line in lines if line.startswith(ASKED)}
-        for each in sorted({*wanted} - answered):
-            yield f"pyproject.toml asks for {each}: requirements/{name}.txt was made without"
-        for each in sorted(answered - {*wanted}):
+        locked = {
+            line.removeprefix(REQUIREMENT_PREFIX)
+            for line in lines
+            if line.startswith(REQUIREMENT_PREFIX)
+        }
+        for each in sorted({*wanted} - locked):
+            yield f"pyproject.toml asks for {each}: requirements/{name}.txt was made without it"
+        for each in sorted(locked - {*wanted}):
             yield f"requirements/{name}.txt was made for {each}: pyproject.toml does not ask for it"
 
 
 def resolve(wanted: list[str]) -> dict[str, dict[str, Any]]:
-    """Return the metadata of all packages that together are what is wanted, by name."""
+    """Return the metadata of the required packages and their dependencies, by name."""
     from pip._vendor.packaging.utils import canonicalize_name
 
     with tempfile.TemporaryDirectory() as scratch:
@@ -81,8 +85,8 @@ def resolve(wanted: list[str]) -> dict[str, dict[str, Any]]:
     return {canonicalize_name(each["metadata"]["name"]): each["metadata"] for each in packages}
 
 
-def check_promised(packages: dict[str, dict[str, Any]]) -> None:
-    """Refuse a lock that would lack something on another Python or system than this one."""
+def check_portable(packages: dict[str, dict[str, Any]]) -> None:
+    """Reject a lock that is incomplete on another supported Python version or platform."""
     from pip._vendor.packaging.requirements import Requirement
     from pip._vendor.packaging.specifiers import SpecifierSet
     from pip._vendor.packaging.utils import canonicalize_name
@@ -116,7 +120,7 @@ def check_promised(packages: dict[str, dict[str, Any]]) -> None:
 
 
 def closure(wanted: list[str], packages: dict[str, dict[str, Any]]) -> set[str]:
-    """Return the names of what is wanted and of all that this needs."""
+    """Return the names of the required packages and their transitive dependencies."""
     from pip._vendor.packaging.requirements import Requirement
     from pip._vendor.packaging.utils import canonicalize_name
 
@@ -139,10 +143,10 @@ def closure(wanted: list[str], packages: dict[str, dict[str, Any]]) -> set[str]:
 
 
 def files_of(names: list[str]) -> Iterator[tuple[str, list[File]]]:
-    """Yield all files that the index which pip is set up for has of each package.
+    """Yield each package's files on the index that pip is configured for.
 
-    pip shows only the file that suits this machine. The rest is behind its internals, which know
-    its settings, certificates and log-ins.
+    pip's commands show only the file for this platform. Its internals list all files, and honour
+    its settings, certificates and credentials.
     """
     from pip._internal.commands import create_command
     from pip._internal.index.collector import LinkCollector, parse_links
@@ -163,7 +167,7 @@ def files_of(names: list[str]) -> Iterator[tuple[str, list[File]]]:
                         else:
                             version = utils.parse_sdist_filename(link.filename)[1]
                     except (utils.InvalidWheelFilename, utils.InvalidSdistFilename):
-                        continue  # Other kinds of files, from long ago.
+                        continue  # A legacy format, such as an egg.
                     if link.hash_name == "sha256":
                         files.append(File(str(version), link.hash, link.yanked_reason))
             yield name, files
@@ -176,12 +180,12 @@ def _link(location: str) -> Any:
 
 
 def renew() -> None:
-    """Write all files anew."""
+    """Regenerate all lock files."""
     from pip._vendor.packaging.version import Version
 
-    wanted = asked_for()
+    wanted = declared_requirements()
     packages = resolve(list(itertools.chain(*wanted.values())))
-    check_promised(packages)
+    check_portable(packages)
     entries = {}
     for name, files in files_of(sorted(packages)):
         version = str(Version(packages[name]["version"]))
@@ -194,7 +198,7 @@ def renew() -> None:
     FOLDER.mkdir(exist_ok=True)
     included: list[str] = []
     for file, requirements in wanted.items():
-        text = HEAD + "".join(f"{ASKED}{each}\n" for each in requirements)
+        text = HEAD + "".join(f"{REQUIREMENT_PREFIX}{each}\n" for each in requirements)
         names = closure(requirements, packages)
         if file == "dev":
             text += "-r build.txt\n-r server.txt\n"
@@ -207,7 +211,7 @@ def renew() -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--check", action="store_true", help="only say whether the lock fits")
+    parser.add_argument("--check", action="store_true", help="only check that the lock is current")
     if not parser.parse_args().check:
         renew()
     elif found := list(faults()):

@@ -1,5 +1,4 @@
-"""Make the files of a release in dist/: wheel and source package of what is committed, a list of
-all that an installation of the node contains (CycloneDX), the changes of this version, checksums.
+"""Build a release in dist/: wheel, source package, SBOM (CycloneDX), release notes, checksums.
 
 The same commit gives the same wheel and source package, byte for byte.
 """
@@ -20,7 +19,7 @@ ROOT = Path(__file__).resolve().parent.parent
 
 
 def run(*command: str | Path, **variables: str) -> str:
-    """Run a command of this environment; return what it prints. Its complaints are shown."""
+    """Run a command and return its stdout; stderr is passed through."""
     done = subprocess.run(
         [str(part) for part in command],
         cwd=ROOT,
@@ -41,7 +40,7 @@ def version() -> str:
 
 
 def changes(changelog: str, of: str) -> str:
-    """Return what the changelog says of a version: "Unreleased" until the version has a section."""
+    """Return a version's section of the changelog, or "Unreleased" if it has none yet."""
     sections = re.split(r"^## ", changelog, flags=re.MULTILINE)[1:]
     for name in (of, "Unreleased"):
         for section in sections:
@@ -52,27 +51,27 @@ def changes(changelog: str, of: str) -> str:
 
 
 def check_committed() -> None:
-    """Refuse to release what nobody could find again."""
+    """Refuse to release uncommitted changes."""
     if (ROOT / ".git").exists() and (changed := run("git", "status", "--porcelain")):
-        sys.exit(f"{changed}Commit or remove this first, or say --draft.")
+        sys.exit(f"{changed}Commit or remove this first, or pass --draft.")
 
 
 def built_at() -> str:
-    """Return the time that the packages say they are of: that of the commit."""
+    """Return the timestamp for the packages: the commit time."""
     if "SOURCE_DATE_EPOCH" in os.environ or not (ROOT / ".git").exists():
         return os.environ.get("SOURCE_DATE_EPOCH", "1580601600")
     return run("git", "log", "-1", "--format=%ct").strip()
 
 
 def list_contents(wheel: Path, environment: Path, target: Path) -> None:
-    """Install the node with the locked versions, and write down all that came with it."""
+    """Install the node with the locked versions, and write the SBOM of that environment."""
     venv.create(environment, clear=True)
     python = environment / "bin" / "python"
     pip = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--python", python)
     install = (*pip, "install", "--quiet", "--no-compile")
     run(*install, "--require-hashes", "-r", ROOT / "requirements/server.txt")
     run(*install, "--no-deps", wheel)
-    # The tool reads the version of what it describes there, and does not ask hatchling.
+    # cyclonedx reads the version from pyproject.toml and cannot resolve a dynamic one.
     described = environment / "pyproject.toml"
     text = (ROOT / "pyproject.toml").read_text()
     described.write_text(text.replace('dynamic = ["version"]', f'version = "{version()}"'))
@@ -84,18 +83,18 @@ def list_contents(wheel: Path, environment: Path, target: Path) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--dist", type=Path, default=ROOT / "dist", help="where to [dist/]")
-    parser.add_argument("--draft", action="store_true", help="also what is not committed")
+    parser.add_argument("--dist", type=Path, default=ROOT / "dist", help="output folder [dist/]")
+    parser.add_argument("--draft", action="store_true", help="allow uncommitted changes")
     parser.add_argument("--environment", type=Path, help="keep the installed node here")
-    asked = parser.parse_args()
-    if not asked.draft:
+    options = parser.parse_args()
+    if not options.draft:
         check_committed()
-    dist, name = asked.dist.resolve(), f"ss_govern-{version()}"
+    dist, name = options.dist.resolve(), f"ss_govern-{version()}"
     dist.mkdir(parents=True, exist_ok=True)
     for old in (*dist.glob("ss_govern-*"), *dist.glob("SHA256SUMS")):
         old.unlink()
 
-    # The wheel is built from the source package, which thereby has all that this takes.
+    # The wheel is built from the source package, which proves that package complete.
     build = (sys.executable, "-m", "build", "--no-isolation", "--outdir", dist)
     run(*build, SOURCE_DATE_EPOCH=built_at())
     (dist / f"{name}.changes.md").write_text(
@@ -104,7 +103,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         list_contents(
             dist / f"{name}-py3-none-any.whl",
-            asked.environment or Path(scratch),
+            options.environment or Path(scratch),
             dist / f"{name}.cdx.json",
         )
     files = sorted(dist.glob(f"{name}*"))

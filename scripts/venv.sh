@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Make .venv and install what is needed: `scripts/venv.sh run` for the node and the command,
-# `scripts/venv.sh dev` for the checks and tests as well. Does nothing if all is there. The stamp
-# holds what was installed from and where: an editable install does not survive a move.
-# Versions and hashes are those in requirements/; UNLOCKED=1 takes what pyproject.toml allows.
+# Create .venv and install into it: `scripts/venv.sh run` for the node and the command,
+# `scripts/venv.sh dev` for the checks and tests as well. Does nothing if up to date. The stamp
+# records the requirements and the path, because an editable install does not survive a move.
+# Versions and hashes come from requirements/; UNLOCKED=1 accepts any that pyproject.toml allows.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -12,15 +12,15 @@ oldest_minor=11
 unlocked=${UNLOCKED:-}
 stamp="$(cat pyproject.toml requirements/*.txt | cksum)${unlocked:+ unlocked} $PWD"
 
-say() { echo "==> setup: $*"; }
+report() { echo "==> setup: $*"; }
 
-suits() {
+is_supported() {
     "$1" -c "import sys; sys.exit(sys.version_info < (3, $oldest_minor))" >/dev/null 2>&1
 }
 
 find_python() {
     for name in ${PYTHON:-} python3.14 python3.13 python3.12 python3.11 python3 python; do
-        if command -v "$name" >/dev/null 2>&1 && suits "$name"; then
+        if command -v "$name" >/dev/null 2>&1 && is_supported "$name"; then
             echo "$name"
             return
         fi
@@ -31,16 +31,16 @@ find_python() {
     exit 1
 }
 
-is_current() { [ "$(cat "$venv/.stamp-$1" 2>/dev/null)" = "$stamp" ] && suits "$venv/bin/python"; }
+is_current() { [ "$(cat "$venv/.stamp-$1" 2>/dev/null)" = "$stamp" ] && is_supported "$venv/bin/python"; }
 
-# What serves development serves running.
+# The development environment includes everything needed to run.
 if is_current dev || { [ "$kind" = run ] && is_current run; }; then
     exit 0
 fi
 
-if ! suits "$venv/bin/python"; then
+if ! is_supported "$venv/bin/python"; then
     python=$(find_python)
-    say "a virtual environment in $venv with $("$python" --version)"
+    report "creating a virtual environment in $venv with $("$python" --version)"
     if ! "$python" -c 'import venv, ensurepip' 2>/dev/null; then
         echo "$python lacks the modules venv and ensurepip." >&2
         echo "On Debian and Ubuntu: apt-get install python3-venv; then run make again." >&2
@@ -66,10 +66,10 @@ install_locked() {
         echo "To install without the lock: add UNLOCKED=1 to the command." >&2
         exit 1
     fi
-    # First, as the pip that comes with an older Python takes far longer for the rest.
+    # Upgrade pip first: the one bundled with an older Python is much slower.
     install --require-hashes -r requirements/pip.txt
     install --require-hashes "$@"
-    # What builds it is there by now, with its hash; pip would fetch its own.
+    # Use the hash-checked build backend; an isolated build would download an unchecked one.
     install --no-deps --no-build-isolation -e .
 }
 
@@ -77,17 +77,17 @@ install_unlocked() {
     # --group came with pip 25.1.
     if ! "$venv/bin/python" -c 'import pip, sys
 sys.exit([int(n) for n in pip.__version__.split(".")[:2]] < [25, 1])'; then
-        say "a pip that knows dependency groups"
+        report "upgrading pip for dependency groups"
         install --upgrade 'pip>=25.1'
     fi
     install -e '.[server]' "$@"
 }
 
 if [ "$kind" = dev ]; then
-    say "ss-govern from here, and the tools for checks and tests (a minute, once)"
+    report "installing ss-govern and the development tools (a minute, once)"
     locked=(-r requirements/dev.txt) allowed=(--group dev)
 else
-    say "ss-govern from here (half a minute, once)"
+    report "installing ss-govern (half a minute, once)"
     locked=(-r requirements/build.txt -r requirements/server.txt) allowed=()
 fi
 if [ -n "$unlocked" ]; then
