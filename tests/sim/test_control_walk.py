@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_visits
 
 from ssgovern.sim.control.walk import WALKS
@@ -21,6 +22,6 @@ def test_many_walks_find_nothing_and_see_enough() -> None:
 
 
 @pytest.mark.slow
-def test_a_planted_bug_is_found() -> None:
+def test_a_planted_bug_is_found(search: SeedSearch) -> None:
     """A walk that cannot fail proves nothing: here leases are granted by who is not confirmed."""
-    check_finds(WALKS, "grants-unconfirmed", 10, first_seed=0)
+    check_finds(search, WALKS, "grants-unconfirmed", 10, first_seed=0)

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 from elsewhere import outputs_elsewhere
+from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_visits
 
 from ssgovern.model import NodeId
@@ -41,17 +42,11 @@ def test_the_runs_see_enough() -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(
-    "name",
-    [
-        pytest.param(name, marks=[pytest.mark.slow] * (name in LATE))
-        for name in sorted(WALKS.mutants)
-    ],
-)
-def test_planted_bugs_are_found(name: str) -> None:
+@pytest.mark.parametrize("name", sorted(WALKS.mutants))
+def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
     """Each planted bug is found within its stated number of seeds."""
     # Where most come early.
-    check_finds(WALKS, name, SEEDS_TO_FIND[name], first_seed=LATE.get(name, 7_000))
+    check_finds(search, WALKS, name, SEEDS_TO_FIND[name], first_seed=LATE.get(name, 7_000))
 
 
 @pytest.mark.slow

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
 from ssgovern.sim.cores.raft_walk import WALKS
@@ -55,9 +56,9 @@ def test_the_walk_visits_every_kind_of_trouble() -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", sorted(WALKS.mutants))
-def test_planted_bugs_of_raft_are_found(name: str) -> None:
+def test_planted_bugs_of_raft_are_found(name: str, search: SeedSearch) -> None:
     """Each planted bug is found within its stated number of walks."""
-    check_finds(WALKS, name, WALKS_TO_FIND[name], first_seed=10_000)
+    check_finds(search, WALKS, name, WALKS_TO_FIND[name], first_seed=10_000)
 
 
 def test_a_seed_is_the_whole_walk() -> None:

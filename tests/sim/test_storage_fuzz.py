@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
 from ssgovern.sim.storage.fuzz import WALKS
@@ -71,9 +72,9 @@ def test_the_fuzz_visits_every_kind_of_trouble() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", sorted(WALKS.mutants))
-def test_planted_bugs_are_found(name: str) -> None:
+def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
     """Each planted bug is found within its stated number of runs."""
-    check_finds(WALKS, name, RUNS_TO_FIND[name], first_seed=10_000)
+    check_finds(search, WALKS, name, RUNS_TO_FIND[name], first_seed=10_000)
 
 
 def test_a_seed_is_the_whole_run() -> None:

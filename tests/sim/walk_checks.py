@@ -1,4 +1,4 @@
-"""What is demanded of every kind of random walk: it is clean, gets around, and is not blind."""
+"""Checks for every kind of random walk: no violations, enough coverage, planted bugs found."""
 
 from __future__ import annotations
 
@@ -7,30 +7,35 @@ from collections.abc import Mapping
 from typing import Any
 
 from elsewhere import outputs_elsewhere
+from seed_search import SeedSearch
 
 from ssgovern.sim.cores.walks import Walks
 
 
-def check_clean(walks: Walks[Any], count: int, *, first_seed: int = 0) -> None:
+def check_clean(
+    walks: Walks[Any], count: int, *, first_seed: int = 0, total: Counter[str] | None = None
+) -> None:
     """Without planted bugs nothing is violated."""
-    failed = walks.search(count, first_seed=first_seed)
+    failed = walks.search(count, first_seed=first_seed, total=total)
     assert failed is None, "\n".join([*failed.story, f"seed {failed.seed}: {failed.violation}"])
 
 
 def check_visits(
     walks: Walks[Any], count: int, expected: Mapping[str, int], *, first_seed: int = 0
 ) -> None:
-    """Each event happens at least so often: what never happens is not proven."""
+    """Nothing is violated, and each event happens at least as often as expected."""
     total: Counter[str] = Counter()
-    walks.search(count, first_seed=first_seed, total=total)
+    check_clean(walks, count, first_seed=first_seed, total=total)
     assert {event for event, least in expected.items() if total[event] < least} == set()
 
 
-def check_finds(walks: Walks[Any], mutant: str, count: int, *, first_seed: int) -> None:
+def check_finds(
+    search: SeedSearch, walks: Walks[Any], mutant: str, count: int, *, first_seed: int
+) -> None:
     """A planted bug is found within so many walks, and again with the same seed."""
-    failed = walks.search(count, first_seed=first_seed, mutant=mutant)
-    assert failed is not None, f"{mutant} was not found: the walk has become blind"
-    assert walks.walk(failed.seed, mutant).violation == failed.violation
+    seeds = range(first_seed, first_seed + count)
+    seed, violation = search.find(seeds, lambda seed: walks.walk(seed, mutant).violation)
+    assert walks.walk(seed, mutant).violation == violation
 
 
 def check_seed_is_all(walks: Walks[Any], count: int) -> None:
