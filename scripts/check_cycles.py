@@ -1,0 +1,27 @@
+"""Fail if modules import each other in a cycle, also inside functions or under TYPE_CHECKING.
+
+import-linter's `acyclic_siblings` contract is a different rule: it treats a folder as one unit.
+"""
+
+from __future__ import annotations
+
+import graphlib
+import sys
+
+import grimp
+
+
+def main() -> None:
+    graph = grimp.build_graph("ssgovern", cache_dir=None)
+    importers = {
+        module: sorted(graph.find_modules_that_directly_import(module))
+        for module in sorted(graph.modules)
+    }
+    try:
+        graphlib.TopologicalSorter(importers).prepare()
+    except graphlib.CycleError as error:
+        sys.exit("import cycle:\n    " + "\n    imports ".join(error.args[1]))
+
+
+if __name__ == "__main__":
+    main()
