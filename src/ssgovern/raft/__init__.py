@@ -1,8 +1,8 @@
-"""Raft among the candidates, for the metadata of the cluster. Pure.
+"""Raft for the cluster's metadata log. Pure.
 
-`Raft` takes events (`tick`, `step`, `propose`, `change_members`, `read`, `transfer`, `compact`)
-and decides; its owner does what it says, in the order that `Ready` states. No clock, no disk,
-no network, no randomness: ticks and jitter are handed in.
+`Raft` handles events (`tick`, `step`, `propose`, `change_members`, `read`, `transfer`, `compact`)
+and returns the resulting work as a `Ready` batch. The driver does all I/O and supplies ticks and
+jitter.
 """
 
 from ssgovern.raft.core import Raft, RaftRole, Ready

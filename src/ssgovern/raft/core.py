@@ -1,20 +1,19 @@
-"""One node of a Raft group: terms, votes and roles, and the batch its owner has to carry out.
+"""The Raft state machine of one node: terms, votes, roles and `Ready` batches.
 
-Pure. Refuses to know disks, clocks and connections; `Ready` states what has to be done and in
-which order. Rules and names follow Ongaro's thesis: PreVote (9.6), CheckQuorum with leader
-stickiness (6.2, 9.6), ReadIndex (6.4), joint consensus (4.3), leadership transfer (3.10).
+Pure. Rules and names follow Ongaro's thesis: PreVote (9.6), CheckQuorum with leader stickiness
+(6.2, 9.6), ReadIndex (6.4), joint consensus (4.3), leadership transfer (3.10).
 
-The owner's loop, which is the contract:
+The driver must run this loop:
 
-    send(core.urgent())                  at any time, also while a sync is running
+    send(core.urgent())                  at any time, even during a sync
     batch = core.ready()                 one at a time
     write batch.snapshot, batch.hard_state, batch.entries; sync
     core.persisted(batch)
-    send(batch.messages)                 they promise what was just synced
+    send(batch.messages)                 they acknowledge the synced state
     restore batch.snapshot, apply batch.committed, serve batch.reads
 
-Events may go in at any moment in between. An owner that cannot write must stop: nothing here
-survives a disk that forgets. A node whose disk was lost comes back under a new id.
+Events may arrive between any two steps. The driver must not continue past a failed write, because
+safety depends on durable state. A node that lost its disk must rejoin under a new id.
 """
 
 from __future__ import annotations
@@ -70,22 +69,22 @@ class RaftRole(Enum):
 
 
 class Ready(NamedTuple):
-    """What is to be done, in the order of the fields."""
+    """A batch of work for the driver, to be done in field order."""
 
     snapshot: Snapshot | None
     """Replaces the whole log on disk (and, when it is applied, the state)."""
     hard_state: HardState | None
     entries: tuple[RaftEntry, ...]
-    """Continue the log on disk; what it has from `entries[0].index` on is dropped first."""
+    """Entries to append after truncating the log on disk from `entries[0].index` on."""
     messages: tuple[Message, ...]
-    """To be sent after the sync of all above."""
+    """Messages to send once the fields above are synced."""
     last: tuple[int, int]
-    """Index and term up to which the disk then holds the log."""
+    """The index and term of the last entry on disk after this batch."""
     committed: tuple[RaftEntry, ...]
     reads: tuple[tuple[int, object], ...]
-    """Contexts of reads to be served after `committed` was applied, with the index they see."""
+    """(index, context) of the reads to serve after applying `committed`."""
     lost_reads: tuple[object, ...]
-    """Contexts of reads that this node can no longer confirm: ask the next leader."""
+    """Contexts of reads that this node can no longer confirm; retry them at the next leader."""
 
     @property
     def must_sync(self) -> bool:
@@ -110,10 +109,10 @@ class Raft:
         entries: Iterable[RaftEntry] = (),
         settings: RaftSettings = _DEFAULTS,
     ) -> None:
-        """Start from what the disk holds.
+        """Start from the persisted state.
 
-        The first start of a group gives all its voters the same `Snapshot(config=...)` of
-        index 0; a node that is to join starts with none, and learns who there is.
+        To bootstrap a group, give every voter the same `Snapshot(config=...)` at index 0. A joining
+        node starts empty and learns the membership from the leader.
         """
         assert node > 0, "ids of nodes begin at 1"
         self.state = RaftState(
@@ -124,7 +123,7 @@ class Raft:
         self.leader: Leader | None = None
         """Present while this node leads."""
         self.dropped = 0
-        """Messages for another cluster or another node."""
+        """The number of messages dropped because they were for another cluster or node."""
         self._follower = self.follower_type(self.state)
         self._jitter = jitter
         self._granted: dict[NodeId, bool] = {}
@@ -154,20 +153,20 @@ class Raft:
         return self.state.log
 
     def story(self) -> list[str]:
-        """Return the last turns of this node's life, oldest first."""
+        """Return recent notable events, oldest first."""
         return self.state.story()
 
     # --- time ------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Let one tick pass."""
+        """Advance the clock by one tick."""
         self.state.now += 1
         if self.leader is not None:
             self.leader.on_tick()
             self._step_down_if_finished()
         elif self._elapsed() >= self._timeout_ticks:
-            # Without its own vote on disk it cannot win, and by ever higher terms it would keep
-            # those from winning that can.
+            # A node that cannot persist its vote cannot win, and its rising terms would disrupt the
+            # other candidates.
             is_able = self._durable_term == self.term
             if is_able and self.state.log.may_campaign(self.id):
                 self._pre_campaign()
@@ -179,10 +178,10 @@ class Raft:
         return self.state.now - self._timer_start
 
     def _reset_timer(self) -> None:
-        """A time-out in [1, 2) election times, in a band of its own for each voter.
+        """Pick a timeout in [1, 2) times `election_ticks`, from a separate band for each voter.
 
-        The highest id has the earliest band, so that among equals the outcome is known; jitter
-        within the band keeps nodes apart whose clocks go alike.
+        The highest id has the earliest band, so the winner among equal logs is predictable. Jitter
+        within the band keeps nodes out of lockstep.
         """
         self._timer_start = self.state.now
         voters = self.state.log.config.all_voters()
@@ -194,15 +193,15 @@ class Raft:
     # --- elections -------------------------------------------------------------------------
 
     def campaign(self) -> None:
-        """Stand for election now, if this node is a voter without a leader's office."""
+        """Start an election now if this node is a voter and not the leader."""
         if self.leader is None and self.state.log.may_campaign(self.id):
             self._pre_campaign()
 
     def leader_gone(self, node: NodeId) -> None:
-        """Do not wait for the silence of a leader whose process is known to be dead.
+        """Shorten the election timeout because the leader's process is known to have exited.
 
-        Only a hint: where it is wrong, the leader's next message is obeyed as ever. Those who
-        noticed are given a moment, and stand for election in the order of their ids.
+        This is only a hint: another message from the leader resets the timer. Followers wait
+        briefly for each other to notice, then campaign in descending order of id.
         """
         if self.role is not RaftRole.FOLLOWER or self.leader_id != node:
             return
@@ -262,7 +261,7 @@ class Raft:
         if self.role is RaftRole.PRE_CANDIDATE:
             self._campaign(transfer=False)
         else:
-            assert self.role is RaftRole.CANDIDATE, f"who else counts votes: {self!r}"
+            assert self.role is RaftRole.CANDIDATE, f"only candidates count votes: {self!r}"
             self._become_leader()
 
     def _become_leader(self) -> None:
@@ -279,8 +278,8 @@ class Raft:
         if term > state.term:
             state.promise(term, None)
         if self.role is not RaftRole.FOLLOWER or leader is not None:
-            # A higher term alone says nothing of a leader to wait for: a candidate that cannot
-            # win must not put off those that can.
+            # A higher term alone must not reset the timer, or a candidate that cannot win would
+            # delay the ones that can.
             self._reset_timer()
         self.role, self.leader_id = RaftRole.FOLLOWER, leader
 
@@ -290,7 +289,7 @@ class Raft:
             self._become_follower(self.term, None)
 
     def _is_loyal(self) -> bool:
-        """A node that hears its leader helps nobody to unseat it (6.2)."""
+        """Whether to ignore vote requests because the leader was recently active (6.2)."""
         return self.leader is not None or (
             self.leader_id is not None and self._elapsed() < self.state.settings.election_ticks
         )
@@ -298,7 +297,7 @@ class Raft:
     # --- messages --------------------------------------------------------------------------
 
     def step(self, message: Message) -> None:
-        """Take in one message of a peer."""
+        """Handle one message from a peer."""
         state = self.state
         if message.cluster != state.cluster or message.target != state.id:
             self.dropped += 1
@@ -334,7 +333,7 @@ class Raft:
                 assert_never(message)
 
     def _adopt_term(self, message: Message) -> bool:
-        """Follow a higher term. Return False if the message is to be ignored instead."""
+        """Adopt a higher term. Return False if the message must be ignored instead."""
         match message:
             case PreVote():
                 return not self._is_loyal()
@@ -349,7 +348,7 @@ class Raft:
         return True
 
     def _answer_past(self, message: Message) -> None:
-        """Tell who is behind what term it is; a stale leader and a stuck candidate need it."""
+        """Reply with the current term to a stale leader or pre-candidate."""
         state = self.state
         match message:
             case Append() | Heartbeat() | SnapshotPiece():
@@ -379,8 +378,8 @@ class Raft:
             self._count_votes()
 
     def _on_vote(self, message: Vote) -> None:
-        # Whether the candidate is a member in our eyes is no question here: our config may be
-        # older than its own, and a learner may be a voter without knowing it.
+        # Do not check membership: our config may be older than the candidate's, and a learner may
+        # not know yet that it was promoted.
         state = self.state
         free = state.hard.vote == message.source or (
             state.hard.vote is None and self.leader_id is None
@@ -431,21 +430,21 @@ class Raft:
     # --- requests --------------------------------------------------------------------------
 
     def propose(self, payload: bytes) -> Accepted | Refusal:
-        """Ask for an entry. Accepted is not committed: it may still vanish with this leader."""
+        """Propose an entry. An accepted entry can still be lost if leadership changes."""
         return Refusal.NOT_LEADER if self.leader is None else self.leader.propose(payload)
 
     def change_members(
         self, voters: Iterable[NodeId], learners: Iterable[NodeId] = ()
     ) -> Accepted | Refusal:
-        """Ask for these members. New voters have to be learners that caught up."""
+        """Propose a new membership. New voters must be learners that have caught up."""
         if self.leader is None:
             return Refusal.NOT_LEADER
         return self.leader.change_members(voters, learners)
 
     def read(self, context: object) -> Refusal | None:
-        """Ask when a read may be served that sees all committed before now.
+        """Request a linearizable read (ReadIndex).
 
-        The context comes back in `Ready.reads` or `Ready.lost_reads`.
+        The context is returned in `Ready.reads` or `Ready.lost_reads`.
         """
         if self.leader is None:
             return Refusal.NOT_LEADER
@@ -453,13 +452,13 @@ class Raft:
         return None
 
     def transfer(self, target: NodeId) -> Refusal | None:
-        """Hand leadership over. Proposals are refused until it worked or its time is up."""
+        """Transfer leadership. Proposals are rejected until the transfer completes or times out."""
         return Refusal.NOT_LEADER if self.leader is None else self.leader.transfer(target)
 
     def compact(self, index: int, payload: bytes, *, keep: int = 0) -> Snapshot:
-        """Put the state at `index`, which was applied, in place of the log up to it.
+        """Replace the log up to the applied `index` with a snapshot.
 
-        The owner has the returned snapshot on disk before it drops entries there.
+        The driver must persist the returned snapshot before it deletes entries on disk.
         """
         self.state.log.compact(index, payload, keep)
         return self.state.log.snapshot
@@ -467,7 +466,7 @@ class Raft:
     # --- effects ---------------------------------------------------------------------------
 
     def urgent(self) -> list[Message]:
-        """Return messages that promise nothing, to be sent at once."""
+        """Return the messages that can be sent without waiting for a sync."""
         if self.leader is not None:
             self.leader.flush()
         messages, self.state.at_once = self.state.at_once, []
@@ -487,7 +486,7 @@ class Raft:
 
     def ready(self) -> Ready | None:
         """Return the next batch, None if there is nothing to do. One batch at a time."""
-        assert self._batch is None, "the batch before was not reported as persisted"
+        assert self._batch is None, "the previous batch was not reported as persisted"
         state, log = self.state, self.state.log
         if not self.has_ready():
             return None
@@ -511,7 +510,7 @@ class Raft:
         return self._batch
 
     def persisted(self, batch: Ready) -> None:
-        """All that `batch` wanted written is on disk."""
+        """Report that all writes of `batch` are durable."""
         assert batch is self._batch, "batches are reported in order, once"
         self._batch = None
         if batch.hard_state is not None:

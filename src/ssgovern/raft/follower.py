@@ -1,8 +1,7 @@
-"""The side of the log that obeys: appends, heartbeats and snapshots of the term's leader.
+"""The follower's handling of appends, heartbeats and snapshots.
 
-The core has checked the term: what arrives here is from the one leader of the node's own term.
-
-Invariant: the commit index only follows what this leader is known to share with us.
+The core has already checked that each message comes from the current term's leader. Invariant: the
+commit index advances only over entries known to match that leader's log.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from ssgovern.raft.state import RaftState, SafetyViolationError
 
 
 class _Arriving:
-    """A snapshot of which some pieces are here."""
+    """A partly received snapshot."""
 
     __slots__ = ("config", "index", "payload", "snapshot_term", "term")
 
@@ -34,7 +33,7 @@ class _Arriving:
         self.payload = bytearray()
 
     def belongs_with(self, message: SnapshotPiece) -> bool:
-        # Another leader's snapshot of the same entry may be other bytes.
+        # Two leaders may encode the snapshot of the same index differently.
         return (self.term, self.index) == (message.term, message.index)
 
 
@@ -65,8 +64,9 @@ class Follower:
         self._answer(message, last_new)
 
     def _store(self, entries: tuple[RaftEntry, ...]) -> None:
-        """Add what is new. Only a conflict cuts the log: an old append that comes late says
-        nothing about what came after it."""
+        """Append new entries. Truncate only on a conflict, since the append may be a delayed
+        one.
+        """
         log = self._state.log
         for entry in entries:
             if log.matches(entry.index, entry.term):
@@ -76,14 +76,14 @@ class Follower:
             log.append(entry)
 
     def _follow_commit(self, commit: int, last_new: int) -> None:
-        # Not our own last index: what we hold beyond may not be this leader's.
+        # Entries after `last_new` may come from another leader.
         self._state.log.commit_to(min(commit, last_new))
 
     def _cut(self, first: int) -> None:
-        """A conflict: what an older leader gave us from here on was never committed."""
+        """Truncate conflicting, uncommitted entries of an earlier leader from `first` on."""
         log = self._state.log
         if first <= log.commit:
-            raise SafetyViolationError(f"told to drop committed entry {first}: {log!r}")
+            raise SafetyViolationError(f"append conflicts with committed entry {first}: {log!r}")
         self._state.note(f"drops {log.last_index - first + 1} entries from {first} on")
         log.truncate(first)
 
@@ -121,7 +121,7 @@ class Follower:
     def on_heartbeat(self, message: Heartbeat) -> None:
         state, log = self._state, self._state.log
         if message.commit > log.last_index:
-            # The leader names only what we acknowledged, and of one leader nothing is cut.
+            # A heartbeat's commit index never exceeds the index that we acknowledged.
             raise SafetyViolationError(
                 f"entry {message.commit} was acknowledged, and the disk lost it: {log!r}"
             )
@@ -138,7 +138,7 @@ class Follower:
             self._answer(message, log.commit)
             return
         if self._holds(message):
-            # The log has it all, and maybe acknowledged entries beyond, which must stay.
+            # The log covers the snapshot. Later entries may be acknowledged and must be kept.
             log.commit_to(message.index)
             self._answer(message, message.index)
             return

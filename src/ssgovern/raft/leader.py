@@ -1,11 +1,10 @@
-"""What only a leader does: replicate, commit, confirm reads, change members, hand over.
+"""The leader role: replication, commit, reads, membership changes and leadership transfer.
 
-Lives from its election to its stepping down, which it asks for by `finished`: the core decides.
-All sending happens in `flush`, from what is known of each node by then, so that many proposals
-make one append and many reads one round of heartbeats.
+A `Leader` exists for one term and sets `finished` to make the core step down. Sending is deferred
+to `flush`, which batches proposals into one append and reads into one heartbeat round.
 
-Invariants: everything committed by counting is of this term (Figure 8); this node counts only
-with what its own disk holds; no change of members while the one before is not committed.
+Invariants: only entries of the current term commit by counting replicas (Figure 8); the leader
+counts only its own durable entries; at most one membership change is uncommitted.
 """
 
 from __future__ import annotations
@@ -36,14 +35,14 @@ class Leader:
         self.progress: dict[NodeId, FollowerProgress] = {}
         self.reads = Reads()
         self.finished: str = ""
-        """Why it must step down, empty while it need not."""
+        """The reason to step down, or empty."""
         self.transferee: NodeId | None = None
         self._transfer_until = 0
         self._next_heartbeat = state.now
         self._stirred = True
         log = state.log
         self.term_start = log.last_index + 1
-        """Index of the entry this term begins with."""
+        """The index of this term's first entry."""
         self._follow_members()
         waiting = log.entries(log.commit + 1, log.last_index)
         self.uncommitted_bytes = sum(entry.size_bytes for entry in waiting)
@@ -66,7 +65,7 @@ class Leader:
     def change_members(
         self, voters: Iterable[NodeId], learners: Iterable[NodeId]
     ) -> Accepted | Refusal:
-        """Begin to change the members; voters by way of a joint config that ends by itself."""
+        """Start a membership change. Voter changes enter and leave a joint config automatically."""
         if self.transferee is not None:
             return Refusal.TRANSFERRING
         if (refusal := self._refuse_change()) is not None:
@@ -82,12 +81,12 @@ class Leader:
         if config == log.config:
             return Refusal.NO_CHANGE
         if self._ticks_agreed(config) <= 0:
-            # They would never agree on anything again, this change included.
+            # Without a live majority, not even this change could commit.
             return Refusal.SILENT_MAJORITY
         if not config.has_majority(filter(self._has_heard, config.members())):
             return Refusal.NOT_HEARD
         if config.agreed(self.match_of) < log.commit:
-            # Who answers may still write nothing, and then nothing would be committed any more.
+            # A node may respond to heartbeats yet be unable to write, which would block commits.
             return Refusal.NOT_HELD
         return self._append_config(config)
 
@@ -104,20 +103,20 @@ class Leader:
         return None
 
     def _has_heard(self, node: NodeId) -> bool:
-        """Say whether a node ever answered this leader, which begins by taking all for alive."""
+        """Whether a node has responded in this term. A new leader assumes that all are alive."""
         peer = self.progress.get(node)
         return node == self._state.id if peer is None else bool(peer.match or peer.round)
 
     def is_caught_up(self, node: NodeId) -> bool:
-        """Say whether a learner is near enough to vote without holding up what is committed."""
+        """Whether a learner is close enough to become a voter without delaying commits."""
         peer = self.progress.get(node)
         if peer is None or not peer.match:
             return False
         return peer.match + self._state.settings.caught_up_entries >= self._state.log.last_index
 
     def read(self, context: object) -> None:
-        # What older leaders committed is below the entry our term begins with, but we may not
-        # know it yet: such a read waits for that entry.
+        # Our commit index may lag behind earlier leaders' until this term's first entry commits, so
+        # the read waits for that entry.
         self.reads.ask(max(self._state.log.commit, self.term_start), context)
         self._stirred = True
 
@@ -148,7 +147,7 @@ class Leader:
         return accepted
 
     def _follow_members(self) -> None:
-        """Members count from the moment their config is in the log."""
+        """Update the tracked peers. A config takes effect as soon as it is appended."""
         state = self._state
         old, self.progress = self.progress, {}
         for node in state.log.config.members():
@@ -173,14 +172,14 @@ class Leader:
             self._beat()
 
     def lease_ticks_left(self) -> int:
-        """Return for how long a majority is still bound to refuse any other candidate.
+        """Return the number of ticks for which a majority will still reject other candidates.
 
-        Counted from when we sent what they answered. Void once a handover has begun.
+        Counted from when the acknowledged heartbeats were sent. Invalid once a transfer starts.
         """
         return self._ticks_agreed(self._state.log.config)
 
     def _ticks_agreed(self, config: RaftConfig) -> int:
-        """Return how much is left of the election time since a majority was heard."""
+        """Return the rest of the election timeout since the last contact with a majority."""
         state = self._state
 
         def heard(node: NodeId) -> int:
@@ -201,10 +200,10 @@ class Leader:
         self._release_reads()
 
     def _commit_within(self, peer: FollowerProgress) -> int:
-        """Only what this node acknowledged: the rest of its log may not be ours."""
+        """Cap the commit index at the peer's match index: its later entries may conflict."""
         return min(self._state.log.commit, peer.match)
 
-    # --- answers ---------------------------------------------------------------------------
+    # --- responses -------------------------------------------------------------------------
 
     def on_append_answer(self, message: AppendAnswer) -> None:
         peer = self.progress.get(message.source)
@@ -296,7 +295,7 @@ class Leader:
     # --- sending ---------------------------------------------------------------------------
 
     def flush(self) -> None:
-        """Say all that is worth saying now."""
+        """Queue all pending heartbeats, appends and snapshot pieces."""
         if self.reads.want_round:
             self._beat()
         if self._stirred:
@@ -354,7 +353,7 @@ class Leader:
 
     def _send_piece(self, node: NodeId, peer: FollowerProgress) -> None:
         state, snapshot = self._state, peer.snapshot
-        assert snapshot is not None, "set with the mode"
+        assert snapshot is not None, "snapshot mode requires a snapshot"
         if peer.waiting:
             return
         end = peer.offset + state.settings.snapshot_chunk_bytes
@@ -383,7 +382,7 @@ class Leader:
         assert self.uncommitted_bytes == size_bytes, f"{self.uncommitted_bytes} != {size_bytes}"
         assert all(e.term <= state.term for e in waiting), f"an entry of a later term: {log!r}"
         changes = [e for e in waiting if isinstance(e.payload, RaftConfig)]
-        # A new leader does not know yet how much of what it inherited is committed.
+        # A new leader does not yet know which inherited entries are committed.
         assert len(changes) <= 1 or log.commit < self.term_start, (
             f"changes of members in flight: {changes}"
         )

@@ -1,10 +1,10 @@
-"""The log of one node: entries, the snapshot below them, and how far each purpose has come.
+"""One node's Raft log: its snapshot, entries, and commit, apply and durability indexes.
 
-Knows nothing of terms to come, votes or peers. The members in force are a matter of the log:
-those of its last change, committed or not (thesis 4.1); cutting the log takes a change back.
+The log also determines the membership: the latest config entry applies, committed or not (thesis
+4.1), and truncating that entry reverts it.
 
-Invariants: indexes are consecutive and terms never fall; `base <= snapshot <= applied <= commit
-<= last`; `durable <= handed <= last`. What is committed is never cut.
+Invariants: indexes are consecutive; terms never decrease; `base <= snapshot <= applied <= commit <=
+last`; `durable <= handed <= last`; committed entries are never truncated.
 """
 
 from __future__ import annotations
@@ -31,21 +31,21 @@ class RaftLog:
     )
 
     def __init__(self, snapshot: Snapshot, entries: Iterable[RaftEntry]) -> None:
-        """Start from what the disk holds: a snapshot, and entries that may begin below it."""
+        """Start from a persisted snapshot and entries, which may overlap it."""
         self.snapshot = snapshot
         self.base_index = snapshot.index
-        """Index of the entry before the first kept one; at most that of the snapshot."""
+        """The index before the first retained entry; at most the snapshot's index."""
         self.base_term = snapshot.term
         self._entries = _after_snapshot(snapshot, entries)
         self.commit = snapshot.index
         self.applied = snapshot.index
-        """The last entry handed out to be applied."""
+        """The last index passed to the driver to apply."""
         self.durable = self.last_index
-        """This node's disk is known to hold all up to here."""
+        """The last index known to be durable on this node."""
         self.handed = self.last_index
-        """The last entry handed out to be written."""
+        """The last index passed to the driver to write."""
         self._installed: Snapshot | None = None
-        """A leader's snapshot that was not handed out to be written yet."""
+        """A snapshot from the leader that has not yet been passed to the driver."""
         self._configs: list[tuple[int, RaftConfig]] = [(snapshot.index, snapshot.config)]
         self._note_configs(self._entries)
 
@@ -67,7 +67,7 @@ class RaftLog:
 
     @property
     def config(self) -> RaftConfig:
-        """The members in force."""
+        """The current membership."""
         return self._configs[-1][1]
 
     @property
@@ -75,14 +75,14 @@ class RaftLog:
         return self._configs[-1][0]
 
     def config_at(self, index: int) -> RaftConfig:
-        """Return the members at `index`, which is not below the snapshot."""
+        """Return the membership at `index`, which must not precede the snapshot."""
         return next(config for at, config in reversed(self._configs) if at <= index)
 
     def may_campaign(self, node: NodeId) -> bool:
-        """Say whether a node votes by any config that may still be in force.
+        """Whether a node is a voter in the last committed config or any later one.
 
-        Who is voted out by its last entry has to stand for election all the same until that
-        entry is committed: nobody without the entry could win against it (thesis 4.2.2).
+        A node removed by an uncommitted entry must still campaign, because nodes that lack the
+        entry cannot get its vote (thesis 4.2.2).
         """
         for at, config in reversed(self._configs):
             if config.is_voter(node):
@@ -116,11 +116,11 @@ class RaftLog:
         return tuple(found)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Say whether a log that ends there holds all that may be committed here (5.4.1)."""
+        """Whether a log that ends at this position is at least as up to date as ours (5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def last_not_after(self, index: int, term: int) -> int:
-        """Return the last index <= `index` whose term is <= `term`: where two logs may meet."""
+        """Return the last index <= `index` whose term is <= `term`: the last possible match."""
         index = min(index, self.last_index)
         while (found := self.term_at(index)) is not None and found > term:
             index -= 1
@@ -136,7 +136,7 @@ class RaftLog:
             self._configs.append((entry.index, entry.payload))
 
     def truncate(self, first: int) -> None:
-        """Drop `first` and all after it, and the changes of members among them."""
+        """Remove the entries from `first` on, reverting any membership changes among them."""
         assert first > self.commit, f"entry {first} is committed: {self!r}"
         del self._entries[first - self.base_index - 1 :]
         self.handed = min(self.handed, first - 1)
@@ -145,7 +145,7 @@ class RaftLog:
             self._configs.pop()
 
     def commit_to(self, index: int) -> bool:
-        """Raise the commit index; it never falls. Return whether it rose."""
+        """Advance the commit index if `index` is higher. Return whether it changed."""
         assert index <= self.last_index, f"entry {index} is not here: {self!r}"
         if index <= self.commit:
             return False
@@ -153,30 +153,28 @@ class RaftLog:
         return True
 
     def persisted(self, index: int, term: int) -> None:
-        """The disk holds all up to this entry, unless it was replaced in the meantime.
-
-        The term tells: an index alone could by now mean another entry, never written.
-        """
+        """Mark the log durable up to an entry, unless that entry was replaced during the write."""
         if index > self.durable and self.matches(index, term):
             self.durable = index
 
     def take_committed(self) -> tuple[RaftEntry, ...]:
-        """Hand out what is committed and was not handed out before."""
+        """Return the newly committed entries and mark them applied."""
         found = tuple(self.entries(self.applied + 1, self.commit))
         self.applied = self.commit
         return found
 
     def take_installed(self) -> Snapshot | None:
-        """Hand out the snapshot that replaced this log, once."""
+        """Return and clear the pending snapshot from the leader."""
         found, self._installed = self._installed, None
         return found
 
     def compact(self, index: int, payload: bytes, keep: int) -> None:
-        """Put a snapshot in place of what was applied; `keep` entries before it stay for
-        followers that are a little behind."""
+        """Replace the log up to `index` with a snapshot, but retain `keep` entries for
+        followers.
+        """
         term = self.term_at(index)
         assert self.snapshot.index < index <= self.applied, f"no snapshot at {index}: {self!r}"
-        assert term is not None, "what is above the snapshot is in the log"
+        assert term is not None, "entries after the snapshot are in the log"
         self.snapshot = Snapshot(index, term, self.config_at(index), payload)
         later = [(at, config) for at, config in self._configs if at > index]
         self._configs = [(index, self.snapshot.config), *later]
@@ -187,7 +185,7 @@ class RaftLog:
         self.base_index, self.base_term = base, base_term
 
     def install(self, snapshot: Snapshot) -> None:
-        """Replace everything by a leader's snapshot, which this log does not contain."""
+        """Replace the whole log with a leader's snapshot that it does not cover."""
         assert snapshot.index > self.commit, f"{snapshot.index} is below: {self!r}"
         self.snapshot = self._installed = snapshot
         self._entries.clear()
@@ -222,9 +220,8 @@ class RaftLog:
 def _after_snapshot(snapshot: Snapshot, entries: Iterable[RaftEntry]) -> list[RaftEntry]:
     """Return the entries that continue the snapshot.
 
-    A crash between writing an installed snapshot and dropping the log it replaces leaves a log
-    that may be of another history. It continues the snapshot only if it holds the snapshot's
-    own entry, or begins right after it.
+    A crash after installing a snapshot can leave the old, conflicting log on disk. The log is kept
+    only if it contains the snapshot's last entry or starts right after it.
     """
     kept: list[RaftEntry] = []
     continues = False

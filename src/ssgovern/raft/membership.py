@@ -1,10 +1,9 @@
-"""Who votes, who only listens, and what a majority is while that changes.
+"""Raft membership and quorum arithmetic. Pure.
 
-Pure arithmetic on sets of node ids; knows no log and no messages. Voters change by joint
-consensus (Raft, section 6): in between, a majority of the old *and* one of the new voters is
-needed for everything, so that at no moment two disjoint groups can decide.
+Voters change by joint consensus (Raft, section 6). During a change, every decision needs a majority
+of both the old and the new voters, so two disjoint quorums never exist.
 
-Invariants: all tuples are sorted and without repetition; a voter is not a learner.
+Invariants: all tuples are sorted and free of duplicates; a voter is not a learner.
 """
 
 from __future__ import annotations
@@ -16,16 +15,16 @@ from ssgovern.model import NodeId
 
 
 class RaftConfig(NamedTuple):
-    """The members of the group. With `outgoing` it is joint: both majorities are needed.
+    """The group's membership. If `outgoing` is set, it is joint and needs both majorities.
 
-    No voters at all is what a node has that is about to join: it decides nothing.
+    A node that has not joined yet has a config without voters.
     """
 
     voters: tuple[NodeId, ...] = ()
     outgoing: tuple[NodeId, ...] = ()
     """The voters before this change, until the change is committed."""
     learners: tuple[NodeId, ...] = ()
-    """Get the log and count for nothing. One that is also outgoing votes until it is out."""
+    """Non-voting members. One that is also in `outgoing` votes until the joint config ends."""
 
     def __repr__(self) -> str:
         def text(ids: tuple[NodeId, ...]) -> str:
@@ -49,15 +48,15 @@ class RaftConfig(NamedTuple):
         return sorted({*self.voters, *self.outgoing, *self.learners})
 
     def agreed(self, value_of: Callable[[NodeId], int]) -> int:
-        """Return the highest value that a majority (of each half) has reached."""
-        assert self.voters, "a group without voters agrees on nothing"
+        """Return the highest value that a majority (both majorities, if joint) has reached."""
+        assert self.voters, "a config without voters has no quorum"
         value = _majority_value(self.voters, value_of)
         if self.outgoing:
             value = min(value, _majority_value(self.outgoing, value_of))
         return value
 
     def has_majority(self, nodes: Iterable[NodeId]) -> bool:
-        """Say whether `nodes` hold a majority (of each half)."""
+        """Whether `nodes` form a majority (both majorities, if joint)."""
         found = frozenset(nodes)
         return bool(self.voters) and self.agreed(lambda node: node in found) == 1
 
@@ -69,14 +68,16 @@ class RaftConfig(NamedTuple):
         return RaftConfig(wanted, outgoing, tuple(sorted(set(learners))))
 
     def settled(self) -> RaftConfig:
-        """Return what a joint config becomes once it is committed."""
+        """Return the final config that follows this joint config."""
         return RaftConfig(self.voters, (), self.learners)
 
     def validate(self) -> None:
         for ids in self:
             assert list(ids) == sorted(set(ids)), f"not sorted, or repeated: {self!r}"
-        assert not set(self.voters) & set(self.learners), f"voter and learner at once: {self!r}"
-        assert self.voters or not self.outgoing, f"outgoing, but nobody incoming: {self!r}"
+        assert not set(self.voters) & set(self.learners), (
+            f"a node is both voter and learner: {self!r}"
+        )
+        assert self.voters or not self.outgoing, f"a joint config has no new voters: {self!r}"
 
 
 def _majority_value(nodes: tuple[NodeId, ...], value_of: Callable[[NodeId], int]) -> int:

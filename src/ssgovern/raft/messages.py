@@ -1,7 +1,7 @@
-"""What nodes say to each other, and what they keep on disk.
+"""Raft's messages and persistent values.
 
-Values only. Every message names the cluster, its sender, its addressee and a term; what is
-meant for another cluster or another node is dropped before it is looked at.
+Every message carries the cluster, source, target and term. The core drops messages addressed to
+another cluster or node.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from ssgovern.model import NodeId
 from ssgovern.raft.membership import RaftConfig
 
 Payload: TypeAlias = bytes | RaftConfig | None
-"""A command, a change of members, or nothing (what a new leader begins its term with)."""
+"""A command, a membership change, or None for a new leader's no-op entry."""
 
 
 class RaftEntry(NamedTuple):
@@ -28,14 +28,14 @@ class RaftEntry(NamedTuple):
 
 
 class HardState(NamedTuple):
-    """What a node has promised: on disk before anybody hears of it."""
+    """The current term and vote. Must be durable before any message that depends on them."""
 
     term: int = 0
     vote: NodeId | None = None
 
 
 class Snapshot(NamedTuple):
-    """The state at `index`, in place of all entries up to it. Index 0: how a node begins."""
+    """The state at `index`, replacing all entries up to it. Index 0 is the initial state."""
 
     index: int = 0  # type: ignore[assignment]  # not tuple.index
     term: int = 0
@@ -44,7 +44,7 @@ class Snapshot(NamedTuple):
 
 
 class PreVote(NamedTuple):
-    """Would you vote for me in `term`? Changes nothing, so it disturbs nobody (thesis 9.6)."""
+    """Asks whether the target would vote in `term`, without changing its state (thesis 9.6)."""
 
     cluster: bytes
     source: NodeId
@@ -55,7 +55,7 @@ class PreVote(NamedTuple):
 
 
 class PreVoteAnswer(NamedTuple):
-    """`term` is the one asked for if granted, else the term of who refuses."""
+    """`term` is the requested term if granted, else the responder's current term."""
 
     cluster: bytes
     source: NodeId
@@ -72,7 +72,7 @@ class Vote(NamedTuple):
     last_index: int
     last_term: int
     transfer: bool
-    """The leader itself wants this election: hearing from it is no reason to refuse."""
+    """Set for a leadership transfer, which overrides leader stickiness."""
 
 
 class VoteAnswer(NamedTuple):
@@ -95,8 +95,10 @@ class Append(NamedTuple):
 
 
 class AppendAnswer(NamedTuple):
-    """`ok`: my disk equals your log up to `index`. Else: I do not have `index`; the hint is my
-    last position that may be in your log."""
+    """If `ok`, the follower's log is durable and matches the leader's up to `index`.
+
+    Otherwise it does not match at `index`, and the hint is its last position that may match.
+    """
 
     cluster: bytes
     source: NodeId
@@ -109,8 +111,7 @@ class AppendAnswer(NamedTuple):
 
 
 class Heartbeat(NamedTuple):
-    """`round` and `tick` are the leader's own and come back as they are: what was begun after
-    them, and when, only the leader needs to know."""
+    """The follower echoes `round` and `tick`, which the leader uses for reads and its lease."""
 
     cluster: bytes
     source: NodeId
@@ -146,7 +147,7 @@ class SnapshotPiece(NamedTuple):
 
 
 class SnapshotAnswer(NamedTuple):
-    """Go on from `offset` bytes. (When all of it is on disk an `AppendAnswer` says so.)"""
+    """Requests the piece at byte `offset`. A complete snapshot gets an `AppendAnswer` instead."""
 
     cluster: bytes
     source: NodeId
@@ -157,7 +158,7 @@ class SnapshotAnswer(NamedTuple):
 
 
 class NewerTerm(NamedTuple):
-    """To a leader of the past, which would otherwise not hear that its time is over."""
+    """Informs a stale leader of the current term, so that it steps down."""
 
     cluster: bytes
     source: NodeId
@@ -166,7 +167,7 @@ class NewerTerm(NamedTuple):
 
 
 class TimeoutNow(NamedTuple):
-    """Stand for election at once (thesis 3.10)."""
+    """Makes the target start an election immediately (thesis 3.10)."""
 
     cluster: bytes
     source: NodeId

@@ -1,10 +1,10 @@
-"""What a leader knows of one other node, and what it may send it next.
+"""The leader's replication progress and flow control for one follower.
 
-Three modes. PROBE: we do not know where the logs meet; one append at a time. REPLICATE: they
-met; appends go out without waiting, a bounded number of them. SNAPSHOT: the node needs what was
-compacted away; one piece at a time.
+- PROBE: the match point is unknown; one append at a time.
+- REPLICATE: the logs match; a bounded number of appends is pipelined.
+- SNAPSHOT: the follower needs compacted entries; one snapshot piece at a time.
 
-Invariants: `match < next`; what is in flight lies in `[match, next)`, in order.
+Invariants: `match < next`; the indexes in flight are sorted and lie in `(match, next)`.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ class FollowerProgress:
     def __init__(self, next_index: int, now: int) -> None:
         self.mode = FollowerMode.PROBE
         self.match = 0
-        """The node's disk equals our log up to here."""
+        """The follower's log is durable and matches ours up to this index."""
         self.next = next_index
         self.waiting = False
-        """A probe or a piece of a snapshot is out: wait for an answer or the next heartbeat."""
+        """A probe or snapshot piece is in flight; pause until a response or the next heartbeat."""
         self.nudged = False
         """Something may have been lost: send an append, even an empty one, to find out."""
         self.in_flight: deque[int] = deque()
@@ -74,7 +74,7 @@ class FollowerProgress:
         self.waiting = False
 
     def on_sent(self, last_index: int) -> None:
-        """An append with entries up to `last_index` left."""
+        """Record that an append with entries up to `last_index` was sent."""
         self.nudged = False
         if self.mode is FollowerMode.PROBE:
             self.waiting = True
@@ -83,7 +83,7 @@ class FollowerProgress:
             self.next = last_index + 1
 
     def on_matched(self, index: int) -> bool:
-        """The node has all up to `index`. Return whether that is news."""
+        """Record an acknowledgement up to `index`. Return whether `match` advanced."""
         news = index > self.match
         self.match = max(self.match, index)
         while self.in_flight and self.in_flight[0] <= index:
@@ -93,14 +93,14 @@ class FollowerProgress:
             self.next = self.match + 1
             self.waiting = False
         elif self.mode is FollowerMode.SNAPSHOT:
-            assert self.snapshot is not None, "set with the mode"
+            assert self.snapshot is not None, "snapshot mode requires a snapshot"
             if self.match >= self.snapshot.index:
                 self.probe(self.match + 1)
         self.next = max(self.next, self.match + 1)
         return news
 
     def on_mismatch(self, refused_index: int, meeting_index: int) -> bool:
-        """The node does not have `refused_index`. Return False if that is an old story."""
+        """Handle a rejected append. Return False if the rejection is stale."""
         if self.mode is FollowerMode.SNAPSHOT or refused_index <= self.match:
             return False
         if self.mode is FollowerMode.PROBE and refused_index != self.next - 1:
@@ -109,7 +109,7 @@ class FollowerProgress:
         return True
 
     def on_heard(self, tick: int, round_: int, *, behind: bool) -> None:
-        """A heartbeat was answered: the way there and back is open again."""
+        """Record a heartbeat response and resume sending."""
         self.heard_tick = max(self.heard_tick, tick)
         self.round = max(self.round, round_)
         self.waiting = False

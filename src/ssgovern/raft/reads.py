@@ -1,10 +1,10 @@
-"""Reads at the leader that see all that was committed before they were asked for (thesis 6.4).
+"""Linearizable reads at the leader (ReadIndex, thesis 6.4).
 
-A read notes the commit index, waits until a round of heartbeats *begun after it* was answered
-by a majority (so that there was no newer leader when it was asked), and may be served when the
-noted index is applied. Reads that arrive together share a round.
+A read records the commit index and waits until a majority acknowledges a heartbeat round that
+*started after it*, which rules out a newer leader. It is served once the recorded index is applied.
+Concurrent reads share a round.
 
-Invariant: rounds of the waiting reads never fall.
+Invariant: waiting reads are ordered by round.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Reads:
         self._new.append((commit, context))
 
     def begin_round(self) -> int:
-        """Begin a round of heartbeats; it confirms all that was asked before now."""
+        """Start a heartbeat round that will confirm all reads requested so far."""
         self.round += 1
         self._confirming.extend((self.round, index, context) for index, context in self._new)
         self._new.clear()
@@ -43,7 +43,7 @@ class Reads:
         return found
 
     def take_all(self) -> list[object]:
-        """Give up: return the contexts of all that waited."""
+        """Remove all pending reads and return their contexts."""
         found = [context for _, _, context in self._confirming]
         found += [context for _, context in self._new]
         self._confirming.clear()
@@ -52,5 +52,5 @@ class Reads:
 
     def validate(self) -> None:
         rounds = [round_ for round_, _, _ in self._confirming]
-        assert rounds == sorted(rounds), f"rounds fall: {rounds}"
+        assert rounds == sorted(rounds), f"rounds are out of order: {rounds}"
         assert all(round_ <= self.round for round_ in rounds), f"{rounds} > {self.round}"

@@ -1,8 +1,8 @@
-"""What all roles of a node share: who it is, what it promised, its log, and what it has to say.
+"""The state shared by all Raft roles: identity, hard state, log and outgoing messages.
 
-Refuses to know which role it is in. Messages leave through two doors. Those of `say_now`
-promise nothing and may leave at once, also while the disk is busy: heartbeats must not queue
-behind a slow sync. Those of `say` leave only after all that was decided before them is on disk.
+There are two outgoing queues. `send_now` is for messages that do not depend on durable state, so
+heartbeats never wait for a slow sync. `send_after_sync` holds a message until all earlier state
+changes are on disk.
 """
 
 from __future__ import annotations
@@ -18,19 +18,22 @@ from ssgovern.raft.log import RaftLog
 from ssgovern.raft.messages import HardState, Message
 
 Jitter: TypeAlias = Callable[[int], int]
-"""Returns a number in [0, n): the `randrange` of whoever owns the randomness."""
+"""Returns a random number in [0, n), like `randrange`."""
 
 STORY_LINES_MAX = 64
 
 
 class SafetyViolationError(Exception):
-    """Something was seen that the protocol rules out: two processes with one identity, or a
-    disk that forgot. The node stops and keeps its bytes; going on could lose more."""
+    """A Raft invariant is broken: two processes share an id, or a disk lost synced data.
+
+    The node must stop and leave its files unchanged, to avoid further loss.
+    """
 
 
 class RaftSettings(NamedTuple):
-    """Times are in ticks. An election time-out is at least ten times what a message and a sync
-    take in bad times."""
+    """Times are in ticks. Keep the election timeout at least ten times the worst-case latency of a
+    message plus a sync.
+    """
 
     election_ticks: int = 10
     heartbeat_ticks: int = 1
@@ -40,11 +43,11 @@ class RaftSettings(NamedTuple):
     snapshot_chunk_bytes: int = limits.SNAPSHOT_CHUNK_BYTES
     uncommitted_bytes_max: int = limits.UNCOMMITTED_BYTES_MAX
     caught_up_entries: int = 64
-    """A learner that lacks no more than this may become a voter."""
+    """The maximum lag at which a learner may become a voter."""
 
 
 class Refusal(StrEnum):
-    """Why a request was not taken. Nothing has happened."""
+    """The reason why a request was rejected. A rejected request has no effect."""
 
     NOT_LEADER = "not the leader"
     TRANSFERRING = "leadership is being handed over"
@@ -55,25 +58,22 @@ class Refusal(StrEnum):
     NO_VOTERS = "no voters would be left"
     NOT_A_VOTER = "the node to hand over to is not a voter"
     SILENT_MAJORITY = (
-        "a majority of those that would vote then is silent: bring them back or replace them first"
+        "a majority of the resulting voters is silent: bring them back or replace them first"
     )
-    NOT_HEARD = "it is not known yet whether a majority of those that would vote then is there"
-    NOT_HELD = (
-        "a majority of those that would vote then does not hold all that is committed: "
-        "is a disk full?"
-    )
-    NO_CHANGE = "the members are these already"
+    NOT_HEARD = "a majority of the resulting voters has not responded to this leader yet"
+    NOT_HELD = "a majority of the resulting voters lacks committed entries: is a disk full?"
+    NO_CHANGE = "the membership is unchanged"
 
 
 class Accepted(NamedTuple):
-    """Where a proposal will be if it is ever committed: look at the term when it is applied."""
+    """A proposal's position. It has committed if the entry applied at `index` has this `term`."""
 
     index: int  # type: ignore[assignment]  # not tuple.index
     term: int
 
 
 class RaftState:
-    """Owned by one `Raft`; its roles work on it."""
+    """Owned by one `Raft` and shared with its `Leader` and `Follower`."""
 
     __slots__ = (
         "_story",
@@ -113,7 +113,7 @@ class RaftState:
         return self.hard.term
 
     def promise(self, term: int, vote: NodeId | None) -> None:
-        """Take up a term or a vote. Not a word about it leaves before it is on disk."""
+        """Set the term and vote, to be persisted with the next batch."""
         before = self.hard
         assert term >= before.term, f"term {term} after {before.term}"
         assert term > before.term or before.vote in (None, vote), "one vote per term"
@@ -124,7 +124,7 @@ class RaftState:
         self.at_once.append(message)
 
     def say(self, message: Message) -> None:
-        # Who waits for an answer asks again and again, and a disk may be full for days.
+        # Drop duplicates: the leader keeps retrying, and a full disk can block this queue for days.
         if not self.after_sync or self.after_sync[-1] != message:
             self.after_sync.append(message)
 
