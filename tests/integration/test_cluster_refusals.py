@@ -388,7 +388,7 @@ def test_a_wrong_proof(home: Home) -> None:
         await until_said(home.cluster.nodes[1], "is refused", "another cluster secret")
         channel = await opened(home.cluster.nodes[1].address)
         request.proves_first = False
-        with pytest.raises(SsGovernError, match="is of an older version"):
+        with pytest.raises(SsGovernError, match="runs an older version"):
             await ask(channel, MessageType.PEER_HELLO, encode(request))
         channel.abort()
         await home.goes_on()

@@ -1,7 +1,7 @@
-"""Does what takes long beside a loop, one thing at a time, for each who asks in turn.
+"""A fair queue for CPU-heavy calls that `Runtime.beside` runs off the event loop.
 
-Knows no work; `Runtime.beside` does it. Invariants: at most `limits.ASIDE_MAX`
-wait, so that slow work cannot be piled up; who asks for much is waited for only by itself.
+Calls run one at a time, round-robin across clients, so a busy client mostly delays itself. At most
+`limits.ASIDE_MAX` calls are pending.
 """
 
 from __future__ import annotations
@@ -21,28 +21,28 @@ Ts = TypeVarTuple("Ts")
 
 
 class Aside:
-    """The place beside one loop."""
+    """The worker queue of one event loop."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._shares: Shares[str] = Shares(limits.ASIDE_MAX)
         self._waiting: dict[str, deque[Callable[[], None]]] = {}
-        """By who asks; whose turn is next is first."""
+        """Pending calls per client, in round-robin order."""
         self._is_busy = False
 
     def __repr__(self) -> str:
         return f"<Aside busy={self._is_busy} {self._shares!r}>"
 
     def __len__(self) -> int:
-        """How much waits or is being done."""
+        """The number of queued and running calls."""
         return len(self._shares)
 
     def do(self, who: str, function: Callable[[*Ts], T], *args: *Ts) -> asyncio.Future[T]:
-        """Return what a function will return, as `Runtime.beside` does.
+        """Queue a call and return a future for its result.
 
-        Raises OverloadedError if too much waits.
+        Raises OverloadedError if the client's share of the queue is full.
         """
-        self._shares.check(who, "texts wait to be looked at")
+        self._shares.check(who, "texts are queued for checking")
         self._shares.take(who)
         answer: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         begin = partial(self._begin, who, answer, function, *args)

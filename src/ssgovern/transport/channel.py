@@ -1,9 +1,9 @@
-"""The asking end of a connection: requests out, answers and pushes in.
+"""The client end of a connection: sends requests, receives responses and pushes.
 
-Knows request ids, deadlines and how messages are put together from frames; knows no message's
-meaning, no session and no retry. Invariants: every request ends exactly once, with an answer,
-an error of the node, its deadline or the end of the connection; at most `in_flight_max` wait
-for their answer, more wait for their turn within their own deadline.
+Handles request ids, deadlines and message reassembly, but not sessions or retries.
+
+Invariants: every request completes exactly once, with a response, a remote error, a timeout or a
+lost connection. At most `in_flight_max` are in flight; others queue until their deadline.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _REQUEST_IDS = 1 << 32
 
 
 class ConnectionLostError(UnavailableError):
-    """The connection ended first. `sent` tells whether the node may have seen the request."""
+    """The connection closed before the response. If `sent`, the node may have seen the request."""
 
     def __init__(self, message: str, *, sent: bool) -> None:
         super().__init__(message)
@@ -47,7 +47,7 @@ class ConnectionLostError(UnavailableError):
 
 
 class DialRefusedError(UnavailableError):
-    """The far system answers and says that no process listens there."""
+    """The host refused the connection: no process listens on the port."""
 
 
 class _Pending:
@@ -64,7 +64,7 @@ class _Pending:
 
 
 class Channel(FrameConnection):
-    """One connection to a node. Made by `open_channel`; used up when it closes."""
+    """One connection to a node, created by `open_channel`. It never reconnects."""
 
     __slots__ = (
         "_assembler",
@@ -98,10 +98,10 @@ class Channel(FrameConnection):
         self._writable.set()
         self._line = asyncio.Lock()
         self._blocked = 0
-        """Requests that wait in line until the connection takes more."""
+        """The number of requests waiting for the connection to become writable."""
         self._cause: SsGovernError | None = None
         self.messages_received = 0
-        """Rises with every message: what has not risen for long is dead or cut off."""
+        """Counts received frames, so that callers can detect a silent peer."""
 
     def __repr__(self) -> str:
         state = "open" if self.is_open else "closed"
@@ -109,7 +109,7 @@ class Channel(FrameConnection):
 
     @property
     def in_flight(self) -> int:
-        """Requests that wait for their answer."""
+        """The number of requests awaiting a response."""
         return len(self._pending)
 
     @property
@@ -119,17 +119,17 @@ class Channel(FrameConnection):
 
     @property
     def local_host(self) -> str:
-        """The address this end of the connection has."""
+        """The local IP address of the connection."""
         name = None if self.transport is None else self.transport.get_extra_info("sockname")
         return str(name[0]) if name else ""
 
-    # --- asking ----------------------------------------------------------------------------
+    # --- requests --------------------------------------------------------------------------
 
     async def request(self, type_: int, body: bytes, deadline: float) -> bytes:
-        """Send a request when its turn comes and return the body of the answer.
+        """Send a request, subject to flow control, and return the response body.
 
         `deadline` is in `loop.time()`. Raises the node's error, ConnectionLostError, or
-        DeadlineExceededError, after which it is not known whether the request took effect.
+        DeadlineExceededError, after which the request may or may not have taken effect.
         """
         try:
             async with asyncio.timeout_at(deadline):
@@ -150,10 +150,10 @@ class Channel(FrameConnection):
     def send_request(
         self, type_: int, body: bytes, deadline: float, *, ahead: bytes = b""
     ) -> asyncio.Future[bytes]:
-        """Send a request at once, past those that wait for their turn; return its answer to be.
+        """Send a request immediately, bypassing flow control. Return a future for the response.
 
-        For what keeps the connection alive and for callers that bound themselves. `ahead` are
-        frames that leave before it in the same write.
+        For heartbeats and for callers with their own limit. `ahead` holds encoded frames to send
+        before the request in the same write.
         """
         if len(body) > limits.FRAME_BODY_BYTES_MAX:
             raise LimitExceededError(
@@ -172,7 +172,7 @@ class Channel(FrameConnection):
         return answer
 
     def use_checksums(self) -> None:
-        """Speak as nodes do among themselves once one has answered the other's hello."""
+        """Switch to checksummed frames, which peer links use after the hello."""
         self.expect_checksums()
         self._encode = encode_checked_frame
 
@@ -181,7 +181,7 @@ class Channel(FrameConnection):
         return await self._lost.wait(timeout_s)
 
     def give_up(self, cause: SsGovernError) -> None:
-        """Close at once; `cause` is what pending requests are told."""
+        """Abort the connection and fail pending requests with `cause`."""
         if self._cause is None:
             self._cause = cause
         self.abort()
@@ -221,7 +221,7 @@ class Channel(FrameConnection):
 
     def _on_done(self, request_id: int, answer: asyncio.Future[bytes]) -> None:
         if not answer.cancelled():
-            # A caller that gave up on several requests does not look at each of them.
+            # Mark the exception as retrieved: the caller may have abandoned the request.
             answer.exception()
         pending = self._pending.pop(request_id, None)
         if pending is not None:
@@ -264,11 +264,11 @@ class Channel(FrameConnection):
             if (answer := self._settle(request_id)) is not None:
                 answer.set_exception(error)
         elif request_id == 0 and self._cause is None:
-            # It concerns the connection as a whole; the node closes it next.
+            # Request id 0 reports a connection-level error; the node will close the connection.
             self._cause = error
 
     def _settle(self, request_id: int) -> asyncio.Future[bytes] | None:
-        """Return who waits for an answer; None if that was cancelled in this very turn."""
+        """Remove a pending request and return its future, or None if it was just cancelled."""
         pending = self._pending.pop(request_id)
         pending.timer.cancel()
         return None if pending.answer.done() else pending.answer
@@ -308,8 +308,7 @@ class Channel(FrameConnection):
 async def open_channel(
     host: str, port: int, on_push: OnPush, *, deadline: float, tls: TlsDialler | None = None
 ) -> Channel:
-    """Connect to a node, with TLS if a dialler says how. Raises UnavailableError; the hello is
-    the caller's."""
+    """Connect to a node, optionally with TLS, but send no hello. Raises UnavailableError."""
     try:
         async with asyncio.timeout_at(deadline):
             if tls is not None:
@@ -322,12 +321,12 @@ async def open_channel(
     except OSError as error:
         raise UnavailableError(f"{instance_id(host, port)}: {_reason_of(error)}") from None
     except UnicodeError:
-        # The standard library's word for a name that cannot be one, like `a..b`.
+        # The standard library raises this for a malformed host name such as `a..b`.
         raise UnavailableError(f"{host!r} is not the name of a host") from None
 
 
 def _reason_of(error: OSError) -> str:
-    """Return the system's words; asyncio puts its own, with the whole socket address, first."""
+    """Return the OS error text instead of asyncio's, which repeats the socket address."""
     if isinstance(error, socket.gaierror) or not error.errno:
         return error.strerror or str(error)
     return os.strerror(error.errno)

@@ -1,8 +1,7 @@
-"""A connection that speaks frames.
+"""A framed connection with write buffer limits.
 
-Knows the protocol's framing and the limits of what may wait to be sent; knows no message. What
-arrives is handed to `on_frame` synchronously, in order, within one turn of the loop. Protocol
-garbage closes this connection and nothing more.
+Received frames are passed to `on_frame` synchronously and in order; their bodies are opaque. A
+protocol error closes only this connection.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ class FrameConnection(asyncio.Protocol):
         """The peer's address without its port."""
         self.peer = ""
         self.closed_here = False
-        """Whether this end closed it, or began to."""
+        """Whether this end initiated the close."""
 
     # --- for subclasses --------------------------------------------------------------------
 
@@ -46,17 +45,17 @@ class FrameConnection(asyncio.Protocol):
         self.abort()
 
     def on_congested(self) -> None:
-        """More than the soft limit waits to be sent."""
+        """Called when the write buffer exceeds the soft limit."""
 
     def on_writable(self) -> None:
-        """What waited to be sent fell below the soft limit again."""
+        """Called when the write buffer has drained after congestion."""
 
     def on_closed(self, cause: Exception | None) -> None:
         """The connection is gone; nothing more is delivered."""
 
     @property
     def certificate(self) -> bool:
-        """Whether the other end showed a certificate, and it was found good."""
+        """Whether the peer presented a verified certificate."""
         return self.transport is not None and bool(self.transport.get_extra_info("peercert"))
 
     # --- sending ---------------------------------------------------------------------------
@@ -68,12 +67,12 @@ class FrameConnection(asyncio.Protocol):
 
     @property
     def outbound_bytes(self) -> int:
-        """Bytes handed over for sending that the system has not taken yet."""
+        """The number of bytes in the write buffer."""
         return 0 if self.transport is None else self.transport.get_write_buffer_size()
 
     @property
     def is_congested(self) -> bool:
-        """Whether more than the soft limit waits to be sent."""
+        """Whether the write buffer exceeded the soft limit and has not yet drained."""
         return self._write_paused
 
     def send(self, data: bytes) -> None:
@@ -89,25 +88,24 @@ class FrameConnection(asyncio.Protocol):
             transport.writelines(chunks)
 
     def close(self) -> None:
-        """Close after what is queued has been sent."""
+        """Close after flushing the write buffer."""
         self.closed_here = True
         if self.transport is not None:
             self.transport.close()
 
     def abort(self) -> None:
-        """Close at once, dropping what is queued."""
+        """Close immediately, discarding the write buffer."""
         self.closed_here = True
         if self.transport is not None:
             self.transport.abort()
 
     def hand_over(self, successor: FrameConnection) -> None:
-        """Let another protocol have the connection; to this one it is lost.
+        """Transfer the connection to another protocol. This one sees it as lost.
 
-        Raises RemoteProtocolError if the peer did not wait for what it will be answered: it
-        cannot know yet who reads what it sends now.
+        Raises RemoteProtocolError if the peer sent more data without waiting for the response.
         """
         transport = self.transport
-        assert transport is not None, "who hands over has just been handed a frame"
+        assert transport is not None, "hand_over requires an open connection"
         if self._reader.buffered_bytes or self._write_paused:
             raise RemoteProtocolError(f"{self.peer} sent more before it was answered")
         transport.set_protocol(successor)
@@ -115,13 +113,13 @@ class FrameConnection(asyncio.Protocol):
         self.connection_lost(None)
 
     def accept_bodies(self, body_bytes_max: int) -> None:
-        """Accept frames with bodies of this size, from the next one on."""
+        """Set the maximum body size of subsequent frames."""
         self._reader.body_bytes_max = body_bytes_max
 
     def expect_checksums(self) -> None:
-        """Read frames that end with a checksum, from the next one on.
+        """Require a checksum on subsequent frames.
 
-        Raises RemoteProtocolError if the peer did not wait for what makes it send them.
+        Raises RemoteProtocolError if the peer sent more data before the switch.
         """
         if self._reader.buffered_bytes:
             raise RemoteProtocolError(f"{self.peer} sent more before it was answered")
@@ -158,6 +156,6 @@ class FrameConnection(asyncio.Protocol):
         self.on_writable()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        # A transport that has reported its loss must not be touched again: asyncio's fails.
+        # asyncio's transports raise if they are used after `connection_lost`.
         self.transport = None
         self.on_closed(exc)

@@ -1,9 +1,10 @@
-"""Notices that the process runs out of file descriptors, and says so in the log.
+"""Detect and log file descriptor exhaustion.
 
-Event loops do not report it: uvloop accepts a connection and closes it at once, asyncio stops
-accepting for a second. So a port checks the number of each connection's descriptor here: the system
-gives the lowest free one, and a connection with one of the last numbers is refused with the reason.
-Invariant: the log says so at most once in `DESCRIPTORS_TOLD_MS`.
+Event loops hide it: uvloop accepts and immediately closes connections, and asyncio stops accepting
+for a second. The OS assigns the lowest free descriptor, so listeners check each new connection's
+descriptor and reject the connection with a reason if it is near the limit.
+
+The error is logged at most once per `DESCRIPTORS_TOLD_MS`.
 """
 
 from __future__ import annotations
@@ -21,17 +22,17 @@ _EXHAUSTED = (errno.EMFILE, errno.ENFILE)
 
 
 class Descriptors:
-    """The descriptors that this process may have."""
+    """Monitors the process's file descriptor limit."""
 
     def __init__(self, most: int = 0) -> None:
-        """`most`: the system's limit; 0: not known, then there are always enough."""
+        """`most` is the OS limit; 0 disables the check."""
         self.most = most
         self._told_s = -math.inf
         self.turned_away = 0
         """Connections refused for lack of descriptors."""
 
     def are_short(self, transport: asyncio.BaseTransport | None) -> bool:
-        """Tell whether a connection holds one of the last descriptors."""
+        """Whether a connection's descriptor is near the limit."""
         sock = None if transport is None or not self.most else transport.get_extra_info("socket")
         if sock is None:
             return False
@@ -43,7 +44,7 @@ class Descriptors:
         self._tell(f"{what} turns clients away")
 
     def on_error(self, error: OSError) -> bool:
-        """Return whether a failure of the event loop is a lack of descriptors, and log that."""
+        """Log and return True if an event loop error means that descriptors are exhausted."""
         if error.errno not in _EXHAUSTED:
             return False
         self._tell("connections cannot be accepted")

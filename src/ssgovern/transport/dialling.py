@@ -1,10 +1,11 @@
-"""Connecting to a host by whichever of its addresses answers.
+"""Connect to a host by trying each of its addresses with a short timeout.
 
-The loop's own way waits for an address as long as the system does, which is minutes if that
-machine has no power: a name that stands for several nodes would be as dead as the first of them.
-Knows names and sockets, no protocol. Invariants: only a host of which no address is silent is
-said to refuse connections; a name is looked up once at a time, because a lookup that hangs holds
-one of the few threads that all others need, whoever gave up waiting for it.
+The event loop would wait minutes for an unresponsive address, so one dead machine would block a
+name that resolves to several nodes.
+
+Invariants: "connection refused" is reported only if no address timed out. Each name has at most one
+lookup in progress, because a hung lookup occupies a resolver thread even after its caller has timed
+out.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ from ssgovern import limits
 P = TypeVar("P", bound=asyncio.Protocol)
 
 PATIENCE_S = 0.5
-"""An address that is silent for so long gives way to the next; the last has all the time left."""
+"""The connect timeout for every address but the last."""
 
 
 class _Names:
-    """What one loop knows of the names that were dialled from it."""
+    """The DNS state of one event loop."""
 
     def __init__(self) -> None:
         self.lookups: WeakValueDictionary[str, asyncio.Task[list[str]]] = WeakValueDictionary()
-        """The last one of each name. The system keeps those that it has not answered."""
+        """The latest lookup of each name. The resolver keeps pending ones alive."""
         self.addresses: dict[str, list[str]] = {}
 
 
@@ -39,9 +40,9 @@ _names: WeakKeyDictionary[asyncio.AbstractEventLoop, _Names] = WeakKeyDictionary
 
 
 async def connect(make: Callable[[], P], host: str, port: int) -> P:
-    """Return the protocol of a new connection. Raises OSError and UnicodeError, as the loop does.
+    """Connect and return the protocol. The caller sets the overall timeout.
 
-    Time is the caller's to limit.
+    Raises OSError and UnicodeError, like `loop.create_connection`.
     """
     loop = asyncio.get_running_loop()
     *others, last = await _addresses_of(host, port)
@@ -63,7 +64,7 @@ async def connect(make: Callable[[], P], host: str, port: int) -> P:
 
 
 async def _addresses_of(host: str, port: int) -> list[str]:
-    """Return one or more: those of before, if nobody says soon what they are now."""
+    """Resolve a host, falling back to its cached addresses if the lookup is slow."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -81,7 +82,7 @@ async def _addresses_of(host: str, port: int) -> list[str]:
         async with asyncio.timeout(None if before is None else PATIENCE_S):
             return await asyncio.shield(lookup)
     except TimeoutError:
-        assert before is not None, "or there was no time-out"
+        assert before is not None, "there is no timeout without cached addresses"
         return before
 
 
@@ -98,16 +99,16 @@ async def _look_up(names: _Names, host: str, port: int) -> list[str]:
 
 
 def _take_note(lookup: asyncio.Task[list[str]]) -> None:
-    """See how it ended, in place of those who gave up waiting."""
+    """Mark a lookup's exception as retrieved, since its callers may have timed out."""
     if not lookup.cancelled():
         lookup.exception()
 
 
 def _look_up_apart(host: str, port: int) -> Future[list[Any]]:
-    """Look up a name in a thread of its own.
+    """Look up a name in a dedicated thread.
 
-    The loop's executor takes nothing more once the main thread has ended, and that may be long
-    before the program does: its other threads go on, and need their connections.
+    The loop's executor rejects work after the main thread exits, but other threads may keep running
+    and need to reconnect.
     """
     found: Future[list[Any]] = Future()
 
@@ -122,6 +123,6 @@ def _look_up_apart(host: str, port: int) -> Future[list[Any]]:
     try:
         threading.Thread(target=look_up, name="ssgovern names", daemon=True).start()
     except RuntimeError as error:
-        # Now the program does end.
+        # The interpreter is shutting down.
         raise OSError(f"{host} cannot be looked up: {error}") from None
     return found

@@ -1,18 +1,16 @@
-"""Who a node is to another, and how both prove that they belong together.
+"""The handshake between nodes: identity checks and mutual proof of the cluster secret.
 
-Pure: messages go in, messages or refusals come out; nonces are handed in. Knows no socket and
-keeps no state. The dialler says who it is and challenges; the node that answers challenges in
-return; the dialler proves that it knows the secret, then the other node does. So a stranger that
-dials gets nothing by which it could try out secrets. Each proof covers both nonces, both ids and
-the role of the node that gives it, so that none can be used again, turned around, or passed on in
-another's name.
+Pure and stateless; the caller supplies nonces. Both sides exchange identities and challenges. The
+dialler proves the secret first, so an unauthenticated caller gets nothing to brute-force offline.
+Each proof covers both nonces, both node ids and the prover's role, so it cannot be replayed,
+reflected or used for another node.
 
-While the secret is being changed a node accepts two: it proves both, and one in common is enough.
+During secret rotation a node accepts and proves two secrets; one in common is enough.
 
-Nodes of the first version answer a hello with their proof, and expect that of others. This
-happens for as long as `accepts_older` says.
+In the first release, the acceptor sent its proof first, in the hello response. That order is
+supported while `accepts_older` is true.
 
-The secret leaves this module as a proof only: never in a message, a log line or a `repr`.
+The secret itself never appears in a message, a log line or a `repr`.
 """
 
 from __future__ import annotations
@@ -35,7 +33,7 @@ from ssgovern.wire.pb import peer_pb2
 
 NONCE_BYTES = 32
 SECRETS_MAX = 2
-"""Accepted at the same time, while one takes the place of the other."""
+"""The number of secrets accepted during a rotation."""
 DEFAULT_PORT = 7420
 _DIALLER = b"ss-govern peer dialler"
 _ACCEPTOR = b"ss-govern peer acceptor"
@@ -46,7 +44,7 @@ Candidates = tuple[tuple[NodeId, str], ...]
 
 @dataclass(slots=True)
 class PeerIdentity:
-    """What this node says of itself. One object per node, shared by all its links."""
+    """This node's identity and secrets, shared by all its links."""
 
     node_id: NodeId
     name: str
@@ -55,19 +53,20 @@ class PeerIdentity:
     directory_id: bytes
     boot_id: bytes
     candidates: Candidates
-    """Empty: this node is told by its seeds."""
+    """Empty if the node learns the candidates from its seeds."""
     secrets: tuple[bytes, ...] = field(repr=False)
-    """All that are accepted, the older one first. May change at any time. Empty: no proof is asked
-    for or given. The configuration allows that on loopback only."""
+    """The accepted secrets, oldest first; may change at any time. Empty disables authentication,
+    which the configuration allows only on loopback.
+    """
     cluster_id: bytes = b""
-    """Empty until the node belongs to a cluster; set then, once."""
+    """Empty until the node joins a cluster, then constant."""
     single_node_cluster_id: bytes = b""
     accepts_older: bool = True
-    """Nodes may prove themselves as the first version did: some of the cluster may be of it."""
+    """Whether the first release's handshake is accepted, for rolling upgrades."""
 
 
 class PeerSaid(NamedTuple):
-    """What the far end said in its hello. Its cluster may have been founded since."""
+    """A peer's identity as of its hello. `cluster_id` stays empty even if it joins later."""
 
     node_id: NodeId
     name: str
@@ -79,12 +78,12 @@ class PeerSaid(NamedTuple):
 
 
 class Proven(NamedTuple):
-    """What the far end proved itself by. Good for as long as that secret is accepted."""
+    """The secret that a peer authenticated with."""
 
     secret: bytes
 
     def holds(self, me: PeerIdentity) -> bool:
-        """Tell whether this node still accepts the secret."""
+        """Whether this node still accepts the secret."""
         return self.secret in (me.secrets or (b"",))
 
     def __repr__(self) -> str:
@@ -92,20 +91,20 @@ class Proven(NamedTuple):
 
 
 class Challenge(NamedTuple):
-    """What both proofs of one handshake cover."""
+    """The bytes that both proofs of a handshake authenticate."""
 
     covered: bytes
-    """All parts have a fixed length: no two sets of them read alike."""
+    """All parts have fixed lengths, so the concatenation is unambiguous."""
 
     def proof(self, role: bytes, secret: bytes) -> bytes:
-        """Return the proof that a node in this role knows a secret; empty: there is no secret."""
+        """Return the HMAC for a role and secret, or empty bytes if there is no secret."""
         return hmac.digest(secret, self.covered + role, "sha256") if secret else b""
 
 
 def challenge_of(
     request: peer_pb2.PeerHelloRequest, response: peer_pb2.PeerHelloResponse
 ) -> Challenge:
-    """Return what has to be proved after these two messages."""
+    """Build the challenge from a hello request and its response."""
     ids = (request.node_id.to_bytes(8, "big"), response.node_id.to_bytes(8, "big"))
     return Challenge(b"".join((request.nonce, response.nonce, *ids)))
 
@@ -114,7 +113,7 @@ def challenge_of(
 
 
 def hello_request(me: PeerIdentity, target: int, nonce: bytes) -> peer_pb2.PeerHelloRequest:
-    """Say who dials. `target` is the node that is meant, 0 whoever listens there."""
+    """Build the dialler's hello. `target` is the expected node id, or 0 for any."""
     return peer_pb2.PeerHelloRequest(
         version_min=PROTOCOL_VERSION_MIN,
         version_max=PROTOCOL_VERSION_MAX,
@@ -137,11 +136,11 @@ def check_response(
     request: peer_pb2.PeerHelloRequest,
     response: peer_pb2.PeerHelloResponse,
 ) -> tuple[PeerSaid, Proven | None]:
-    """Return what the answering node said of itself, and by what it proved itself.
+    """Validate a hello response and return the peer's identity and proven secret.
 
-    None: it waits for this node's proof (`dialler_proof`) and is not to be believed yet
-    (`check_acceptor_proof`).
-    Raises PeerRefusedError if it is not one to talk to, RemoteProtocolError if it makes no sense.
+    The secret is None if the peer is not yet authenticated: send `dialler_proof`, then call
+    `check_acceptor_proof`. Raises PeerRefusedError if the peer is rejected, RemoteProtocolError if
+    the response is malformed.
     """
     if len(response.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(response.nonce)} bytes")
@@ -171,10 +170,7 @@ def check_response(
 def dialler_proof(
     me: PeerIdentity, challenge: Challenge, proven: Proven | None
 ) -> peer_pb2.PeerProofRequest:
-    """Prove to the node that answered that the dialler knows the secret.
-
-    `proven`: what that node proved already, which is then the one to answer with.
-    """
+    """Build the dialler's proofs: for the secret in `proven`, else for every accepted secret."""
     known = me.secrets if proven is None else (proven.secret,)
     proofs = [challenge.proof(_DIALLER, secret) for secret in known] or [b""]
     return peer_pb2.PeerProofRequest(proof=proofs[0], others=proofs[1:])
@@ -183,27 +179,26 @@ def dialler_proof(
 def check_acceptor_proof(
     me: PeerIdentity, challenge: Challenge, response: peer_pb2.PeerProofResponse, node_id: NodeId
 ) -> Proven:
-    """Return by what the answering node proved itself. Raises PeerRefusedError."""
+    """Verify the acceptor's proof and return the secret it used. Raises PeerRefusedError."""
     return _check_proofs(me, challenge, _ACCEPTOR, [response.proof], node_id)
 
 
-# --- who answers ---------------------------------------------------------------------------
+# --- the acceptor --------------------------------------------------------------------------
 
 
 def answer_hello(
     me: PeerIdentity, request: peer_pb2.PeerHelloRequest, nonce: bytes
 ) -> tuple[PeerSaid, peer_pb2.PeerHelloResponse]:
-    """Return what the dialler says of itself, still unproven, and the answer to it.
+    """Validate a hello and return the dialler's unauthenticated identity and the response.
 
-    A dialler of the first version is answered with a proof, by the older secret if there are two.
-
-    Raises PeerRefusedError or UnsupportedVersionError if it is not one to talk to, and
-    RemoteProtocolError if it makes no sense.
+    For a dialler of the first release, the response includes a proof of the oldest secret. Raises
+    PeerRefusedError or UnsupportedVersionError if the peer is rejected, RemoteProtocolError if the
+    hello is malformed.
     """
     if len(request.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(request.nonce)} bytes")
     if len(request.address) > limits.PEER_TEXT_BYTES_MAX:
-        raise RemoteProtocolError("a hello with an address that is none")
+        raise RemoteProtocolError("the address in the hello is too long")
     version = min(request.version_max, PROTOCOL_VERSION_MAX)
     if version < max(request.version_min, PROTOCOL_VERSION_MIN):
         raise UnsupportedVersionError(
@@ -228,7 +223,7 @@ def answer_hello(
     _check_belongs(me, said)
     if not (request.proves_first or me.accepts_older):
         raise PeerRefusedError(
-            f"node {said.node_id} is of an older version than this cluster takes: upgrade it"
+            f"node {said.node_id} runs an older version than this cluster accepts: upgrade it"
         )
     response = peer_pb2.PeerHelloResponse(
         version=version,
@@ -249,12 +244,12 @@ def answer_hello(
 def answer_proof(
     me: PeerIdentity, challenge: Challenge, request: peer_pb2.PeerProofRequest, node_id: NodeId
 ) -> tuple[Proven, peer_pb2.PeerProofResponse]:
-    """Return by what the dialler proved itself, and the same proof in return.
+    """Verify the dialler's proof; return the secret it used and our proof of the same secret.
 
     Raises PeerRefusedError.
     """
     if len(request.others) >= SECRETS_MAX:
-        raise RemoteProtocolError(f"{len(request.others)} more proofs than one")
+        raise RemoteProtocolError(f"too many proofs: {len(request.others)} extra")
     proofs = [request.proof, *request.others]
     proven = _check_proofs(me, challenge, _DIALLER, proofs, node_id)
     return proven, peer_pb2.PeerProofResponse(proof=challenge.proof(_ACCEPTOR, proven.secret))
@@ -266,7 +261,7 @@ def answer_proof(
 def _check_proofs(
     me: PeerIdentity, challenge: Challenge, role: bytes, proofs: Sequence[bytes], node_id: NodeId
 ) -> Proven:
-    """Return the newest secret that the far end proved to know. Raises PeerRefusedError."""
+    """Return the newest secret that matches one of the proofs. Raises PeerRefusedError."""
     for secret in reversed(me.secrets or (b"",)):
         expected = challenge.proof(role, secret)
         if any(hmac.compare_digest(expected, proof) for proof in proofs):
@@ -281,9 +276,9 @@ def _check_proofs(
 
 
 def _check_belongs(me: PeerIdentity, said: PeerSaid) -> None:
-    """Raise PeerRefusedError if two nodes cannot be of one cluster.
+    """Raise PeerRefusedError if two nodes cannot belong to the same cluster.
 
-    Both sides check, and say the same whoever of them dialled.
+    The check is symmetric, so both sides reach the same result.
     """
     if me.cluster_id and said.cluster_id and me.cluster_id != said.cluster_id:
         raise PeerRefusedError(
@@ -292,7 +287,7 @@ def _check_belongs(me: PeerIdentity, said: PeerSaid) -> None:
             "node that is to join an empty data directory"
         )
     if me.cluster_id and said.cluster_id:
-        # The cluster knows its candidates; configurations may be older than what it decided.
+        # After founding, the metadata log defines the candidates; configuration may be stale.
         return
     mine = tuple(sorted(me.candidates))
     if mine and said.candidates and mine != said.candidates:
@@ -339,11 +334,11 @@ def _check_shape(said: PeerSaid) -> None:
         or any(len(text) > limits.PEER_TEXT_BYTES_MAX for text in texts)
         or any(len(id_) > NONCE_BYTES for id_ in ids)
     ):
-        raise RemoteProtocolError("a hello with longer names, ids or lists than there are")
+        raise RemoteProtocolError("a name, id or list in the hello is too long")
 
 
 def show_candidates(candidates: Candidates) -> str:
-    """Return candidates as a configuration writes them."""
+    """Format candidates in configuration syntax."""
     return ",".join(f"{node_id}@{address}" for node_id, address in candidates) or "none"
 
 

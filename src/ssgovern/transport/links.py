@@ -1,11 +1,11 @@
-"""The links by which this node tells and asks others: dialled, kept, dialled again.
+"""Outgoing links to other nodes: dialling, handshake, pings and reconnects.
 
-Knows handshakes, pings and redials; no message's meaning and no cluster. A link is used in one
-direction: here are the asking ends, `ssgovern.api.native.peer` has the others. Invariants: one
-link per node at most; nothing passes a link before both ends have proved themselves; what waits
-to be sent is limited, and pushes beyond the limit are dropped, not queued; a link whose far end
-shows no sign of life while this loop ran is aborted, because TCP's patience outlives a
-partition by far.
+A link carries requests and pushes in one direction; `ssgovern.api.native.peer` is the accepting
+end. Invariants:
+- There is at most one link to each node, and it carries no traffic before mutual authentication.
+- The write buffer is bounded; pushes beyond the limit are dropped.
+- A link is aborted if the peer stays silent while the local loop runs, because TCP takes far too
+  long to time out or recover after a partition.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _UNANSWERED_PINGS_MAX = limits.OUTBOUND_STALL_MS // limits.PEER_PING_MS
 
 
 class _Link:
-    """What is known of one node that is dialled."""
+    """The state of the link to one node."""
 
     __slots__ = (
         "address",
@@ -69,16 +69,16 @@ class _Link:
         self.node = node
         self.address = address
         self.channel: Channel | None = None
-        """Past the handshake, if it is still there."""
+        """The authenticated connection, if any."""
         self.said: PeerSaid | None = None
         self.proven: Proven | None = None
         self.is_refused = False
         self.is_unwanted = False
-        """Not to be dialled any more: its task is about to end."""
+        """Set when the peer is removed; the link's task is about to end."""
         self.refusal = ""
         self.failure = f"{address}: not dialled yet"
         self.dropped = 0
-        """Pushes in a row, beyond what may wait."""
+        """Consecutive pushes dropped because the write buffer was full."""
         self.sent_bytes = 0
         self.task: asyncio.Task[None] | None = None
 
@@ -93,7 +93,7 @@ class _Link:
 
 
 class PeerLinks:
-    """All links of a node. `run` owns them; the rest may be called at any time, from its loop."""
+    """A node's outgoing links. `run` maintains them; call other methods from the same loop."""
 
     def __init__(
         self,
@@ -107,9 +107,10 @@ class PeerLinks:
         hears: Callable[[NodeId], bool] = lambda _: False,
         tls: TlsDialler | None = None,
     ) -> None:
-        """`on_refused` is called each time a node is dialled and no process listens there.
-        `check` raises PeerRefusedError if who answers is not the node it says it is; `hears` tells
-        whether a node has a link to this one.
+        """`on_refused` is called whenever a dial ends in "connection refused".
+
+        `check` raises PeerRefusedError to reject a peer's identity. `hears` returns whether a node
+        has an incoming link to this one.
         """
         self._me = me
         self._hears = hears
@@ -122,18 +123,18 @@ class PeerLinks:
         self._links: dict[NodeId, _Link] = {}
         self._changed = asyncio.Event()
         self.pushes_dropped = 0
-        """Pushes that found no link, or a link on which too much waited."""
+        """Pushes dropped because the link was down or its write buffer was full."""
 
     def __repr__(self) -> str:
         return f"<PeerLinks of {self._me.node_id}: {list(self._links.values())}>"
 
-    # --- which -----------------------------------------------------------------------------
+    # --- peers -----------------------------------------------------------------------------
 
     def set_peers(self, addresses: Mapping[NodeId, str]) -> None:
-        """Dial exactly these nodes from now on; this node itself is left out.
+        """Replace the set of nodes to dial, ignoring this node itself.
 
-        A link to a node whose address is another one now is closed and dialled there. `on_lost`
-        of links that are closed by this comes later, from their own task.
+        A link whose address changed is reconnected. For closed links, `on_lost` is called later
+        from the link's task.
         """
         wanted = {
             node: address for node, address in sorted(addresses.items()) if node != self._me.node_id
@@ -150,7 +151,7 @@ class PeerLinks:
                 self._changed.set()
 
     async def run(self) -> None:
-        """Keep all links until cancelled. `on_lost` is not called for what ends by that."""
+        """Maintain all links until cancelled. Cancellation does not trigger `on_lost`."""
         async with TaskGroup() as group:
             while True:
                 self._changed.clear()
@@ -164,42 +165,42 @@ class PeerLinks:
     # --- state -----------------------------------------------------------------------------
 
     def is_open(self, node: NodeId) -> bool:
-        """Tell whether the link to a node can be used now."""
+        """Whether the link to a node is usable."""
         link = self._links.get(node)
         return link is not None and link.open_channel is not None
 
     def said(self, node: NodeId) -> PeerSaid | None:
-        """Return what a node said when its link was made; None if there is no link now."""
+        """Return the identity from a node's hello, or None if the link is down."""
         link = self._links.get(node)
         return link.said if link is not None and link.open_channel is not None else None
 
     def is_refused(self, node: NodeId) -> bool:
-        """Tell whether no process listened there when it was last dialled: dead, not slow.
+        """Whether the last dial was refused, which means that the node is dead, not slow.
 
-        A name that has several addresses counts as slow if one of them is. Who has a link to this
-        node lives, whatever refuses for it: a firewall does, or a wrong address.
+        False if any of its addresses timed out. Also false if the node has an incoming link to us:
+        then a firewall or a wrong address caused the refusal.
         """
         link = self._links.get(node)
         return link is not None and link.is_refused and not self._hears(node)
 
     def refusal(self, node: NodeId) -> str:
-        """Return why one of the two nodes does not want the other, "" if that is not so."""
+        """Return the reason why either side rejected the handshake, or ""."""
         link = self._links.get(node)
         return "" if link is None else link.refusal
 
     def failure(self, node: NodeId) -> str:
-        """Return why there is no link to a node, whatever the reason; "" if there is one."""
+        """Return the reason why the link to a node is down, or "" if it is open."""
         link = self._links.get(node)
         if link is None:
             return "not one of the nodes that are dialled"
         return "" if link.open_channel is not None else link.failure
 
-    # --- telling and asking ----------------------------------------------------------------
+    # --- sending ---------------------------------------------------------------------------
 
     def send(self, node: NodeId, type_: int, body: bytes) -> bool:
-        """Push a message; False if it was dropped, as it is without a link.
+        """Push a message. Return False if it was dropped because the link is down or congested.
 
-        True promises nothing: what is on its way is lost with its link.
+        True does not guarantee delivery: messages in flight are lost if the link fails.
         """
         link = self._links.get(node)
         channel = None if link is None else link.open_channel
@@ -222,11 +223,11 @@ class PeerLinks:
         return True
 
     async def request(self, node: NodeId, type_: int, body: bytes, deadline: float) -> bytes:
-        """Ask a node and return its answer. `deadline` is in `loop.time()`.
+        """Send a request to a node and return the response. `deadline` is in `loop.time()`.
 
-        Raises UnavailableError without a link, or if it is lost first; the far node's error;
-        DeadlineExceededError, after which it is not known whether the request took effect;
-        OverloadedError if too much waits on this link, and nothing was sent.
+        Raises the peer's error, UnavailableError if the link is down or fails,
+        DeadlineExceededError (outcome unknown), or OverloadedError if the link is congested
+        (nothing was sent).
         """
         link = self._links.get(node)
         channel = None if link is None else link.open_channel
@@ -236,15 +237,17 @@ class PeerLinks:
             channel.in_flight >= limits.PEER_IN_FLIGHT_MAX
             or channel.outbound_bytes + len(body) > limits.PEER_OUTBOUND_BYTES_MAX
         ):
-            raise OverloadedError(f"node {node}: too much waits for its answer already")
+            raise OverloadedError(
+                f"node {node}: too many requests or bytes are pending on the link"
+            )
         link.sent_bytes += limits.FRAME_HEADER_BYTES + len(body)
         return await channel.send_request(type_, body, deadline)
 
     async def send_paced(self, node: NodeId, type_: int, bodies: Iterable[bytes]) -> bool:
-        """Push a long row of messages, one by one; False if the link was lost before the end.
+        """Push a sequence of messages one at a time. Return False if the link fails first.
 
-        Each is sent once the one before has arrived, so that on a slow link whatever else is
-        sent waits for one of them at most. Several rows at once take turns.
+        Each is sent after the previous one has arrived, so on a slow link other traffic waits for
+        at most one of them. Concurrent sequences interleave.
         """
         link = self._links.get(node)
         channel = None if link is None else link.open_channel
@@ -256,7 +259,7 @@ class PeerLinks:
                 return False
             _push(link, channel, type_, body)
             try:
-                # What is told needs no answer; that of a ping behind it comes after it.
+                # Pushes are not acknowledged, so a ping after each one confirms its delivery.
                 await channel.send_request(
                     MessageType.PEER_PING, b"", loop.time() + limits.OUTBOUND_STALL_MS / 1000.0
                 )
@@ -268,10 +271,10 @@ class PeerLinks:
     async def ask(
         self, address: str, type_: int, body: bytes, deadline: float
     ) -> tuple[PeerSaid, bytes]:
-        """Ask whoever listens at an address, over a connection for this one question.
+        """Send one request to an address over a temporary connection.
 
-        However long the answer may take, who does not take the question is given up soon. Raises
-        what `request` raises, and PeerRefusedError or UnsupportedVersionError.
+        The dial and handshake have short timeouts, even if `deadline` is far off. Raises like
+        `request`, and also PeerRefusedError or UnsupportedVersionError.
         """
         channel = await self._dial(address, _soon(limits.PEER_DIAL_TIMEOUT_MS, deadline))
         try:
@@ -291,16 +294,15 @@ class PeerLinks:
             except SsGovernError as error:
                 self._note_failure(link, error)
                 if error.retry is Retry.NEVER:
-                    # It does not want this node, or they do not understand each other: asking
-                    # again and again does not help, but somebody may correct its configuration.
+                    # A rejected handshake needs an operator's fix, so retry slowly.
                     pause_ms = limits.PEER_REFUSED_PAUSE_MS
             await asyncio.sleep(self._runtime.rng.uniform(pause_ms / 2, pause_ms) / 1000.0)
 
     async def _live_with(self, link: _Link) -> None:
-        """Dial once and keep what comes of it alive. Raises why it ended."""
+        """Connect once and keep the link alive. Raises the error that ended it."""
         channel = await self._dial(link.address, _soon(limits.PEER_DIAL_TIMEOUT_MS))
         was_open = False
-        cause: SsGovernError = UnavailableError("not wanted any more")
+        cause: SsGovernError = UnavailableError("the link is no longer needed")
         try:
             soon = _soon(limits.PEER_HELLO_TIMEOUT_MS)
             link.said, link.proven = await self._shake_hands(channel, link.node, soon)
@@ -311,7 +313,7 @@ class PeerLinks:
             self._on_link(link.node)
             await self._ping(link, channel)
         except SsGovernError as error:
-            # Why the connection was lost says more than that it was.
+            # Prefer the root cause to the generic "connection lost".
             lost = isinstance(error, ConnectionLostError)
             cause = channel.cause if lost and channel.cause is not None else error
             raise cause from None
@@ -359,11 +361,10 @@ class PeerLinks:
         return said, proven
 
     async def _ping(self, link: _Link, channel: Channel) -> None:
-        """Ping until the link is lost or its far end is; raise why.
+        """Ping until the link fails, then raise the reason.
 
-        Silence is counted in pings, not in seconds: if it was this process that stood still,
-        the answers are waiting to be read. A far end that takes what waits to be sent shows a
-        sign of life as well; but one that takes and takes and never answers reads nothing.
+        Silence is counted in pings, not seconds, so a local stall does not abort the link. A
+        draining write buffer also counts as liveness, but only for `_UNANSWERED_PINGS_MAX` pings.
         """
         loop = asyncio.get_running_loop()
         silent = unanswered = 0
@@ -380,7 +381,7 @@ class PeerLinks:
                 if channel.messages_received != received:
                     silent = unanswered = 0
                 else:
-                    # The system takes more of what waits only if the far one acknowledges.
+                    # The write buffer drains only if the peer's TCP stack acknowledges data.
                     given = waiting + link.sent_bytes - sent_bytes
                     is_taken = waiting > 0 and channel.outbound_bytes < given
                     unanswered += 1
@@ -390,7 +391,7 @@ class PeerLinks:
             if await channel.wait_lost(max(0.0, due - loop.time())):
                 raise channel.cause or UnavailableError(f"connection to {channel.peer} lost")
 
-    # --- what people are told --------------------------------------------------------------
+    # --- status and logging ----------------------------------------------------------------
 
     def _note_open(self, link: _Link) -> None:
         link.is_refused = False
@@ -421,12 +422,12 @@ def _push(link: _Link, channel: Channel, type_: int, body: bytes) -> None:
 
 
 def _soon(ms: float, deadline: float = math.inf) -> float:
-    """Return when so many milliseconds are over, in loop time, but no later than a deadline."""
+    """Return the loop time `ms` from now, capped at `deadline`."""
     return min(deadline, asyncio.get_running_loop().time() + ms / 1000.0)
 
 
 def _refuse_push(type_: int, _request_id: int, _body: bytes) -> None:
-    raise RemoteProtocolError(f"a push of type {type_} on a link that is for asking")
+    raise RemoteProtocolError(f"unexpected push of type {type_} on an outgoing link")
 
 
 def _is_cancelled() -> bool:

@@ -1,7 +1,4 @@
-"""Listening on one port at any number of addresses.
-
-Knows hosts and sockets, no protocol. Invariant: either all that was asked for listens, or nothing.
-"""
+"""Listen on one port at several addresses. If any bind fails, all sockets are closed."""
 
 from __future__ import annotations
 
@@ -25,22 +22,21 @@ class Listening:
         return str(host), int(port)
 
     def close(self) -> None:
-        """Accept nothing more."""
+        """Stop accepting connections."""
         for server in self._servers:
             server.close()
 
     def add(self, server: asyncio.Server) -> None:
-        """Take one more."""
+        """Add a listening server."""
         self._servers.append(server)
 
 
 async def listen(
     make: Callable[[], asyncio.Protocol], host: str, port: int, *, backlog: int
 ) -> Listening:
-    """Accept connections at a host, or at several that commas separate. Raises OSError.
+    """Listen on a comma-separated list of hosts. Raises OSError.
 
-    `::` means all addresses, those of IPv4 too: the loop would have it for IPv6 alone. Of port 0
-    the system chooses one, the same for all hosts.
+    `::` includes IPv4, unlike in asyncio. With port 0, the OS chooses one port for all hosts.
     """
     loop = asyncio.get_running_loop()
     found = Listening()
@@ -52,7 +48,7 @@ async def listen(
             try:
                 server = await loop.create_server(make, each, port, backlog=backlog)
             except OSError as error:
-                # A machine without IPv6 has all that it has at 0.0.0.0.
+                # Without IPv6, 0.0.0.0 covers all addresses.
                 if each == "::" and error.errno not in _TAKEN:
                     continue
                 raise

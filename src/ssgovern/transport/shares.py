@@ -1,9 +1,9 @@
-"""Who uses how much of a room that many share, so that nobody can use it up alone.
+"""Fair sharing of a bounded resource, so that no client can exhaust it. Pure.
 
-Pure. Nobody may have more than `limits.SHARE_TIMES_LEFT` times what is left: one alone may have
-eight ninths of the room, two may have nearly half each, and whoever comes next finds some. So
-nothing has to be configured, and nobody is held back while there is room for all. Invariant: what
-is kept is bounded by what is used.
+A client may hold at most `limits.SHARE_TIMES_LEFT` times the remaining capacity: eight ninths of
+the total for one client, nearly half each for two. This leaves slots for newcomers, needs no
+configuration and limits no client while there is enough capacity. Memory is proportional to the
+slots in use.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ K = TypeVar("K")
 
 
 class Shares(Generic[K]):
-    """The places of one room."""
+    """Counts the slots that each client holds of one resource."""
 
     def __init__(self, room: int) -> None:
         self.room = room
@@ -32,21 +32,21 @@ class Shares(Generic[K]):
         return self._taken
 
     def of(self, who: K) -> int:
-        """Return how many places somebody has."""
+        """Return the number of slots that a client holds."""
         return self._of[who]
 
     def may_take(self, who: K, spare: int = 0) -> bool:
-        """Tell whether somebody may have one more, if there were so many to spare."""
+        """Whether a client may acquire another slot, given `spare` extra capacity."""
         return self._of[who] < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
 
     def is_fair(self, who: K, room: int) -> bool:
-        """Tell whether somebody who has some could take the last again, in a room of this size."""
+        """Whether a client's current usage would be allowed with a capacity of `room`."""
         return self._of[who] - 1 < limits.SHARE_TIMES_LEFT * (room - self._taken + 1)
 
     def check(self, who: K, what: str) -> None:
-        """Raise OverloadedError unless somebody may have one more.
+        """Raise OverloadedError unless a client may acquire another slot.
 
-        `what` says what there are too many of, as in "requests wait for events".
+        `what` follows the count in the message, as in "requests wait for events".
         """
         if self.may_take(who):
             return
@@ -58,12 +58,12 @@ class Shares(Generic[K]):
         )
 
     def take(self, who: K) -> None:
-        """Somebody has one more."""
+        """Acquire a slot for a client."""
         self._of[who] += 1
         self._taken += 1
 
     def give_back(self, who: K) -> None:
-        """Somebody has one less."""
+        """Release one of a client's slots."""
         self._of[who] -= 1
         self._taken -= 1
         if not self._of[who]:

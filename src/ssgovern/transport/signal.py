@@ -1,7 +1,7 @@
-"""An event that is waited for at most so long, for those who mostly wait in vain.
+"""An event with a cheap timeout, for waits that usually time out.
 
-`asyncio.timeout` around `Event.wait` ends by cancelling the task that waits: three exceptions are
-raised and caught each time nothing happened. Whoever looks now and then pays that all day long.
+`asyncio.timeout` around `Event.wait` cancels the task and raises three exceptions on every timeout,
+which is costly in polling loops.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ class Signal:
         return self._is_set
 
     def set(self) -> None:
-        """Wake who waits, and let nobody wait from now on."""
+        """Set the flag and wake all waiters."""
         self._is_set = True
         for waiter in self._waiters:
             if not waiter.done():
                 waiter.set_result(True)
 
     def clear(self) -> None:
-        """Let whoever comes wait again. Those that were woken stay awake."""
+        """Clear the flag. Waiters that were already woken are not affected."""
         self._is_set = False
 
     async def wait(self, timeout_s: float | None = None) -> bool:

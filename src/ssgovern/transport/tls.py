@@ -1,13 +1,15 @@
-"""TLS on a connection, between the socket's transport and the protocol above it.
+"""A TLS layer between a socket's transport and the application protocol.
 
-Knows records, handshakes and what went wrong with them; no message, no file and no policy: what
-is demanded of the other side is in the contexts it is given. asyncio's own layer is not used,
-because it hides how much waits to be sent, which our limits rest on, and because a listener is
-to change its certificate, and to tell who came without TLS, what is wrong. Invariants: the
-protocol above sees a connection only after the handshake, and sees of it what it would see
-without TLS; what is read is handed on in the same turn, so nothing is kept here; a handshake ends
-within `TLS_HANDSHAKE_MS`, and at most `TLS_HANDSHAKES_MAX` are under way on one listener, which
-one address leaves some of for others.
+Verification policy comes from the caller's SSL contexts. This replaces asyncio's TLS layer because
+our limits need the true write buffer size, and because listeners must reload certificates and send
+plaintext clients an error.
+
+Invariants:
+- The application protocol sees a connection only after the handshake, and it behaves like plain
+  TCP.
+- Decrypted data is delivered immediately, not buffered.
+- A handshake ends within `TLS_HANDSHAKE_MS`. A listener runs at most `TLS_HANDSHAKES_MAX` at a
+  time, shared fairly among client addresses.
 """
 
 from __future__ import annotations
@@ -35,22 +37,22 @@ P = TypeVar("P", bound=asyncio.Protocol)
 
 
 class TlsError(ConnectionError):
-    """The handshake failed, or what came later was no TLS. Its text is for people."""
+    """A failed handshake or an invalid TLS record, with a user-facing message."""
 
 
 class Trust(NamedTuple):
-    """What a dialler demands of who answers."""
+    """How a client verifies a server."""
 
     context: ssl.SSLContext
     name: str
-    """What the certificate has to be for, if the context checks that."""
+    """The expected name in the certificate, if the context checks host names."""
 
 
 class TlsDialler(Protocol):
-    """Knows what to demand of each address. Asked for each connection anew."""
+    """Provides the TLS settings for each new outgoing connection."""
 
     def trust(self, host: str, port: int) -> Trust:
-        """Return what is demanded of who listens there."""
+        """Return how to verify the server at this address."""
 
 
 class _Stage(Enum):
@@ -62,7 +64,7 @@ class _Stage(Enum):
 
 
 class TlsStream(asyncio.Transport, asyncio.Protocol):
-    """One connection: protocol of the socket, and transport of the protocol above."""
+    """One TLS connection: the socket's protocol and the application's transport."""
 
     __slots__ = (
         "_above",
@@ -96,10 +98,10 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         handshake_ms: int = limits.TLS_HANDSHAKE_MS,
         may_begin: Callable[[TlsStream], bool] | None = None,
     ) -> None:
-        """`name` makes it the dialling side. `on_end` is told, once, how the handshake ended.
-        `may_begin` is asked when it is known who is at the other end.
+        """Passing `name` makes this the client side. Raises ValueError if the name is invalid.
 
-        Raises ValueError if `name` cannot be one.
+        `on_end` is called once with the handshake's result. `may_begin` can reject the connection
+        once the peer's address is known.
         """
         super().__init__()
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
@@ -108,7 +110,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
             self._incoming,
             self._outgoing,
             server_side=not self._is_dialler,
-            # Certificates have names without the dot that ends them for a resolver (RFC 6066, 3).
+            # Server names must not have a trailing dot (RFC 6066, 3).
             server_hostname=(name or "").removesuffix(".") or None,
         )
         self._loop = asyncio.get_running_loop()
@@ -125,7 +127,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._cause: TlsError | None = None
         self._was_seen = False
         self._is_held = False
-        """The protocol above wants nothing to be read."""
+        """Whether the application has paused reading."""
 
     def __repr__(self) -> str:
         return f"<TlsStream {self.peer} {self._stage.name.lower()}>"
@@ -142,7 +144,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         # uvloop's transports do not derive from asyncio.Transport, hence the cast.
         self._raw = cast("asyncio.Transport", transport)
         if self._may_begin is not None and not self._may_begin(self):
-            self._end(TlsError("too many TLS handshakes from there are under way"))
+            self._end(TlsError("too many concurrent TLS handshakes from this address"))
             self.abort()
             return
         self._timer = self._loop.call_later(self._handshake_ms / 1000.0, self._on_too_slow)
@@ -194,7 +196,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
             self._flush()
             return
         except ssl.SSLError as error:
-            # What was written is the alert, which tells the other side why.
+            # Send the alert, so that the peer learns the reason.
             self._flush()
             self._end(TlsError(self._explain(error)))
             return
@@ -204,14 +206,14 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._on_end(self, None)
         self._above = self._make()
         self._above.connection_made(self)
-        # What came in the same segment as the end of the handshake.
+        # Application data may have arrived with the end of the handshake.
         self._hand_on()
 
     def _on_plain(self) -> None:
         if self._is_dialler:
             self._end(TlsError("it does not speak TLS"))
             return
-        assert self._raw is not None, "it was read from"
+        assert self._raw is not None, "data arrived, so the socket exists"
         self._raw.write(self._plain_answer)
         self._end(TlsError("it does not speak TLS, and this port does"))
 
@@ -220,10 +222,10 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self.abort()
 
     def _end(self, error: TlsError) -> None:
-        """Give up before there was a connection.
+        """Fail the handshake.
 
-        Closing at once would make the system drop what tells the other side why, together with
-        what of theirs was not read; so it is thrown away for a moment.
+        A server discards input for a moment before it closes. Closing with unread data would reset
+        the connection, and the client would lose the error.
         """
         self._stage = _Stage.FAILED
         self._stop_timer()
@@ -245,7 +247,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
     # --- records ---------------------------------------------------------------------------
 
     def _hand_on(self) -> None:
-        """Hand on all that can be read, in one piece: then nothing is left when reading pauses."""
+        """Deliver all decrypted data in one call, so that none is left if reading pauses."""
         if self._is_held or self._stage is not _Stage.OPEN:
             return
         pieces: list[bytes] = []
@@ -260,7 +262,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         except ssl.SSLError as error:
             self._cause = TlsError(self._explain(error))
         if self._outgoing.pending:
-            # An answer to what was no data, as a change of keys.
+            # Respond to control messages such as key updates.
             self._flush()
         above = self._above
         if pieces and above is not None:
@@ -273,7 +275,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
     def _on_eof(self) -> None:
         if self._above is not None:
             self._above.eof_received()
-        # There is no half of a TLS connection here, whatever the protocol above would like.
+        # Half-closed connections are not supported.
         self.close()
 
     def _encrypt(self, data: bytes) -> None:
@@ -296,7 +298,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         if self._outgoing.pending:
             self._raw.write(self._outgoing.read())
 
-    # --- the transport of the protocol above -----------------------------------------------
+    # --- the application's transport -------------------------------------------------------
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         if self._stage is _Stage.OPEN and data:
@@ -304,7 +306,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
             self._flush()
 
     def writelines(self, list_of_data: Iterable[bytes | bytearray | memoryview]) -> None:
-        # Together: each piece by itself would be a record by itself.
+        # Join first, to avoid one TLS record per piece.
         self.write(b"".join(list_of_data))
 
     def close(self) -> None:
@@ -315,7 +317,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._stage = _Stage.CLOSING
         self._stop_timer()
         if was_open:
-            # It raises that it would wait for the other side's word, which nobody needs.
+            # `unwrap` raises to wait for the peer's close_notify, which we do not need.
             with contextlib.suppress(ssl.SSLError):
                 self._ssl.unwrap()
             self._flush()
@@ -345,11 +347,11 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._is_held = False
         if self._raw is not None:
             self._raw.resume_reading()
-            # Only from before the first pause, which the protocol above may ask for at once.
+            # Data may be buffered if the application paused reading in `connection_made`.
             self._loop.call_soon(self._hand_on)
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        assert self._above is not None, "nobody asks who is not above it"
+        assert self._above is not None, "no application protocol is attached"
         return self._above
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
@@ -363,7 +365,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         return (0, 0) if self._raw is None else self._raw.get_write_buffer_limits()
 
     def get_write_buffer_size(self) -> int:
-        """Return how many bytes wait, as they go over the wire."""
+        """Return the number of encrypted bytes in the write buffer."""
         return 0 if self._raw is None else self._raw.get_write_buffer_size()
 
     def can_write_eof(self) -> bool:
@@ -378,10 +380,10 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
             return self._ssl.getpeercert()
         return default if self._raw is None else self._raw.get_extra_info(name, default)
 
-    # --- wording ---------------------------------------------------------------------------
+    # --- error messages --------------------------------------------------------------------
 
     def _explain(self, error: ssl.SSLError) -> str:
-        """Return what went wrong, for people, with what may be done about it."""
+        """Return a user-facing description of an error, with advice where possible."""
         if isinstance(error, ssl.SSLCertVerificationError):
             return _about_certificate(error, self._name)
         reason = error.reason or ""
@@ -394,7 +396,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
 _HOST_MISMATCH, _IP_MISMATCH = 62, 64
 _EXPIRED, _NOT_YET_VALID = 10, 9
 _UNKNOWN_ISSUERS = (2, 18, 19, 20, 21)
-"""Of OpenSSL's verification errors (X509_V_ERR_…)."""
+"""OpenSSL verification error codes (X509_V_ERR_…)."""
 
 
 def _about_certificate(error: ssl.SSLCertVerificationError, name: str) -> str:
@@ -430,7 +432,7 @@ _REASONS = {
     "ALERT_HANDSHAKE_FAILURE": "both sides share no cipher, or it wants a certificate",
     "UNEXPECTED_EOF": "closed by the other side",
 }
-"""By what is part of OpenSSL's reason."""
+"""User-facing messages, keyed by a substring of OpenSSL's reason."""
 
 
 def _closed_early(*, dialler: bool) -> str:
@@ -443,9 +445,9 @@ def _closed_early(*, dialler: bool) -> str:
 
 
 async def dial_tls(make: Callable[[], P], host: str, port: int, dialler: TlsDialler) -> P:
-    """Connect, and return the protocol above once the handshake is through.
+    """Connect, complete the handshake and return the application protocol.
 
-    Raises TlsError, other OSErrors, and UnicodeError as the loop does.
+    Raises TlsError, other OSErrors, and UnicodeError.
     """
     loop = asyncio.get_running_loop()
     opened: asyncio.Future[None] = loop.create_future()
@@ -480,7 +482,7 @@ async def dial_tls(make: Callable[[], P], host: str, port: int, dialler: TlsDial
 
 
 class TlsListener:
-    """Takes connections with TLS, for any number of ports of one process."""
+    """Accepts TLS connections for all ports of a process."""
 
     def __init__(
         self,
@@ -490,14 +492,14 @@ class TlsListener:
         handshake_ms: int = limits.TLS_HANDSHAKE_MS,
         peers_show_certificates: bool = False,
     ) -> None:
-        """`context` is asked for each connection anew: what it returns may change."""
+        """`context` is called for each connection, so that certificates can be reloaded."""
         self._context = context
         self.peers_show_certificates = peers_show_certificates
         """Other nodes must show a certificate, whether or not clients have to."""
         self._handshakes_max = handshakes_max
         self._handshake_ms = handshake_ms
         self._shaking: dict[TlsStream, str] = {}
-        """With the address that each is counted for."""
+        """Handshakes in progress, with the address that each counts against."""
         self._shares: Shares[str] = Shares(handshakes_max)
         self._told: dict[tuple[str, str], None] = {}
         self.handshakes = 0
@@ -509,9 +511,9 @@ class TlsListener:
     def accepting(
         self, make: Callable[[], asyncio.Protocol], plain_answer: bytes
     ) -> Callable[[], asyncio.Protocol]:
-        """Return what makes protocols for a server: a handshake first, then what `make` makes.
+        """Wrap the protocol factory `make` with TLS.
 
-        `plain_answer` is what who comes without TLS is told, in its own protocol.
+        `plain_answer` is the error, in the application's protocol, sent to plaintext clients.
         """
 
         def accept() -> asyncio.Protocol:
@@ -538,7 +540,7 @@ class TlsListener:
         return True
 
     def stop(self) -> None:
-        """Drop those that have not got through."""
+        """Abort all handshakes in progress."""
         for stream in list(self._shaking):
             stream.abort()
 
@@ -549,7 +551,7 @@ class TlsListener:
             self.handshakes += 1
             return
         self.handshakes_failed += 1
-        # Once for each fault of each address: who dials again and again would fill the log.
+        # Log each error once per address, so that a retrying client cannot flood the log.
         key = (stream.peer, str(error))
         if key not in self._told:
             if len(self._told) >= limits.TLS_FAULTS_TOLD_MAX:
@@ -559,7 +561,7 @@ class TlsListener:
 
 
 class _Refusing(asyncio.Protocol):
-    """Ends a connection that is one too many."""
+    """Aborts a connection that exceeds the handshake limit."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         cast("asyncio.Transport", transport).abort()

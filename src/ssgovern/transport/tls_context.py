@@ -1,8 +1,7 @@
-"""Contexts of TLS from files: what is shown to the other side, and what is demanded of it.
+"""Build SSL contexts from PEM files.
 
-Knows files in PEM form and OpenSSL's contexts; no configuration and no connection. Invariants:
-TLS 1.2 is the oldest version; a fault names the file and what to do about it, and is an
-InvalidArgumentError whose `field` is the part at fault: `ca`, `cert` or `key`.
+The minimum version is TLS 1.2. A bad file raises InvalidArgumentError with its path and advice; the
+error's `field` is `ca`, `cert` or `key`.
 """
 
 from __future__ import annotations
@@ -20,14 +19,14 @@ _KEY = b"PRIVATE KEY-----"
 
 
 class OwnCertificate(NamedTuple):
-    """The certificate, with what leads to its CA, and the key of this side: paths of files."""
+    """The paths of this side's certificate chain and private key."""
 
     cert: str
     key: str
 
 
 Marks = tuple[tuple[int, int, int] | None, ...]
-"""What tells whether files were changed; None: not there."""
+"""(mtime, inode, size) of each file, or None if it is missing. Used to detect changes."""
 
 
 def marks_of(paths: Iterable[str]) -> Marks:
@@ -44,8 +43,10 @@ def marks_of(paths: Iterable[str]) -> Marks:
 
 
 def dialling_context(ca: str | None, shown: OwnCertificate | None) -> ssl.SSLContext:
-    """Return what is demanded of who answers: a certificate of this CA (None: of the system's)
-    for the name that was dialled. `shown` is this side's own."""
+    """Return a client context that verifies the server's name and certificate.
+
+    `ca` defaults to the system's CAs. `shown` is the optional client certificate.
+    """
     if ca is not None:
         _check_pem("ca", ca, _CERTIFICATE)
     try:
@@ -59,10 +60,7 @@ def dialling_context(ca: str | None, shown: OwnCertificate | None) -> ssl.SSLCon
 
 
 def pinned_context(leaf: str, shown: OwnCertificate) -> ssl.SSLContext:
-    """Return a context that accepts nobody but who has the key of one certificate, in PEM form.
-
-    It needs no name and no CA: to have that key is to be who is meant.
-    """
+    """Return a client context pinned to one PEM certificate, with no name or CA check."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.check_hostname = False
@@ -75,19 +73,16 @@ def pinned_context(leaf: str, shown: OwnCertificate) -> ssl.SSLContext:
 def listening_context(
     shown: OwnCertificate, ca: str | None, demand: ssl.VerifyMode = ssl.CERT_NONE
 ) -> ssl.SSLContext:
-    """Return what is shown to who dials, and what is demanded: a certificate of this CA, or none.
-
-    `demand` of anything needs a `ca`.
-    """
+    """Return a server context. Verifying client certificates (`demand`) requires `ca`."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
-    # Tickets come unasked after the handshake. Who has said all and closes before it read them
-    # resets the connection, and what it said is lost on its way.
+    # Disable session tickets. A client that closes without reading them resets the connection,
+    # which can discard its last writes.
     context.num_tickets = 0
     _show(context, shown)
     if demand is not ssl.CERT_NONE:
-        assert ca is not None, "checked with the configuration"
+        assert ca is not None, "configuration validation requires a CA here"
         _check_pem("ca", ca, _CERTIFICATE)
         try:
             context.load_verify_locations(ca)
@@ -102,12 +97,12 @@ def _show(context: ssl.SSLContext, shown: OwnCertificate) -> None:
     key = _check_pem("key", shown.key, _KEY)
     if b"ENCRYPTED" in key:
         raise InvalidArgumentError(
-            f"{shown.key}: the key is encrypted, and nobody is there to type its password: write it"
-            " without one (`openssl pkey -in KEY -out PLAIN`), readable by this user only",
+            f"{shown.key}: the key is encrypted, which is not supported: remove its password "
+            "(`openssl pkey -in KEY -out PLAIN`) and make it readable by this user only",
             field="key",
         )
     try:
-        # The password is never asked for; without a callback OpenSSL would, on the terminal.
+        # The callback keeps OpenSSL from prompting for a password on the terminal.
         context.load_cert_chain(shown.cert, shown.key, password=lambda: b"")
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
@@ -120,7 +115,7 @@ def _show(context: ssl.SSLContext, shown: OwnCertificate) -> None:
 
 
 def _check_pem(field: str, path: str, needed: bytes) -> bytes:
-    """Return what a file holds. Raises InvalidArgumentError if it cannot be what is needed."""
+    """Return a file's content. Raises InvalidArgumentError if it lacks the expected PEM block."""
     try:
         with open(path, "rb") as file:
             text = file.read()
@@ -132,8 +127,8 @@ def _check_pem(field: str, path: str, needed: bytes) -> bytes:
         what = "key" if needed == _KEY else "certificate"
         if text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             raise InvalidArgumentError(
-                f"{path}: is UTF-16 text, as PowerShell writes it, and OpenSSL reads none: save the"
-                f" {what} as ASCII or UTF-8",
+                f"{path}: is UTF-16 text, as PowerShell writes it, which OpenSSL cannot read: "
+                f"save the {what} as ASCII or UTF-8",
                 field=field,
             )
         raise InvalidArgumentError(

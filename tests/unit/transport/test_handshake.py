@@ -270,7 +270,7 @@ def test_the_first_version_is_refused_once_all_are_newer() -> None:
     """It is told why; a node of today is taken as before."""
     two = replace(identity_of(2), accepts_older=False)
     shake(identity_of(1), two)
-    with pytest.raises(PeerRefusedError, match=r"^node 1 is of an older version"):
+    with pytest.raises(PeerRefusedError, match=r"^node 1 runs an older version"):
         shake(identity_of(1), two, older=True)
 
 
