@@ -1,4 +1,4 @@
-"""Frozen values that everything else speaks in: names, instances, slots, positions."""
+"""Immutable values shared by all layers: names, instances, slots and positions."""
 
 from ssgovern.model.instance import (
     Instance,

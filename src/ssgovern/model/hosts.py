@@ -1,7 +1,7 @@
-"""Hosts and addresses as people write them. Pure; names are not looked up.
+"""Parse and classify hosts and addresses. Pure; no DNS lookups.
 
-Letter case and a trailing dot make no other host (RFC 4343, RFC 1034), but a resolver treats a
-name with a dot differently: so hosts are compared by `folded` and dialled as they were written.
+Letter case and a trailing dot do not change a host's identity (RFC 4343, RFC 1034), but the dot
+affects resolution. So hosts are compared in `folded` form and dialled as written.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from ssgovern import limits
 DEFAULT_PORT = 7420
 
 _PLAIN = re.compile(r"[A-Za-z1-9][A-Za-z0-9._-]*")
-"""Names and addresses of which nothing can be wrong here: nearly all there are."""
+"""Fast path: matches common hosts that need no further checks."""
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _PORT = re.compile(r"[0-9]{1,5}")
 
 
 class Address(NamedTuple):
-    """Where something listens."""
+    """A host and port."""
 
     host: str
     port: int
@@ -32,12 +32,12 @@ class Address(NamedTuple):
 
     @property
     def folded(self) -> Address:
-        """The same for all spellings of one address."""
+        """The normalised form, for comparisons."""
         return Address(folded(self.host), self.port)
 
 
 def folded(host: str) -> str:
-    """Return the spelling by which hosts are compared."""
+    """Normalise a host for comparisons."""
     return host.lower().removesuffix(".")
 
 
@@ -49,7 +49,7 @@ def without_brackets(host: str) -> str:
 
 
 def is_any(host: str) -> bool:
-    """Tell whether it means all addresses of a machine, which nobody can call."""
+    """Whether a host is a wildcard address such as 0.0.0.0."""
     try:
         address = ipaddress.ip_address(host)
     except ValueError:
@@ -59,7 +59,7 @@ def is_any(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Tell whether a host means the very machine on which it is used."""
+    """Whether a host is a loopback address or `localhost`."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -67,7 +67,7 @@ def is_loopback(host: str) -> bool:
 
 
 def address_in(text: str) -> IPv4Address | IPv6Address | None:
-    """Return an address, which may have its port behind it; None: it is none."""
+    """Parse an IP address, ignoring any port. Return None if it is invalid."""
     if text.startswith("["):
         text = text[1:].partition("]")[0]
     elif text.count(":") == 1:
@@ -80,10 +80,10 @@ def address_in(text: str) -> IPv4Address | IPv6Address | None:
 
 
 def counted_as(origin: str) -> str:
-    """Return the address that a client is counted as where many share something.
+    """Return the key under which per-address limits count a client.
 
-    Of IPv6 it is the /64, since whoever has one address there has them all: but not on the
-    machine itself and on its own link, where these are of everybody.
+    For IPv6 this is the /64, since one client usually controls all of it. Loopback and link-local
+    addresses count individually, because many clients share their prefix.
     """
     if origin.count(":") < 2:
         return origin.partition(":")[0]
@@ -96,19 +96,19 @@ def counted_as(origin: str) -> str:
 
 
 def port_in(host: str) -> str:
-    """Return the port that was written behind a host; empty: none was."""
+    """Return the port in `host:port`, or "" if there is none."""
     name, colon, port = host.rpartition(":")
     is_port = colon and _PORT.fullmatch(port) and (":" not in name or name.endswith("]"))
     return port if is_port else ""
 
 
 def is_url(text: str) -> bool:
-    """Tell whether it is more than a host and a port."""
+    """Whether the text looks like a URL rather than a host and port."""
     return "/" in text
 
 
 def why_uncallable(host: str) -> str:
-    """Say why nobody can call a host, and what would be right; empty: somebody may."""
+    """Explain why callers cannot connect to a host and how to fix it, or return ""."""
     if _PLAIN.fullmatch(host):
         return ""
     if host == "*" or is_any(without_brackets(host)):
@@ -125,9 +125,9 @@ def why_uncallable(host: str) -> str:
 
 
 def parse_address(text: str) -> Address:
-    """Parse `host`, `host:port`, `[IPv6]:port` or an IPv6 address by itself.
+    """Parse `host`, `host:port`, `[IPv6]:port` or a bare IPv6 address.
 
-    Raises ValueError: with words where the mistake has a name.
+    Raises ValueError, with a message only for recognised mistakes.
     """
     text = text.strip()
     if found := _SCHEME.match(text):

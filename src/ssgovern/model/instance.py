@@ -1,8 +1,7 @@
 """One running copy of a service, as callers see it.
 
-Three things are kept apart, because they have three owners: `status` is what the instance says
-of itself, `healthy` is what is measured, `enabled` is what an operator decided and survives
-that the instance registers again.
+Three independent fields describe its state. The instance reports `status`, the registry measures
+`healthy`, and an operator sets `enabled`, which survives re-registration.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ _NO_METADATA: Mapping[str, str] = MappingProxyType({})
 
 
 class Status(IntEnum):
-    """What an instance says of itself."""
+    """The status that an instance reports for itself."""
 
     UP = 0
     STARTING = 1
@@ -36,11 +35,11 @@ class Status(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Instance:
-    """A value: it never changes, a newer state of the instance is a new value.
+    """An immutable snapshot of an instance.
 
-    `weight` is relative (0 takes no traffic), `revision` is the shard's revision of the last
-    change of this instance (0: not registered), `registered_at_ms` is wall time, for display,
-    `lease_ms` is the time to live of the lease that keeps it (0: a session does, or nobody).
+    `weight` is relative (0 gets no traffic). `revision` is the shard revision of its last change (0
+    if not registered). `registered_at_ms` is wall time, for display. `lease_ms` is the TTL of its
+    lease (0 if it has none).
     """
 
     id: str
@@ -70,7 +69,7 @@ class Instance:
 
 
 def instance_id(host: str, port: int) -> str:
-    """Return the id an instance gets that does not bring its own."""
+    """Return the default id of an instance: `host:port`."""
     host = without_brackets(host)
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
@@ -85,9 +84,9 @@ def check_instance(
     *,
     any_host: bool = False,
 ) -> None:
-    """Raise unless these fields may be registered. Metadata: `check_metadata`.
+    """Raise unless these fields are valid for a registration. See also `check_metadata`.
 
-    `any_host`: also one that nobody can call, as older clients hold and data of old has.
+    `any_host` skips `why_uncallable`, for compatibility with older clients and stored data.
     """
     if not any_host and (why := why_uncallable(host)):
         raise InvalidArgumentError(why, field="host")
@@ -100,7 +99,7 @@ def check_instance(
         and 0.0 <= weight <= limits.WEIGHT_MAX
         and _USUAL.fullmatch(together)
     ):
-        # All that is usual passes at once; what is not is looked at field by field.
+        # Fast path for common values; others are checked field by field.
         return
     check_instance_id(instance_id)
     if not host:
@@ -126,9 +125,9 @@ def check_weight(weight: float) -> None:
 
 
 def check_metadata(metadata: Mapping[str, str], size_bytes: int | None = None) -> None:
-    """Raise unless the metadata keeps to the limits. Values may be any text.
+    """Raise unless the metadata is within the limits. Values may be any text.
 
-    `size_bytes` is the encoded size of it all, or more, where it is known.
+    `size_bytes` is an optional upper bound on its encoded size, which enables a fast path.
     """
     keys = "".join(metadata)
     if (

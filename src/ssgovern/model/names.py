@@ -1,12 +1,11 @@
-"""Names of services and the rules they obey.
+"""Service names and their validation.
 
-A name may be any printable text without white space (service names of Dubbo, Spring, Nacos
-and Chinese ones all fit), but not `*` or `?`, which patterns use, and not `@@`, which joins
-the three parts of a key. The id of an instance is no part of a key and may have `@@` in it, as
-those that Nacos makes do.
+A name is any printable text without white space, so Dubbo, Spring, Nacos and Chinese names all fit.
+It must not contain the wildcards `*` and `?` or the key separator `@@`. Instance ids may contain
+`@@`, as Nacos's do.
 
-These are rules for requests: a log is replayed, and replicated, without them, so nodes of other
-versions may have other limits.
+Only requests are validated. Log replay and replication are not, so limits may differ between
+versions.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ class ServiceKey(NamedTuple):
 class Pattern:
     """All services of a namespace and group whose names start with `prefix`.
 
-    Not a tuple: it would equal the `ServiceKey` of the service that is named like its prefix.
+    Not a tuple, because it would then compare equal to a `ServiceKey` with the same fields.
     """
 
     namespace: str
@@ -45,7 +44,7 @@ class Pattern:
     prefix: str
 
     def matches(self, key: ServiceKey) -> bool:
-        """Tell whether the pattern covers a service."""
+        """Whether the pattern matches a service."""
         return (
             key.namespace == self.namespace
             and key.group == self.group
@@ -85,7 +84,7 @@ def _check_word(field: str, word: str, chars_max: int) -> None:
 
 
 def check_prefix(field: str, prefix: str) -> None:
-    """Raise unless `prefix` may begin a service's name; an empty one begins all."""
+    """Raise unless `prefix` is empty or a valid start of a service name."""
     if prefix:
         check_name(field, prefix)
 
@@ -113,10 +112,7 @@ def check_key(key: ServiceKey) -> None:
 
 @lru_cache(maxsize=16384)
 def valid_key(namespace: str, group: str, service: str) -> ServiceKey:
-    """Return the key of a service; raise unless all three parts are valid names.
-
-    Remembers the valid ones: few services are asked for often.
-    """
+    """Return a service key, or raise if a part is invalid. Valid keys are cached."""
     check_name("namespace", namespace)
     check_name("group", group)
     check_name("service", service)

@@ -1,4 +1,4 @@
-"""Origins as browsers name them: scheme, host, and the port unless it is the scheme's own. Pure."""
+"""Web origins: scheme, host and non-default port. Pure."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ _PORTS = {"http": ":80", "https": ":443"}
 
 
 def plain_origin(origin: str) -> str:
-    """Return an origin without the port that its scheme has anyway."""
+    """Return an origin in lower case and without its scheme's default port."""
     origin = origin.lower()
     return origin.removesuffix(_PORTS.get(origin.partition(":")[0], ""))
 
 
 def origin_of(url: str) -> str:
-    """Return the origin of a URL. Raises ValueError if it says more than that."""
+    """Normalise an HTTP(S) URL to an origin. Raises ValueError if it has a path or other parts."""
     found = urlsplit(url.lower())
     if found.scheme not in _PORTS or not found.hostname or "@" in found.netloc or found.port == 0:
         raise ValueError

@@ -1,4 +1,4 @@
-"""What became of a log entry, for whoever proposed it."""
+"""The result of applying a log entry, returned to its proposer."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from ssgovern.model.session import SessionId
 
 
 class Outcome:
-    """Either an error (the entry changed nothing) or what applying it found.
+    """An error (the entry changed nothing) or the result of applying an entry.
 
-    `removed`: there was something to remove. `owners`: the sessions whose instance that was.
-    `encoded`: the instance as it is now, `before`: as it was, each encoded; empty: there is none,
-    or was none. `instance_revision`: the instance was last changed then, and not by this entry; 0:
-    by this entry.
+    `removed` is true if an instance was removed, and `owners` are the sessions that owned it.
+    `before` and `encoded` are the encoded instance before and after the entry, or empty if absent.
+    `instance_revision` is the revision of the instance's last change, or 0 if this entry changed
+    it.
     """
 
     __slots__ = ("before", "encoded", "error", "instance_revision", "owners", "removed")

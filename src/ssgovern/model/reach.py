@@ -1,8 +1,7 @@
-"""Which services a right is for, if not for all.
+"""The set of services that a right is limited to.
 
-Said by patterns: keys of which each part may have `*` in it, which stands for anything, nothing
-included. Invariant: telling whether a service is within takes no longer than the lengths of its
-name and of the patterns multiplied, whoever wrote them.
+It is a list of key patterns in which `*` matches any string, including the empty one. Matching
+takes at most O(name length * pattern length), even for hostile patterns.
 """
 
 from __future__ import annotations
@@ -13,11 +12,11 @@ from collections.abc import Iterable
 from ssgovern.model.names import ServiceKey
 
 _JOINT = "\0"
-"""No name has it."""
+"""A separator that cannot occur in a name."""
 
 
 class Reach:
-    """Never changed; equal if the patterns are."""
+    """An immutable set of patterns, compared by value."""
 
     __slots__ = ("_hash", "_regex", "patterns")
 
@@ -36,9 +35,9 @@ class Reach:
         return self._hash
 
     def matches(self, key: ServiceKey) -> bool:
-        """Tell whether a service is within."""
+        """Whether any pattern matches a service."""
         if self._regex is None:
-            # Made by the first who asks: of most that are made, nobody does.
+            # Compiled lazily, because most `Reach` objects are never queried.
             self._regex = re.compile("|".join(map(_regex_of, self.patterns)))
         return self._regex.fullmatch(_JOINT.join(key)) is not None
 
@@ -51,6 +50,6 @@ def _regex_of_part(pattern: str) -> str:
     first, *others = map(re.escape, pattern.split("*"))
     if not others:
         return first
-    # The first place where a piece fits is as good as any later one: never tried again (?>).
+    # The first match of each piece is enough, so atomic groups prevent backtracking.
     pieces = "".join(f"(?>[^{_JOINT}]*?{piece})" for piece in others[:-1] if piece)
     return f"{first}{pieces}[^{_JOINT}]*{others[-1]}"

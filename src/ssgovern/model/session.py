@@ -1,7 +1,7 @@
-"""Identity of a client across reconnects.
+"""A client's identity across reconnects.
 
-A session's id is the hash of its secret: any node can check that who names the id also holds
-the secret, without having stored either, and ids may be shown to anyone.
+A session's id is the hash of its secret, so any node can verify ownership without stored state, and
+ids are safe to display.
 """
 
 from __future__ import annotations
@@ -22,5 +22,5 @@ def session_id_of(secret: bytes) -> SessionId:
 
 
 def session_secret_matches(session_id: bytes, secret: bytes) -> bool:
-    """Tell, in constant time, whether `secret` is the session's."""
+    """Check in constant time whether `secret` belongs to the session."""
     return hmac.compare_digest(session_id, session_id_of(secret))

@@ -1,7 +1,7 @@
-"""Where a service lives: its slot and the shard that holds the slot.
+"""Map services to slots and slots to shards.
 
-16384 slots, CRC16-XMODEM as in Redis Cluster, cut into shards of equal runs of slots. Both
-numbers are fixed when a cluster is created.
+Keys hash to 16384 slots with CRC16-XMODEM, as in Redis Cluster. Each shard is an equal range of
+slots. Both counts are fixed for the life of a cluster.
 """
 
 from __future__ import annotations

@@ -1,14 +1,13 @@
-"""Topics: what can be followed. Services are, and so is what other capabilities keep.
+"""Topics: services and other objects that clients can subscribe to.
 
-A service is named by its key as it is. The topic of another capability has that one's name before
-its group, `config@@default`: no group has `@@` in it, so the two never meet, also in nodes that do
-not know the capability.
+A service's topic is its key. Other capabilities prefix the group with their name, as in
+`config@@default`. Groups cannot contain `@@`, so topics never collide, even on nodes without the
+capability.
 
-A topic whose name begins with `@SERVICE/` lives in the shard of that service of its namespace and
-group, whatever capability it is of: who follows both is told of them at revisions of one log.
-SERVICE ends at the last slash.
-
-`NAME.schema.json` lives in the shard of NAME, so that who keeps one has the other.
+Two naming rules co-locate the topics of other capabilities:
+- `@SERVICE/...` is in the shard of that service in the same namespace and group, so subscribers of
+  both see revisions of one log. SERVICE ends at the last slash.
+- `NAME.schema.json` is in the shard of NAME, so a node that holds one holds both.
 """
 
 from __future__ import annotations
@@ -18,13 +17,13 @@ from functools import lru_cache
 from ssgovern.model.names import ServiceKey
 
 SCHEMA = ".schema.json"
-"""How the name of a JSON Schema ends, behind the name of what it is for."""
+"""The suffix that turns an item's name into the name of its JSON Schema."""
 _JOINT = "@@"
 
 
 @lru_cache(maxsize=16_384)
 def topic_of(capability: str, key: ServiceKey) -> ServiceKey:
-    """Return the topic of what a capability calls by this key."""
+    """Return the topic for a capability's key."""
     return ServiceKey(key.namespace, f"{capability}{_JOINT}{key.group}", key.service)
 
 
@@ -34,16 +33,13 @@ def is_service(group: str) -> bool:
 
 
 def split_group(group: str) -> tuple[str, str]:
-    """Return the capability of a topic's group, and the group as that one calls it.
-
-    Of services the capability is empty.
-    """
+    """Split a topic's group into capability and plain group. Services have no capability."""
     capability, joint, plain = group.partition(_JOINT)
     return (capability, plain) if joint else ("", group)
 
 
 def home_of(namespace: str, group: str, name: str) -> tuple[str, str, str]:
-    """Return the names by which the shard of a topic is found."""
+    """Return the key that is hashed to find a topic's shard."""
     if is_service(group):
         return namespace, group, name
     while name.endswith(SCHEMA) and name != SCHEMA:

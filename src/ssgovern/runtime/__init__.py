@@ -1,9 +1,8 @@
-"""The seams between ss-govern and the world: disk, randomness, wall clock, failpoints.
+"""Interfaces to the environment: disk, randomness, wall clock and failpoints.
 
-Everything that decides or drives takes these as arguments, so that the same code runs on a
-real machine (`ssgovern.runtime.real`) and under the deterministic simulator (`ssgovern.sim`).
-Monotonic time and the network come from the running asyncio loop, which the simulator
-replaces as a whole; only what asyncio does not offer is named here.
+They are injected, so the same code runs on a real machine (`ssgovern.runtime.real`) and in the
+deterministic simulator (`ssgovern.sim`). Monotonic time and the network come from the running
+asyncio loop, which the simulator also replaces.
 """
 
 from __future__ import annotations
@@ -17,23 +16,19 @@ Ts = TypeVarTuple("Ts")
 
 
 class SyncError(OSError):
-    """A sync failed. Told apart because even its ENOSPC means lost bytes, not a full disk."""
+    """A sync failed. Unlike a failed write, this may have lost data even if errno is ENOSPC."""
 
 
 class Disk(Protocol):
-    """One flat directory of append-only files.
+    """One flat directory of append-only files, with only the minimal POSIX guarantees.
 
-    The contract is that of a POSIX file system, at its least helpful:
+    - A power cut may lose, tear or reorder appended data until a sync of the file returns.
+      Creations, renames and removals are durable only after `sync_directory`.
+    - After a failed sync, the state of unsynced bytes is unknown, even if a later sync succeeds
+      (fsyncgate).
+    - Calls on one `Disk` take effect in order. Each file must have a single writer.
 
-    - What `append` wrote may be lost, torn or reordered by a power cut until a later sync of
-      that file returned. Names (creation, rename, removal) survive only after `sync_directory`.
-    - After a failed sync nothing is known about the file's unsynced bytes, and a second sync
-      that succeeds proves nothing (fsyncgate).
-    - Calls made on one `Disk` take effect in the order in which they were made. Callers keep
-      to one writer per file.
-
-    Errors of writing are `OSError`, with the `errno` of the system (ENOSPC: the call may have
-    written a part of what it was given); those of syncing are `SyncError`.
+    Writes raise `OSError` and may be partial on ENOSPC. Syncs raise `SyncError`.
     """
 
     def names(self) -> list[str]:
@@ -50,30 +45,29 @@ class Disk(Protocol):
         """
 
     def free_bytes(self) -> int:
-        """Return how much there is room for, roughly."""
+        """Return the approximate free space."""
 
     async def append(self, name: str, chunks: Sequence[bytes], *, sync: bool) -> None:
         """Write `chunks` at the end of a file, creating it; with `sync`, fdatasync it after."""
 
     async def rewrite(self, name: str, offset: int, chunks: Sequence[bytes]) -> None:
-        """Write again, in place, what a file has from `offset` on, so that a sync includes it.
+        """Rewrite existing bytes in place from `offset`, so that the next sync flushes them.
 
-        Takes no space, except on file systems that never write in place (btrfs, ZFS).
+        Needs no extra space, except on copy-on-write file systems (btrfs, ZFS).
         """
 
     async def reserve(self, name: str, size: int) -> None:
-        """Make room for an existing file to grow to `size` bytes; a hint that may do nothing.
+        """Preallocate an existing file to `size` bytes. This is a hint and may do nothing.
 
-        Syncs then need not write the file's length each time, which halves them. What is
-        reserved reads as zeros to later processes, until the file is cut or the disk closed:
-        after a crash a file may end in zeros.
+        It halves sync time, because the file's length no longer changes. Unused space is freed on
+        truncation or close; after a crash, the file may end in zeros.
         """
 
     async def sync(self, name: str) -> None:
         """Make the bytes of a file durable (fdatasync)."""
 
     async def truncate(self, name: str, size: int) -> None:
-        """Cut a file to `size` bytes."""
+        """Truncate a file to `size` bytes."""
 
     async def remove(self, name: str) -> None:
         """Remove a file. Raises FileNotFoundError."""
@@ -89,7 +83,7 @@ class Disk(Protocol):
 
 
 class Rng(Protocol):
-    """What is used of `random.Random`: jitter and load balancing, never secrets."""
+    """A subset of `random.Random` for jitter and load balancing. Never use it for secrets."""
 
     def random(self) -> float: ...
 
@@ -99,7 +93,7 @@ class Rng(Protocol):
 
 
 class Runtime(Protocol):
-    """What a process is given besides its event loop."""
+    """A process's access to its environment, apart from the event loop."""
 
     @property
     def rng(self) -> Rng: ...
@@ -108,18 +102,18 @@ class Runtime(Protocol):
         """Return milliseconds since the Unix epoch. For display and records only, never leases."""
 
     def random_bytes(self, count: int) -> bytes:
-        """Return bytes fit for secrets and identities."""
+        """Return cryptographically secure random bytes."""
 
     def open_disk(self, path: str, *, read_only: bool = False) -> Disk:
-        """Open (creating it) the directory at `path`; a relative path is the process's own.
+        """Open or create the directory at `path`, relative to the runtime's base directory.
 
-        One process may write there. `read_only`: others may, and nothing is created.
+        The directory is locked against other writers. `read_only` neither locks nor creates it.
         """
 
     def beside(self, function: Callable[[*Ts], T], *args: *Ts) -> Future[T]:
-        """Call a function of a module, with plain values, while the loop goes on.
+        """Call a module-level function with picklable arguments off the event loop.
 
-        Raises LimitExceededError if it computes for longer than `limits.BESIDE_CPU_S`.
+        Raises LimitExceededError if it uses more than `limits.BESIDE_CPU_S` of CPU time.
         """
 
     def failpoint(self, name: str) -> None:

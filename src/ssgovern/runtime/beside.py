@@ -1,9 +1,7 @@
-"""A process beside that of a node, for what may compute for long.
+"""A worker process for a node's CPU-heavy calls.
 
-A thread would not do: a search for a pattern, to name one, lets no other run until it has ended.
-Knows no work: it is handed functions of modules with plain values. Invariants: the system ends it
-when one call computes for longer than it may; it ends by itself when nobody has work for it, and
-with the process that started it.
+A thread is not enough, because calls such as regular expression searches hold the GIL. The OS kills
+the worker if a call exceeds its CPU limit. The worker exits when idle and when its parent exits.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ _PROGRAM = (
 
 
 class Beside:
-    """Starts the process when there is something to do. Its calls wait for each other."""
+    """Starts the worker process on demand and runs one call at a time."""
 
     def __init__(self) -> None:
         self._turn = threading.Lock()
@@ -37,9 +35,9 @@ class Beside:
         self._end = _nothing
 
     def call(self, function: Callable[..., Any], args: tuple[Any, ...]) -> Any:
-        """Return what a function returns, or raise what it raises. Blocks its thread.
+        """Run a function in the worker and return its result or raise its exception. Blocking.
 
-        Raises LimitExceededError if it computes for too long.
+        Raises LimitExceededError if it exceeds the CPU limit.
         """
         request = pickle.dumps((function, args, limits.BESIDE_CPU_S))
         with self._turn:
@@ -61,7 +59,7 @@ class Beside:
 
     def _start(self) -> subprocess.Popen[bytes]:
         self._end()
-        # A session of its own: Ctrl-C is for the node, which may still want an answer.
+        # A new session shields the worker from Ctrl-C: the stopping node may still need a result.
         process = self._process = subprocess.Popen(
             [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
             stdin=subprocess.PIPE,
@@ -72,34 +70,34 @@ class Beside:
         return process
 
     def _check_end(self, ended: int, lost: Exception) -> None:
-        """Raise unless the process ended for want of work, at the moment at which it came."""
+        """Raise unless the worker exited on its idle timeout, in which case the call is retried."""
         if ended == -signal.SIGXCPU:
             seconds = limits.BESIDE_CPU_S
             raise LimitExceededError(
-                f"looking at this takes more than {seconds} s of computing: make it simpler, or"
-                " what it is compared with",
+                f"checking this text takes more than {seconds} s of computing: make it simpler, or "
+                "the schema or text it is compared with",
                 limit=seconds,
             ) from None
         if ended != -signal.SIGALRM:
-            raise OverloadedError(f"the process that looks at texts ended ({ended})") from lost
+            raise OverloadedError(f"the text-checking worker process ended ({ended})") from lost
 
 
 def _nothing() -> None:
-    """There is no process yet."""
+    """Do nothing: there is no process to stop yet."""
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:
     process.kill()
-    # It may have left something unread.
+    # Flushing unread input to the dead process may fail.
     with contextlib.suppress(OSError):
         process.communicate()
 
 
 def work() -> None:
-    """Do what is asked on standard input, until it ends."""
+    """Serve calls from standard input until EOF."""
     requests = sys.stdin.buffer
     answers = os.fdopen(os.dup(1), "wb")
-    # What libraries print is no answer.
+    # Redirect stdout to stderr, so that library output cannot corrupt the responses.
     os.dup2(2, 1)
     while True:
         signal.alarm(limits.BESIDE_IDLE_S)

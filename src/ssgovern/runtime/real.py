@@ -1,8 +1,6 @@
-"""The real machine: a directory on a POSIX file system, the system's clock and randomness.
+"""The production runtime: POSIX files, the system clock and system randomness.
 
-The only module of the runtime with threads and system calls, but for `beside`. Decides
-nothing: no retries, no interpretation of errors beyond telling a failed read, write and sync from
-each other.
+Failed I/O is classified as a read, write or sync error and left to the caller to handle.
 """
 
 from __future__ import annotations
@@ -35,9 +33,9 @@ T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 _F_FULLFSYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
 _NOT_SUPPORTED: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY})
-"""The file system does not know the call. Any other failure of a sync may be a loss of data."""
+"""Errors that mean "call not supported". Any other sync failure may be data loss."""
 _NO_DIRECTORY_SYNC: Final = _NOT_SUPPORTED | {errno.EBADF}
-"""What file systems answer that sync files but not directories: some SMB, FUSE and NFS mounts."""
+"""Errors from file systems that cannot sync directories: some SMB, FUSE and NFS mounts."""
 
 
 class _Job(NamedTuple):
@@ -46,12 +44,11 @@ class _Job(NamedTuple):
 
 
 class RealDisk:
-    """One directory, written by one thread of its own, so that calls take effect in order.
+    """A directory with a dedicated writer thread, so that calls take effect in order.
 
-    A directory has one writer: it is locked while this object is open, and opening it a second
-    time raises BlockingIOError. `shared`: others that say so may write there, too, to files of
-    their own, each locked as long as it is written. `read_only` takes no lock and creates
-    nothing. `private`: new files are for their owner only, not for the group.
+    The directory is locked while open; opening it again raises BlockingIOError. With `shared`,
+    other `shared` writers are allowed and each new file is locked instead. `read_only` takes no
+    lock and creates nothing. `private` makes new files readable only by their owner.
     """
 
     def __init__(
@@ -94,7 +91,7 @@ class RealDisk:
         except FileNotFoundError:
             raise
         except OSError as error:
-            # Nobody who reads has anything else to try.
+            # No caller can recover from a read error.
             path = os.path.join(self._path, name)
             raise StorageFailedError(f"cannot read {path}: {error.strerror}") from error
 
@@ -114,7 +111,7 @@ class RealDisk:
             os.close(descriptor)
 
     def is_being_written(self, name: str) -> bool:
-        """Tell whether who made a file in a `shared` directory still has it open, or may have."""
+        """Whether a file in a `shared` directory may still be open in the process that made it."""
         try:
             descriptor = os.open(name, os.O_WRONLY, dir_fd=self._directory)
         except OSError:
@@ -192,7 +189,7 @@ class RealDisk:
             state = "closed" if self._closed else "open for reading only"
             raise OSError(errno.EROFS, f"the directory is {state}", self._path)
         if self._thread is None:
-            # A daemon, so that a process told to stop at once is not held up by a slow disk.
+            # A daemon thread, so that a slow disk cannot delay a forced exit.
             self._thread = threading.Thread(
                 target=_work, args=(self._jobs,), name=f"disk {self._path}", daemon=True
             )
@@ -216,7 +213,7 @@ class RealDisk:
                 descriptor = os.open(name, new, self._mode, dir_fd=self._directory)
                 _give_to_owner_of(self._directory, descriptor)
                 if self._shared:
-                    # Where there are no locks, nobody takes the file for one that was left.
+                    # Safe to ignore: without lock support, `is_being_written` returns True.
                     with contextlib.suppress(OSError):
                         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 return descriptor
@@ -225,7 +222,7 @@ class RealDisk:
     def _close_one_of_many(self) -> None:
         if len(self._files) < _OPEN_FILES_MAX:
             return
-        # Not one with unsynced bytes: a write error is reported to descriptors open at the time.
+        # Keep dirty files open: writeback errors are reported only to open descriptors.
         clean = next(
             (name for name, file in self._files.items() if not file.dirty and not file.reserved),
             None,
@@ -244,7 +241,7 @@ class _OpenFile:
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._end = os.fstat(descriptor).st_size
-        """Where the next append goes: before what is reserved."""
+        """The offset of the next append, which excludes preallocated space."""
         self.reserved = False
         self.dirty = True
         """May have unsynced bytes. True at first: another process may have written them."""
@@ -276,8 +273,8 @@ class _OpenFile:
         try:
             allocate(self._descriptor, self._end, length)
         except OSError:
-            # Only a hint. Besides a full disk: file systems that cannot (NFS, FUSE), for which
-            # libc writes zeros, until it wants to read and fails with EBADF.
+            # Preallocation is optional. It fails on a full disk, and on NFS or FUSE, where libc's
+            # emulation writes some zeros and then fails to read with EBADF.
             os.ftruncate(self._descriptor, self._end)
             return
         self.reserved = True
@@ -305,7 +302,7 @@ def _work(jobs: SimpleQueue[_Job | None]) -> None:
             job.deed()
         except BaseException as error:  # noqa: BLE001 (it is raised where the call was awaited)
             failure = error
-        # A loop that was closed meanwhile raises: nobody waits for this answer any more.
+        # RuntimeError means that the loop is closed, so the result is no longer needed.
         with contextlib.suppress(RuntimeError):
             job.future.get_loop().call_soon_threadsafe(_resolve, job.future, failure)
 
@@ -320,9 +317,9 @@ def _resolve(future: asyncio.Future[None], failure: BaseException | None) -> Non
 
 
 def _despite_connections(open_it: Callable[[], T]) -> T:
-    """Open something, also when clients have taken every descriptor that the process may have.
+    """Open a file, temporarily raising the descriptor limit if it is exhausted.
 
-    Otherwise whoever opens enough connections ends the node with its next segment or snapshot.
+    Otherwise too many client connections would stop the node at its next segment or snapshot.
     """
     try:
         return open_it()
@@ -350,9 +347,9 @@ def _sync(descriptor: int, system_call: Callable[[int], None]) -> None:
 
 
 def _full_sync(descriptor: int, command: int) -> bool:
-    """Empty the drive's cache, which fsync does not do on macOS; return False if unsupported.
+    """Flush the drive's cache, which fsync does not do on macOS. Return False if unsupported.
 
-    Only then may fsync take its place: after a sync that failed, the next one proves nothing.
+    Other errors must not fall back to fsync, because a sync after a failed one proves nothing.
     """
     try:
         fcntl.fcntl(descriptor, command)
@@ -367,13 +364,13 @@ def _sync_directory(descriptor: int) -> None:
     try:
         _sync(descriptor, os.fsync)
     except SyncError as error:
-        # Names are then as durable as that file system makes them, and nobody can do more.
+        # There is no alternative on file systems that cannot sync directories.
         if error.errno not in _NO_DIRECTORY_SYNC:
             raise
 
 
 def _make_directories(path: str) -> None:
-    """Create `path` and what is missing above it, each durable in the one above."""
+    """Create `path` and any missing parents, syncing each parent directory."""
     if os.path.isdir(path):
         return
     above = os.path.dirname(path)
@@ -388,14 +385,14 @@ def _make_directories(path: str) -> None:
 
 
 def _give_to_owner_of(directory: int, made: int | str) -> None:
-    """Let what root makes in a directory belong to whom that belongs to.
+    """When running as root, give a new file the owner of its directory.
 
-    Operators repair as root what a node has to read as its own user afterwards.
+    The node's user must be able to read files that an operator repaired as root.
     """
     if os.geteuid() != 0:
         return
     owner = os.fstat(directory)
-    # Some file systems have no owners, or let nobody change them.
+    # Some file systems do not support changing owners.
     with contextlib.suppress(OSError):
         if isinstance(made, int):
             os.fchown(made, owner.st_uid, owner.st_gid)
@@ -416,9 +413,9 @@ _FAILPOINT: Final = re.compile(r"([\w.]+)=(kill|sleep\((\d+)\))(?:@(\d+))?")
 
 
 def parse_failpoints(specification: str) -> dict[str, _Failpoint]:
-    """Parse `name=kill@20,other=sleep(3000)`: at the 20th passage die, at the first one sleep.
+    """Parse `name=kill@20,other=sleep(3000)`: kill on the 20th hit, sleep on the first.
 
-    Raises ValueError naming the part that is wrong.
+    Raises ValueError naming the invalid part.
     """
     failpoints: dict[str, _Failpoint] = {}
     for part in filter(None, (part.strip() for part in specification.split(","))):
@@ -433,15 +430,15 @@ def parse_failpoints(specification: str) -> dict[str, _Failpoint]:
 
 
 def precise_s() -> float:
-    """Return a clock for measuring: an event loop's own has milliseconds, and may stand still."""
+    """Return a high-resolution time for measurements. Loop time is coarse and may be cached."""
     return time.perf_counter()
 
 
 class RealRuntime:
-    """What a process is given on a real machine.
+    """The production `Runtime`.
 
-    Relative paths of disks are below `directory`. `failpoints` is for tests only; this object
-    never reads the environment.
+    Disk paths are relative to `directory`. `failpoints` is for tests only; this class never reads
+    environment variables.
     """
 
     def __init__(self, directory: str = ".", *, failpoints: str = "") -> None:

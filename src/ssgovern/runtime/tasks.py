@@ -11,11 +11,11 @@ if sys.version_info >= (3, 13):
 else:
 
     class TaskGroup(asyncio.TaskGroup):
-        """asyncio's, with what Python 3.13 mended (python/cpython#116720).
+        """`asyncio.TaskGroup` with Python 3.13's fixes backported (python/cpython#116720).
 
-        In older versions a task that failed after the end of the body left its parent cancelled
-        for good in the eyes of `Task.cancelling`, and before 3.11.3 the parent's next time-out
-        then ended it. And a cancellation from outside was forgotten if a task failed meanwhile.
+        In older versions, a task that failed after the body ended left the parent's
+        `Task.cancelling` count raised; before 3.11.3, the parent's next timeout then cancelled it.
+        An external cancellation was also lost if a task failed at the same time.
         """
 
         async def __aexit__(
@@ -42,10 +42,9 @@ else:
 
 
 async def cancelled(task: asyncio.Task[None]) -> None:
-    """Cancel a task and return when it has ended; raise what it failed with.
+    """Cancel a task and wait for it to end. Re-raise its error, if any.
 
-    Also for a caller that was cancelled before and cleans up: only a cancellation that comes while
-    it waits here is passed on.
+    Safe during cleanup in a cancelled caller: only a new cancellation is propagated.
     """
     caller = asyncio.current_task()
     assert caller is not None, "a coroutine runs in a task"

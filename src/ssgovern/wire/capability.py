@@ -1,4 +1,4 @@
-"""How a request to a capability is worded."""
+"""The envelope of requests to a capability."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 def request_to(capability: str, operation: str, request: Message) -> native_pb2.CapabilityRequest:
-    """Return what asks a capability; sent as `MessageType.CAPABILITY`."""
+    """Wrap a request for sending as `MessageType.CAPABILITY`."""
     return native_pb2.CapabilityRequest(
         capability=capability, operation=operation, body=encode(request)
     )

@@ -1,7 +1,6 @@
-"""Between protobuf messages and the model's values.
+"""Convert between protobuf messages and model values, including errors.
 
-What comes from outside is checked where it is used; here a wrong shape becomes the documented
-error and nothing else (`decode`), and errors travel as messages.
+`decode` maps parse failures to InvalidArgumentError. Field values are validated by the caller.
 """
 
 from __future__ import annotations
@@ -19,8 +18,9 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 M = TypeVar("M", bound=Message)
 
 MALFORMED = (DecodeError, UnicodeDecodeError)
-"""What parsing raises of bytes that are no message. The second comes from protobuf in pure Python,
-as it is where there is no compiled one (Alpine), of text that is not UTF-8."""
+"""Exceptions from parsing invalid bytes. Pure-Python protobuf (used on Alpine) raises the second
+for invalid UTF-8.
+"""
 
 
 def decode(kind: type[M], body: bytes) -> M:
@@ -34,7 +34,7 @@ def decode(kind: type[M], body: bytes) -> M:
 
 
 def encode(message: Message) -> bytes:
-    """Return the one encoding of a message: map entries in the order of their keys."""
+    """Encode a message deterministically, with map entries sorted by key."""
     return message.SerializeToString(deterministic=True)
 
 
@@ -49,7 +49,7 @@ def key_from_wire(key: model_pb2.ServiceKey) -> ServiceKey:
 
 
 def reach_to_wire(reach: Reach | None) -> list[model_pb2.ServiceKey]:
-    """Return a reach as requests carry it; None: for all services."""
+    """Encode a reach for a request. None means all services."""
     return [] if reach is None else list(map(key_to_wire, reach.patterns))
 
 
@@ -107,7 +107,7 @@ def instance_from_wire(message: model_pb2.Instance) -> Instance:
 
 
 def own_from_wire(message: model_pb2.Instance) -> Instance:
-    """Return an instance as its owner says it is, without what operators decided."""
+    """Return an instance as its owner registered it, without operator decisions."""
     instance = instance_from_wire(message)
     own = message.own
     if own.HasField("weight"):

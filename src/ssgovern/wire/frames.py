@@ -1,7 +1,7 @@
 """Frames of the native protocol: `u32 length | u8 kind | u8 flags | u16 type | u32 request id`.
 
-Big endian; `length` counts what follows it. Pure: bytes come in, frames go out. A limit is
-checked on the header, before a body is stored. Storing and parsing are two calls, as in h11.
+Big-endian; `length` excludes itself. Pure: bytes come in, frames go out. The size limit is checked
+on the header, before the body is buffered. Buffering and parsing are separate calls, as in h11.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ PROTOCOL_VERSION_MIN = 1
 PROTOCOL_VERSION_MAX = 1
 
 FLAG_MORE = 1
-"""The body goes on in the next frame of the same kind and request id."""
+"""The body continues in the next frame with the same kind and request id."""
 
 
 class Kind(IntEnum):
-    """What a frame is."""
+    """The role of a frame in an exchange."""
 
     REQUEST = 1
     RESPONSE = 2
@@ -57,7 +57,7 @@ class MessageType(IntEnum):
     APPLIED = 43
     STATUS = 50
     SHARD_MAP = 51
-    """Also pushed: what changed in the map."""
+    """Also sent as a push when the map changes."""
     CLAIM = 52
     CLUSTER_STATUS = 53
     CLUSTER_COMMAND = 54
@@ -82,16 +82,16 @@ class MessageType(IntEnum):
     FORWARDED_COMMAND = 115
     NODE_STOPPING = 116
     RAFT = 120
-    """From here on pushes: what one node tells another."""
+    """This and the following types are pushes between nodes."""
     REPLICATION = 121
     SHARD_SNAPSHOT = 122
     METADATA = 123
 
 
 _TLS_RECORDS = (0x1503, 0x1603)
-"""How a record of TLS begins, an alert or a handshake; no frame may be that long."""
+"""The first two bytes of a TLS alert or handshake record; never a valid frame length."""
 _HTTP = int.from_bytes(b"HTTP", "big")
-"""How an answer of HTTP/1 begins."""
+"""The first four bytes of an HTTP/1 response."""
 
 Frame = tuple[int, int, int, int, bytes]
 """Kind, flags, type, request id, body. A plain tuple: one is made per message."""
@@ -110,7 +110,7 @@ class FrameReader:
 
     @property
     def buffered_bytes(self) -> int:
-        """Bytes received that did not yet make a frame."""
+        """The number of received bytes not yet parsed into frames."""
         return len(self._buffer) - self._offset
 
     def receive_data(self, data: bytes) -> None:
@@ -125,8 +125,8 @@ class FrameReader:
                 self._offset = 0
             buffer += data
         else:
-            # Only here is a part of a frame copied; a bytearray then grows in amortised O(1),
-            # so that a peer that sends single bytes costs no more than one that does not.
+            # Move the partial frame to a bytearray, which grows in amortised O(1), so that a peer
+            # sending single bytes cannot cause quadratic copying.
             joined = bytearray(buffer[self._offset :])
             joined += data
             self._buffer = joined
@@ -171,9 +171,9 @@ class FrameReader:
 
 
 class CheckedFrameReader(FrameReader):
-    """Reads frames of `encode_checked_frame`.
+    """Reads frames from `encode_checked_frame`.
 
-    What is no frame was one until it was damaged: another connection helps.
+    An invalid frame is assumed to be corrupted in transit, so its error is retryable.
     """
 
     __slots__ = ()
@@ -207,10 +207,9 @@ def encode_frame(kind: int, type_: int, request_id: int, body: bytes, flags: int
 def encode_checked_frame(
     kind: int, type_: int, request_id: int, body: bytes, flags: int = 0
 ) -> bytes:
-    """Return one frame that ends with the CRC-32 of all that is before it.
+    """Return one frame with a trailing CRC-32 of header and body.
 
-    So nodes speak to each other: what a link damages, and TCP's 16 bits let pass, would be copied
-    from log to log.
+    Used between nodes, where corruption missed by TCP's 16-bit checksum would be replicated.
     """
     length = len(body) + _CHECKSUM_BYTES + _REST_BYTES
     header = HEADER.pack(length, kind, flags, type_, request_id)
@@ -242,7 +241,7 @@ def encode_message(
 
 
 class MessageAssembler:
-    """Puts messages together that came in several frames. One per connection."""
+    """Reassembles multi-frame messages. One per connection."""
 
     __slots__ = ("_bytes", "_bytes_max", "_parts")
 

@@ -1,7 +1,7 @@
-"""Encodings made by hand, of the few messages that every registration or every entry needs.
+"""Fast encoders for the protobuf messages on the registration and replication hot paths.
 
-Bytes are those protobuf would make (a test compares each with it); what is saved is building
-message objects field by field, which costs several times what the bytes cost.
+They avoid building message objects, which costs several times as much as producing the bytes. Tests
+compare each encoder with protobuf.
 """
 
 from __future__ import annotations
@@ -54,10 +54,10 @@ def _digits(number: int) -> bytes:
 
 
 _SHORT = tuple(map(_digits, range(1 << 14)))
-"""Every number of one or two bytes: nearly all lengths, looked up without a call."""
+"""Lookup table of all one- and two-byte varints, which covers nearly all lengths."""
 _SHORT_END = len(_SHORT)
 _LOW = tuple(bytes((number & 127 | 128, number >> 7 | 128)) for number in range(1 << 14))
-"""The same as the first two bytes of a longer number."""
+"""Lookup table of the first two bytes of longer varints."""
 
 
 def varint(number: int) -> bytes:
@@ -120,9 +120,9 @@ def registered_record(
 def registered_instance(
     instance: bytes, revision: int, registered_at_ms: int, *, out_of_service: bool
 ) -> bytes:
-    """Return an encoded instance with the fields set that are the node's to set.
+    """Set the node-assigned fields of an encoded instance.
 
-    They are written behind what the client sent: of a field that comes twice the last counts.
+    They are appended to the client's bytes; in protobuf, the last occurrence of a field wins.
     """
     return b"".join(
         (
@@ -136,7 +136,7 @@ def registered_instance(
 
 
 def register_response(instance_id: str, epoch: int, revision: int) -> bytes:
-    """Return a `RegisterResponse` with one result, of a registration that was committed."""
+    """Return a `RegisterResponse` for one committed registration."""
     name = instance_id.encode()
     result = b"".join(
         (
@@ -153,10 +153,7 @@ def register_response(instance_id: str, epoch: int, revision: int) -> bytes:
 
 
 def replication_batch(node_epoch: int) -> bytes:
-    """Return the beginning of a `ReplicationBatch`; messages are put behind it in any order.
-
-    (Protobuf writes them kind by kind; who reads them does not mind.)
-    """
+    """Return the start of a `ReplicationBatch`. Messages may be appended in any order."""
     return _BATCH_NODE_EPOCH + varint(node_epoch) if node_epoch else b""
 
 
@@ -168,7 +165,7 @@ def append_entries(
     bodies: Sequence[bytes],
     epochs: Sequence[int],
 ) -> bytes:
-    """Return an `AppendEntries` as part of a batch; `epochs` empty: all of `epoch`."""
+    """Encode an `AppendEntries` for a batch. Empty `epochs` means all entries are in `epoch`."""
     prev_epoch, prev_revision = prev
     parts = [
         _OF_SHARD_SHARD + _SHORT[shard] if shard else b"",

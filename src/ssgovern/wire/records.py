@@ -1,7 +1,7 @@
-"""What log entries say, decoded.
+"""Encode and decode the bodies of shard log entries. Pure.
 
-Pure. Most entries are registrations, so these have a plain class of their own, made from the
-request by the primary and from the log by everyone else; all others are protobuf messages.
+Most entries are registrations, so these use a plain class for speed. All other records are protobuf
+messages.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from ssgovern.wire.handmade import registered_record
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
 RULES = 1
-"""The newest rules by which this version applies entries, see `Record.rules`."""
+"""The newest supported version of the rules for applying entries; see `Record.rules`."""
 
 
 class InstanceToRegister:
-    """An instance asked to be registered. `instance` is encoded, as the client sent it."""
+    """A registration record. `instance` holds the encoded bytes that the client sent."""
 
     __slots__ = (
         "condition",
@@ -54,13 +54,13 @@ class InstanceToRegister:
         self.time_ms = time_ms
         self.persistent = persistent
         self.in_traffic = in_traffic
-        """Up and with a weight: callers may send traffic, as far as the instance says."""
+        """Whether the instance reports status UP and a positive weight."""
         self.lease_ms = lease_ms
-        """The session is a lease with so long to live; 0: it is a client's."""
+        """The TTL if the owner is a lease, or 0 for a client session."""
         self.condition = condition
-        """What has to be there under the id; None: whatever is."""
+        """A precondition on the existing instance with this id, if any."""
         self.rules = rules
-        """By which rules it is applied, see `Record.rules`."""
+        """The version of the rules for applying this entry; see `Record.rules`."""
 
     def __repr__(self) -> str:
         return f"<Registered {self.key} {self.instance_id}>"
@@ -70,7 +70,7 @@ Record = InstanceToRegister | log_pb2.Record
 
 
 def encode_record(record: Record) -> bytes:
-    """Return the body of the log entry that says this."""
+    """Encode a record as the body of a log entry."""
     if not isinstance(record, InstanceToRegister):
         return encode(record)
     if record.condition is None:
@@ -92,7 +92,7 @@ def encode_record(record: Record) -> bytes:
 
 
 def decode_record(body: bytes) -> Record:
-    """Return what the body of a log entry says. Raises DecodeError on bytes that say nothing."""
+    """Decode the body of a log entry. Raises DecodeError if it is malformed."""
     raw = raw_pb2.RawRecord.FromString(body)
     return _registered_of(raw) if raw.HasField("registered") else log_pb2.Record.FromString(body)
 
@@ -122,5 +122,5 @@ def _registered_of(raw: raw_pb2.RawRecord) -> InstanceToRegister:
 
 @lru_cache(maxsize=16384)
 def _key_of(service: bytes) -> ServiceKey:
-    # Also one key for all entries of a service, instead of as many equal ones.
+    # The cache also lets all entries of a service share one key object.
     return key_from_wire(model_pb2.ServiceKey.FromString(service))
