@@ -180,8 +180,9 @@ _HOMES = {
     "UnavailableError": "ssgovern.errors",
     "connect": "ssgovern.client.registry",
 }
-"""Where each name lives. Imported when it is first asked for: a program that only wants the
-version, or the help of a command, need not wait for the rest."""
+"""The module of each export. Exports are imported lazily, so that `--version` and `--help` start
+quickly.
+"""
 
 
 def __getattr__(name: str) -> object:

@@ -1,9 +1,9 @@
-"""What a capability is made of, and which capabilities there are.
+"""Capability descriptors and their discovery.
 
-A capability is one folder, in `ssgovern.capabilities` or in a package of its own, which names it by
-an entry point. Whoever puts a node, the console or the command line together asks here and knows no
-capability by name. A piece is named, as `module:attribute`, and imported by who uses it: a client
-needs no server code for it, and `--help` waits for none.
+A capability is one folder, either in `ssgovern.capabilities` or in a package that registers it as
+an entry point. The node, console and command line are assembled from these descriptors. Components
+are named as `module:attribute` and imported lazily, so clients load no server code and `--help`
+stays fast.
 """
 
 from __future__ import annotations
@@ -19,67 +19,68 @@ from typing import Any
 from ssgovern.errors import ConfigError
 
 ENTRY_POINTS = "ssgovern.capabilities"
-"""The group in which a package names its capability."""
+"""The entry point group in which packages register capabilities."""
 _OURS = ("ssgovern.capabilities.registry", "ssgovern.capabilities.configuration")
 _NAME = re.compile("[a-z][a-z0-9-]{0,31}")
 
 
 @dataclass(frozen=True, slots=True)
 class Capability:
-    """One capability. What it does not have is left out."""
+    """Describes one capability. All components are optional."""
 
     name: str
-    """In its log entries, its topics (`config@@default`), its requests. That of the registry is
-    empty: services are called as they are."""
+    """Used in its log entries, topics (`config@@default`) and requests. Empty for the registry,
+    whose topics have no prefix.
+    """
     actions: tuple[str, ...] = ()
-    """Its rights. They begin with its name."""
+    """The actions that roles can grant, each prefixed with the capability's name."""
     reads: str = ""
-    """The one that it takes to follow its topics; empty: only an admin may."""
+    """The action required to subscribe to its topics; if empty, only admins may."""
     roles: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
-    """Built-in roles, and which of its rights each has everywhere."""
+    """Built-in roles and the actions that each grants in all namespaces."""
     part: str = ""
-    """A class, what its entries amount to in a shard (`registry.parts.Part`)."""
+    """The class of its per-shard state machine (`registry.parts.Part`)."""
     service: str = ""
-    """A class, its use cases on one node; made with the node's `service.registry.RegistryService`,
-    which has the shards."""
+    """The class of its per-node service, constructed with the node's
+    `service.registry.RegistryService`.
+    """
     configure: str = ""
-    """A function that hands this service more of the node: called with it, with the
-    `node.config.keys.ServerConfig`, the `runtime.Runtime` and the `service.access.Access`, before
-    the
-    node serves."""
+    """A function called before the node starts serving, with the service, the
+    `node.config.keys.ServerConfig`, the `runtime.Runtime` and the `service.access.Access`.
+    """
     duty: str = ""
-    """A coroutine function that each node runs as long as it lives. It gets the use cases there,
-    and a way to other nodes (`api.gateway.Gateway`)."""
+    """A coroutine function that every node runs in the background. It receives the service and an
+    `api.gateway.Gateway` to other nodes.
+    """
     operations: str = ""
-    """A table of what clients ask (`api.native.capabilities.NativeOperation`), by names."""
+    """Its native protocol operations by name (`api.native.capabilities.NativeOperation`)."""
     handlers: str = ""
-    """The registry's own: requests with types of their own (`api.native.connection.Handler`)."""
+    """Handlers of dedicated message types (`api.native.connection.Handler`); registry only."""
     http: str = ""
     """A table of operations of the open API (`api.http.operation.Operation`)."""
     commands: Mapping[str, tuple[str, str]] = field(default_factory=dict)
-    """Commands by their names: each a click command, and a short help."""
+    """Maps each command name to its click command and a short help text."""
     console: str = ""
-    """What it brings for the console (`api.http.console.brought.Brought`)."""
+    """Its console pages."""
     metrics: str = ""
-    """A function that yields families of metrics, as `prometheus_client` has them, from its
-    service."""
+    """A function that receives the service and yields `prometheus_client` metric families."""
     simulated: str = ""
-    """How the simulator uses and judges it (`sim.judges.capability.Judged`)."""
+    """Its simulator workload and checker (see `sim.judges.capability`)."""
 
     def __repr__(self) -> str:
         return f"<Capability {self.name or 'registry'}>"
 
     def load(self, piece: str) -> Any:
-        """Import one of its pieces and return it."""
+        """Import and return a component named as `module:attribute`."""
         module, _, attribute = piece.partition(":")
         return getattr(import_module(module), attribute)
 
 
 @cache
 def capabilities() -> Mapping[str, Capability]:
-    """Return all there are by their names, the registry first and those of packages last.
+    """Return all capabilities by name, the registry first and third-party ones last.
 
-    Raises ConfigError for a package whose capability cannot be used.
+    Raises ConfigError if a package's capability is invalid.
     """
     found: dict[str, Capability] = {}
     for module in _OURS:
@@ -94,9 +95,9 @@ def capabilities() -> Mapping[str, Capability]:
 
 @cache
 def with_entries(*, built_in: bool = False) -> tuple[str, ...]:
-    """Return the names of the capabilities whose entries in a log can be applied here.
+    """Return the names of the capabilities whose log entries this node can apply.
 
-    `built_in`: only those that every node of this version has.
+    `built_in` excludes third-party capabilities.
     """
     found = capabilities().values()
     ours = {import_module(module).CAPABILITY.name for module in _OURS}
@@ -104,7 +105,7 @@ def with_entries(*, built_in: bool = False) -> tuple[str, ...]:
 
 
 def with_piece(piece: str) -> Iterable[tuple[Capability, Any]]:
-    """Yield the capabilities that have a piece, with what it is."""
+    """Yield (capability, loaded component) for each capability that defines the field `piece`."""
     for capability in capabilities().values():
         if named := getattr(capability, piece):
             yield capability, capability.load(named)

@@ -1,8 +1,8 @@
-"""Every failure that callers, peers or disks can cause, each with a stable code.
+"""Errors caused by callers, peers or disks, each with a stable code.
 
-A code is a wire number and is never reused. `retry` tells a program what helps; `fields` carry
-what a program may want to read, so that nobody parses messages. Failures of our own are not
-here: those are assertions, and stop the node.
+A code is a wire number and is never reused. `retry` says whether and where to retry, and `fields`
+holds details so that programs need not parse messages. Internal bugs are assertions instead, and
+stop the node.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class ErrorCode(IntEnum):
 
 
 class Retry(IntEnum):
-    """What a caller can do about an error."""
+    """Whether and how a failed request may be retried."""
 
     NEVER = 0
     SAME_NODE = 1
@@ -97,7 +97,7 @@ class RevisionConflictError(SsGovernError):
 
 
 class SessionUnknownError(SsGovernError):
-    """The session expired or never was; say hello again and register again."""
+    """The session expired or never existed; send a new hello and register again."""
 
     code = ErrorCode.SESSION_UNKNOWN
     retry = Retry.AFTER_REFRESH
@@ -110,7 +110,7 @@ class SessionForeignError(SsGovernError):
 
 
 class SessionSupersededError(SsGovernError):
-    """The session said hello on a newer connection; this one no longer speaks for it."""
+    """The session moved to a newer connection; this connection can no longer use it."""
 
     code = ErrorCode.SESSION_SUPERSEDED
 
@@ -122,13 +122,13 @@ class HelloRequiredError(SsGovernError):
 
 
 class UnauthenticatedError(SsGovernError):
-    """Nobody is known by what was shown: no token, or one that is wrong, expired or revoked."""
+    """The credentials are missing, wrong, expired or revoked."""
 
     code = ErrorCode.UNAUTHENTICATED
 
 
 class PermissionDeniedError(SsGovernError):
-    """Who asks has not the right; `action` names it, `namespace` and `service` what for."""
+    """The caller lacks the right to perform `action` on `namespace` and `service`."""
 
     code = ErrorCode.PERMISSION_DENIED
 
@@ -154,49 +154,49 @@ class DiskFullError(SsGovernError):
 
 
 class ShuttingDownError(SsGovernError):
-    """The node is stopping and takes no new requests."""
+    """The node is stopping and accepts no new requests."""
 
     code = ErrorCode.SHUTTING_DOWN
     retry = Retry.AFTER_REFRESH
 
 
 class ShardMovedError(SsGovernError):
-    """This node is not the primary of the shard; `shard` and `map_version` tell more."""
+    """This node is not the shard's primary. See the fields `shard` and `map_version`."""
 
     code = ErrorCode.SHARD_MOVED
     retry = Retry.AFTER_REFRESH
 
 
 class FencedError(SsGovernError):
-    """An older epoch was refused."""
+    """The request was rejected because its epoch or node session is stale."""
 
     code = ErrorCode.FENCED
     retry = Retry.AFTER_REFRESH
 
 
 class ShardUnavailableError(SsGovernError):
-    """The shard has no primary that may act now; nothing was done. A newer map may help."""
+    """The shard has no active primary; nothing was done. Refresh the shard map and retry."""
 
     code = ErrorCode.SHARD_UNAVAILABLE
     retry = Retry.AFTER_REFRESH
 
 
 class NotControllerError(SsGovernError):
-    """Another candidate is the controller; `controller` names it, 0 if nobody is known to be."""
+    """This node is not the controller. `controller` is the current one's id, or 0 if unknown."""
 
     code = ErrorCode.NOT_CONTROLLER
     retry = Retry.AFTER_REFRESH
 
 
 class OutcomeUnknownError(SsGovernError):
-    """The primary lost its office while the write was on its way: it may or may not be done."""
+    """The primary stepped down during the write, which may or may not have committed."""
 
     code = ErrorCode.OUTCOME_UNKNOWN
     retry = Retry.AFTER_REFRESH
 
 
 class PeerRefusedError(SsGovernError):
-    """A node does not take another for one of its cluster; the message says why."""
+    """A node rejected another node's handshake; the message says why."""
 
     code = ErrorCode.PEER_REFUSED
 
@@ -214,7 +214,7 @@ class UnsupportedTypeError(SsGovernError):
 
 
 class RemoteProtocolError(SsGovernError):
-    """The peer sent bytes that are not the protocol; its connection is closed."""
+    """The peer violated the protocol; its connection is closed."""
 
     code = ErrorCode.PROTOCOL
 

@@ -1,16 +1,16 @@
-"""Every limit of the system in one place. Sizes are bytes of UTF-8 or of the encoded form.
+"""All limits of the system. Sizes are in bytes of UTF-8 or of the encoded form.
 
-A limit is checked before memory is spent on what it limits, and the error names it.
+A limit is checked before memory is allocated, and its error names it.
 """
 
 from __future__ import annotations
 
 # --- names and values ---------------------------------------------------------------------
 NAME_CHARS_MAX = 512
-"""Namespace, group, service and pattern, each: characters, as people count them, in any script."""
+"""Length of a namespace, group, service or pattern, in Unicode characters."""
 NAME_BYTES_MAX = 4 * NAME_CHARS_MAX
 INSTANCE_ID_CHARS_MAX = 1024
-"""Registries make ids that have the names of cluster, group and service in them."""
+"""Generous, because other registries build ids from cluster, group and service names."""
 HOST_BYTES_MAX = 255
 ZONE_BYTES_MAX = 128
 VERSION_BYTES_MAX = 128
@@ -19,33 +19,33 @@ METADATA_PAIRS_MAX = 64
 METADATA_KEY_BYTES_MAX = 128
 METADATA_VALUE_BYTES_MAX = 4096
 INSTANCE_BYTES_MAX = 16 << 10
-"""One encoded instance, all of it."""
+"""Size of one encoded instance."""
 CLIENT_NAME_BYTES_MAX = 128
 
 HOSTS_TOLD_MAX = 1_000
-"""Instances at hosts that nobody can call, warned of once and not again."""
+"""Instances remembered to suppress repeated warnings about an uncallable host."""
 
 # --- configuration ------------------------------------------------------------------------
 CONFIG_CONTENT_BYTES_MAX = 512 << 10
 """One version of an item."""
 CONFIG_READ_AT_ONCE_BYTES_MAX = 2 << 10
-"""The syntax of a longer one is checked beside the node's loop: YAML takes a second for 512 KiB."""
+"""Larger content is validated in the worker process: 512 KiB of YAML takes a second."""
 CONFIG_WRITTEN_OUT_MAX = 2 * CONFIG_CONTENT_BYTES_MAX
-"""Characters of YAML with each alias replaced by what it refers to."""
+"""Characters of a YAML document after expanding aliases."""
 CONFIG_TOLD_BYTES_MAX = 32 << 10
-"""Content that is told to all followers; who follows a longer one reads it."""
+"""The largest content pushed to subscribers. They fetch larger content themselves."""
 LONG_READERS_MAX = 128
-"""Clients to which longer content is on its way at the same time; others ask again."""
+"""Concurrent downloads of large content; further clients must retry."""
 CONFIG_AUDITED_BYTES_MAX = 128 << 10
-"""Of longer content the audit says how long it is, and not what changed."""
+"""For larger content, the audit log records the size instead of the change."""
 CONFIG_VERSIONS_MAX = 1_000
-"""Of one item, however young they are."""
+"""Versions kept per item, regardless of age."""
 CONFIG_PROPOSALS_MAX = 10
-"""That wait for one item; they are as long as versions."""
+"""Pending proposals per item. Each can be as large as a version."""
 CONFIG_RELEASE_ITEMS_MAX = 100
-"""Items published as one. Each of their versions names all of them."""
+"""Items per release. Every version in a release lists all of its items."""
 CONFIG_RELEASE_MS = 10_000
-"""How long a release may be prepared: then it is abandoned."""
+"""A release that stays prepared for longer is abandoned."""
 CONFIG_COMMENT_BYTES_MAX = 4 << 10
 """A comment or a description."""
 CONFIG_LABELS_MAX = 32
@@ -53,21 +53,23 @@ CONFIG_ZIP_FILES_MAX = 50_000
 CONFIG_ZIP_DIRECTORY_BYTES_MAX = 8 << 20
 """The list of files in a zip file, which is read as a whole."""
 CONFIG_ZIP_BYTES_MAX = 1 << 30
-"""All that is read of a zip file, unpacked, one item at a time."""
+"""Total uncompressed size of a zip file, which is read one item at a time."""
 CONFIG_CONSOLE_FILE_BYTES_MAX = 2 << 20
-"""A zip file that the console takes; of what it makes, and unpacks: the next two."""
+"""Size of a zip file uploaded to the console. The next two limit the uncompressed content of its
+imports and exports.
+"""
 CONFIG_CONSOLE_ZIP_BYTES_MAX = 16 << 20
 CONFIG_CONSOLE_ZIP_FILES_MAX = 500
 CONFIG_SEARCH_CHARS_MAX = 200
 CONFIG_SEARCH_BYTES_MAX = 2 << 20
-"""Content looked at for one page of a search; a page may be short because of it."""
+"""Content scanned per page of a search; reaching it shortens the page."""
 CONFIG_GROUP_SCHEMA_MS = 5_000
-"""So long a node goes by what another one said of the schema of a group."""
+"""How long a group schema fetched from another node is cached."""
 CONFIG_GROUP_SCHEMA_ASK_MS = 2_000
 CONFIG_GROUP_SCHEMAS_MAX = 256
-"""Of other nodes' groups that one node keeps."""
+"""Group schemas from other nodes in one node's cache."""
 CONFIG_AUDIENCE_MAX = 200
-"""Names, zones and labels by which programs are chosen for a trial."""
+"""Names, zones and labels in the audience of a trial."""
 CONFIG_VERSIONS_PAGE_MAX = 100
 CONFIG_PAGE_BYTES_MAX = 512 << 10
 """One answer that lists items or versions."""
@@ -75,227 +77,234 @@ CONFIG_PAGE_BYTES_MAX = 512 << 10
 # --- messages -----------------------------------------------------------------------------
 FRAME_HEADER_BYTES = 12
 FRAME_BODY_BYTES_MAX = 1 << 20
-"""What a receiver accepts in one frame. A node sends at most `FRAME_CHUNK_BYTES`."""
+"""The largest frame body accepted. A node sends at most `FRAME_CHUNK_BYTES`."""
 STRANGER_FRAME_BODY_BYTES_MAX = 64 << 10
-"""The same, of a connection that has not said hello."""
+"""The largest frame body accepted before the hello."""
 FRAME_CHUNK_BYTES = 256 << 10
 """A longer body is sent as several frames, so that a heartbeat can pass between them."""
 NAMED_CHARS_MAX = FRAME_BODY_BYTES_MAX // 5
-"""Of all names in one request: each takes four bytes at most, and there is more around them."""
+"""Total characters of the names in one request, allowing four bytes each plus overhead."""
 MESSAGE_BYTES_MAX = 256 << 20
-"""What a client accepts as one message put together from several frames."""
+"""The largest multi-frame message that a client accepts."""
 REGISTER_BATCH_MAX = 1000
 LIST_PAGE_MAX = 1000
 LIST_SCAN_MAX = 20_000
-"""Names looked at for one page; a page may be short because of it."""
+"""Names scanned per page; reaching it shortens the page."""
 FIND_PAGE_MAX = 200
 FIND_SCAN_MAX = 10_000
-"""Instances looked at for one page, or those of one service: a few milliseconds."""
+"""Instances scanned per page (a few milliseconds), but at least one whole service."""
 
 # --- a service, a session, a shard --------------------------------------------------------
 INSTANCES_PER_SERVICE_MAX = 100_000
 SERVICE_BYTES_MAX = 60 << 20
-"""All instances of a service, as each of their owners registered them: a longer list could not be
-sent in one answer. Writes that wait for the log may add to it."""
+"""Total size of a service's registrations, so that its list fits into one response. Uncommitted
+writes may overshoot it.
+"""
 INSTANCES_PER_SESSION_MAX = 100_000
-"""In one shard, which is where it is decided."""
+"""Enforced per shard."""
 LEASE_TTL_MS_MIN = 2_000
 LEASE_TTL_MS_MAX = 3_600_000
 LEASE_TTL_MS_DEFAULT = 15_000
 RENEWALS_MAX = 1_000
 """Leases renewed with one request."""
 ADMIN_STATES_PER_SERVICE_MAX = 10_000
-"""Instances of which an operator decided something, remembered even while they are not registered;
-of those the oldest is forgotten for a new one."""
+"""Operator decisions per service, including those for unregistered instances. The oldest of the
+latter is evicted to make room.
+"""
 DECISION_KEPT_MS = 7 * 24 * 3_600_000
-"""So long after an instance left, what operators decided of it holds for whoever has its id."""
+"""How long operator decisions are kept for an id after its instance was removed."""
 LOST_REMOVED_AT_ONCE = 1_000
-"""Persistent instances removed in one turn because they were lost long ago."""
+"""Long-lost persistent instances removed per cleanup pass."""
 OWNERS_PER_INSTANCE_MAX = 256
-"""Sessions and leases that registered one instance; the oldest gives way to one more."""
+"""Sessions and leases that own one instance. A further owner evicts the oldest."""
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000
 SERVICES_PER_PATTERN_MAX = 100_000
 HISTORY_CHANGES_PER_SHARD = 512
-"""Changes kept for subscribers that resume; older ones take a snapshot."""
+"""Changes kept for resuming subscribers. Subscribers further behind get a snapshot."""
 CHANGES_INSTANCES_MAX = 1_000
-"""Instances after which an answer about many services ends, with the shard it is at."""
+"""A changes response ends after the shard in which it reaches this many instances."""
 CHANGES_SCAN_MAX = 20_000
-"""Services looked at for one such answer."""
+"""Services scanned per changes response."""
 
 SESSION_ENDS_AT_ONCE = 8_192
-"""Sessions that expire with one tick, and the shards they are ended in, together. More: the next
-tick, so that a node that loses all its clients goes on hearing others."""
+"""Expiry budget per tick, counting sessions plus their shards. The rest waits for the next tick, so
+that a mass expiry does not block the loop.
+"""
 SESSIONS_CLAIMED_AT_ONCE = 2_048
-"""Sessions of shards that a node begins to serve in one turn of the loop, but for one shard's."""
+"""Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
 ENDS_RETRIED_MAX = 1024
-"""Ends of sessions proposed again with one tick, after their shard could take nothing."""
+"""Session ends proposed again per tick after their shard rejected them."""
 EPOCH_STARTS_KEPT = 64
-"""A subscriber that comes from an older epoch takes a snapshot."""
+"""Epoch starts kept per shard. A subscriber resuming from an older epoch gets a snapshot."""
 CATCH_UP_SLICE = 128
-"""Services a subscriber is brought up to date with before the loop gets a turn."""
+"""Services sent to a catching-up subscriber before yielding to the loop."""
 SNAPSHOT_CACHE_BYTES = 32 << 20
 """Encoded snapshots kept for the next subscriber of the same service."""
 
-# --- people who look on -------------------------------------------------------------------
+# --- monitoring ---------------------------------------------------------------------------
 LATELY_PERIOD_MS = 2_000
 LATELY_PERIODS_MAX = 150
-"""Of so many periods a node remembers what charts show: five minutes."""
+"""Periods of chart data that a node keeps: five minutes."""
 EVENTS_MAX = 10_000
 EVENTS_BYTES_MAX = 12 << 20
-"""Changes of instances that a node remembers for people; of these, bytes of instances."""
+"""A node's history of instance events: the number of events, and the bytes of their instances."""
 CLUSTER_EVENTS_MAX = 1_000
 CLUSTER_EVENT_CHARS_MAX = 512
-"""Of a sentence about the cluster; longer ones are cut."""
+"""Longer descriptions of cluster events are truncated."""
 EVENTS_PAGE_MAX = 500
 EVENTS_WAIT_MS_MAX = 30_000
 EVENTS_LOOK_MS = 100
-"""Who waits for an event is looked after so often."""
+"""Polling interval for requests that wait for an event."""
 EVENTS_WAITING_MAX = 324
-"""Questions that wait for an event, on one node; shared. More: `OverloadedError`."""
+"""Requests waiting for an event on one node; shared. Beyond it: `OverloadedError`."""
 EVENT_FIELDS_MAX = 32
 EVENT_VALUE_CHARS_MAX = 200
-"""Of a value before or after a change."""
+"""Length of an old or new value in an event."""
 SESSIONS_PAGE_MAX = 1_000
 SESSIONS_SCAN_MAX = 5_000
-"""Sessions looked at for one page; a page may be short because of it."""
+"""Sessions scanned per page; reaching it shortens the page."""
 SESSIONS_ORDER_MS = 2_000
-"""Pages of sessions are read from an order that is made anew after so long."""
+"""How long the sorted list of sessions is cached for paging."""
 
-# --- what many share ----------------------------------------------------------------------
+# --- fair sharing -------------------------------------------------------------------------
 SHARE_TIMES_LEFT = 8
-"""Of a room that many share nobody has more than so many times what is left (`transport.shares`):
-one alone may have eight ninths of it. That holds for each limit below that says *shared*."""
+"""A client may hold at most this multiple of a resource's remaining capacity, so at most eight
+ninths of it (`transport.shares`). Applies to every limit marked *shared*.
+"""
 
 # --- connections and queues ---------------------------------------------------------------
 CONNECTIONS_MAX = 100_000
-"""Of either port; shared among addresses."""
+"""Connections per port; shared among client addresses."""
 FULL_TOLD_MS = 60_000
-"""How often the log says that clients are turned away."""
+"""Minimum interval between log lines about rejected connections."""
 HELLO_TIMEOUT_MS = 5_000
 IN_FLIGHT_PER_CONNECTION_MAX = 1024
-"""Requests waiting for the log on one connection. More: `OverloadedError`."""
+"""Uncommitted requests per connection. Beyond it: `OverloadedError`."""
 UNCOMMITTED_ENTRIES_MAX = 65_536
 UNCOMMITTED_BYTES_MAX = 64 << 20
-"""What waits for the log on the whole node. More: `OverloadedError`."""
+"""Uncommitted entries and bytes per node. Beyond either: `OverloadedError`."""
 BATCH_ENTRIES_MAX = 1024
 BATCH_BYTES_MAX = 8 << 20
 """One write to the log."""
 MAP_UPDATES_KEPT_MAX = 64
-"""Answers about the shard map, each from another version, kept until it changes."""
+"""Shard map updates cached until the map changes, one per base version."""
 OUTBOUND_SOFT_BYTES = 1 << 20
-"""Beyond it a connection's deltas collapse to snapshots and its requests are refused."""
+"""Write buffer size above which deltas collapse into snapshots and requests are rejected."""
 OUTBOUND_HARD_BYTES = 64 << 20
-"""Beyond it a connection that does not read is closed."""
+"""Write buffer size above which the connection is closed."""
 OUTBOUND_STALL_MS = 30_000
-"""A connection that takes no byte of a full buffer for so long is closed."""
+"""A connection whose full write buffer makes no progress for this long is closed."""
 FAN_OUT_SLICE = 512
-"""Subscribers written to before the loop gets a turn."""
+"""Subscribers written to before yielding to the loop."""
 APPLIED_SERVICES_MAX = 2_048
-"""Services of which a node keeps up to where one subscriber has applied them; of others it asks."""
+"""Applied positions cached per subscriber. Evicted ones are requested again when needed."""
 APPLIED_PER_MESSAGE_MAX = 1_000
-"""Services in one message about it."""
+"""Services per `Applied` message."""
 APPLIED_CHANGES_MAX = 1_024
-"""Services of which a node remembers when their last changes were committed."""
+"""Services whose recent commit times a node keeps."""
 APPLIED_CHANGES_PER_SERVICE_MAX = 16
 APPLIED_SCAN_MAX = 20_000
-"""Subscribers looked at, with each scrape of the metrics, for the one that lags most."""
+"""Subscribers scanned per metrics scrape to find the maximum lag."""
 APPLIED_DEPARTED_MS = 5_000
-"""So long a subscriber whose connection was lost counts at most, if its session lives."""
+"""How long a disconnected subscriber with a live session is still waited for."""
 AWAIT_APPLIED_MAX = 81
-"""Requests that wait for subscribers, on one node; shared. More: `OverloadedError`."""
+"""Requests waiting for subscribers on one node; shared. Beyond it: `OverloadedError`."""
 AWAIT_APPLIED_MS_MAX = 30_000
 AWAIT_APPLIED_NAMED_MAX = 20
 """Subscribers named in one answer; the others are counted."""
 SUBSCRIBERS_PAGE_MAX = 1_000
 ASIDE_MAX = 72
-"""Texts that wait to be read or compared beside the node's loop; shared."""
+"""Texts queued for parsing or comparison in the worker process; shared."""
 BESIDE_CPU_S = 5
-"""Of computing that one of these may take. More: `LimitExceededError`."""
+"""CPU time per call in the worker process. Beyond it: `LimitExceededError`."""
 BESIDE_IDLE_S = 60
-"""The process for them ends when there was none for so long."""
+"""Idle time after which the worker process exits."""
 CLUSTER_COMMANDS_MAX = 16
-"""Commands to the cluster that one node sees to at once."""
+"""Concurrent cluster commands per node."""
 
 # --- HTTP ---------------------------------------------------------------------------------
 HTTP_CONNECTIONS_SPARE = 64
-"""Connections beyond the limit (`limits.connections_max`) that may ask for the node's health."""
+"""Extra connections beyond `limits.connections_max`, for health checks only."""
 HTTP_HEAD_BYTES_MAX = 16 << 10
 """Request line and headers together."""
 HTTP_BODY_BYTES_MAX = 64 << 10
 HTTP_CONFIG_BODY_BYTES_MAX = 6 * CONFIG_CONTENT_BYTES_MAX + HTTP_BODY_BYTES_MAX
-"""A body that publishes: JSON may write one byte of the content as six, and there is more in it."""
+"""Body of a publish request. JSON escaping can turn one byte of content into six."""
 HTTP_PIPELINED_MAX = 64
-"""Requests that wait on one connection while an answer is under way."""
+"""Pipelined requests queued on one connection."""
 HTTP_HEAD_MS = 5_000
 """From the first byte of a request to the end of its headers."""
 HTTP_REQUEST_MS = 30_000
-"""From the headers to the last byte of the answer that the client has taken."""
+"""From the end of the request headers until the client has received the whole response."""
 HTTP_IDLE_MS = 620_000
-"""Between two requests on a connection. Load balancers reuse a connection for 60 s, some for 600 s:
-if the node closed it first, a request on its way would be lost, and its sender told 502."""
+"""Keep-alive timeout. It exceeds those of load balancers (60 to 600 s), because closing first could
+lose a request in flight and cause a 502.
+"""
 HTTP_LINGER_MS = 1_000
-"""For a client to read why it is refused, while what it still sends is thrown away."""
+"""How long input is discarded before closing, so that the client can read the error response."""
 HTTP_LINGER_BYTES_MAX = 8 << 20
 HTTP_STOP_MS = 2_000
-"""Requests under way when the node stops are given so long."""
+"""Grace period for running requests at shutdown."""
 HTTP_PAGE_MAX = 1_000
 """Services, or instances, in one answer."""
 HTTP_PAGE_DEFAULT = 100
 HTTP_QUERY_PAIRS_MAX = 32
 HTTP_FORWARD_MS = 8_000
-"""A request that goes through the node's own client: long enough for a failover."""
+"""Timeout of a request forwarded through the gateway; long enough for a failover."""
 HTTP_PAIRS_MAX = 8
-"""Pairs of metadata that a filter names."""
+"""Metadata pairs per filter."""
 HTTP_SCAN_MAX = 5_000
-"""Instances looked at for one page that a filter makes; the page may be short because of it."""
+"""Instances scanned per filtered page; reaching it shortens the page."""
 HTTP_SCAN_PAGES_MAX = 20
-"""Pages of services looked at for one that a filter makes; it may be short because of it."""
+"""Pages of services scanned per filtered page; reaching it shortens the page."""
 HTTP_PAGE_CACHE_BYTES = 16 << 20
-"""Answers kept for who asks again before the service changes."""
+"""Responses cached until their service changes."""
 HTTP_WATCHES_MAX = 576
-"""Requests that wait for changes or stream them, together; shared."""
+"""Long polls and change streams combined; shared."""
 HTTP_EVENT_STREAMS_MAX = 288
-"""Streams of events; shared. Each waits at every node, where all HTTP of this one is one client."""
+"""Event streams; shared. Each waits on every node, where this node counts as one client, so this
+must fit one client's share of `EVENTS_WAITING_MAX`.
+"""
 HTTP_DRAINS_MAX = 72
-"""Requests over HTTP that wait for subscribers; shared. The same holds for them."""
+"""Requests waiting for subscribers; shared. Must fit one client's share of `AWAIT_APPLIED_MAX`."""
 HTTP_WAIT_MS = 60_000
-"""The longest wait of one request for a change."""
+"""Maximum duration of a long poll."""
 HTTP_WATCH_LOOK_MS = 1_000
-"""How often who waits looks whether the node still holds the shard."""
+"""How often a waiting request checks that the node still holds the shard."""
 HTTP_STREAM_BEAT_MS = 10_000
-"""A stream in which nothing happens says so, so that either end sees that the other is gone."""
+"""Heartbeat interval of an idle stream, so that both ends detect a dead connection."""
 HTTP_CHANGES_PAUSE_MS = 100
-"""Between two looks at many services; what changes meanwhile is told together."""
+"""Polling interval of a multi-service watch; changes in between are batched."""
 HTTP_CHANGES_ASK_MS = 2_000
-"""A node that takes longer to say what changed is asked again: others have news, too."""
+"""Timeout of a changes request to one node, so that it cannot delay the others' changes."""
 HTTP_FOLLOWED_MS = 10_000
-"""What nobody waits for any more is followed so much longer, for who asks again."""
+"""How long an unused subscription is kept for the next long poll."""
 HTTP_POSITION_CHARS_MAX = 8_000
-"""Where a reader of many services is: the position of each of their shards."""
+"""Length of a multi-service cursor, which holds one position per shard."""
 HTTP_EVENT_INSTANCES_MAX = 500
 """Instances in one event of a stream; a larger list comes in parts."""
 HTTP_RENEWALS_MAX = 500
 """Leases renewed by one request."""
 HTTP_LEASE_CHARS_MAX = 64
-"""A lease as a header or a body carries it."""
+"""Length of an encoded lease in a header or body."""
 
 HTTP_LOGIN_MS = 12 * 3_600_000
-"""A log-in to the console lasts so long."""
+"""Lifetime of a console login."""
 HTTP_LOGIN_COOKIE_MS = 90 * 24 * 3_600_000
-"""Its cookie is kept so long: failures of others do not hold back a browser that has one."""
+"""Lifetime of the login cookie, which exempts a browser from throttling caused by others."""
 HTTP_LOGINS_MAX = 10_000
-"""Log-ins of one node; the oldest ends for a new one."""
+"""Logins per node; a new one evicts the oldest."""
 HTTP_LOGINS_PER_USER_MAX = 1_000
-"""Of these, one user's: of more, the oldest of that user ends."""
+"""Logins per user; a new one evicts that user's oldest."""
 HTTP_LOGIN_BYTES_MAX = 4 << 10
 HTTP_LOGIN_FAILURES_MAX = 5
-"""So many log-ins in a row may fail, of one user from one address, without a pause."""
+"""Consecutive failed logins of one user from one address before throttling starts."""
 HTTP_LOGIN_FAILURES_WIDE_MAX = 100
-"""So many of one user from anywhere, or from one address as anybody: it may be a load balancer."""
+"""The same per user or per address alone. Higher, because an address may be a load balancer."""
 HTTP_LOGIN_FAILURES_MS = 15 * 60_000
-"""Without a failure for so long they count anew; those of many people after so long in any case."""
+"""Failure counts reset this long after the last failure; the wide counts, after the first."""
 HTTP_LOGIN_PAUSE_MS_MAX = 60_000
-"""The longest pause; a longer one would let anybody keep a user out."""
+"""Maximum throttling delay. A longer one would let an attacker lock a user out."""
 HTTP_LOGIN_ATTEMPTS_MAX = 10_000
 """Users and addresses whose failures are remembered."""
 
@@ -303,18 +312,18 @@ HTTP_LOGIN_ATTEMPTS_MAX = 10_000
 ACCESS_USERS_MAX = 1_000
 ACCESS_TOKENS_MAX = 10_000
 ACCESS_TOKENS_FORGOTTEN_MAX = 100
-"""Tokens that are over, removed with one new one when there is no more room."""
+"""Expired or revoked tokens purged when a new token needs room."""
 ACCESS_ROLES_MAX = 256
 ACCESS_GRANTS_MAX = 32
-"""Of one role."""
+"""Grants per role."""
 ACCESS_ROLES_EACH_MAX = 16
-"""Of one user or token."""
+"""Roles per user or token."""
 ACCESS_ROLE_BYTES_MAX = 32 << 10
 """All patterns of one role."""
 REACH_PATTERNS_MAX = ACCESS_GRANTS_MAX * ACCESS_ROLES_EACH_MAX
-"""Of one user or token, for one action."""
+"""Patterns per action of one user or token."""
 REACHES_KEPT_MAX = 64
-"""For so many reaches a node keeps the list of services that are within."""
+"""Reaches whose lists of matching services a node caches."""
 ACCESS_NAME_BYTES_MAX = 64
 ACCESS_NOTE_BYTES_MAX = 256
 ACCESS_PASSWORD_BYTES_MAX = 256
@@ -322,132 +331,132 @@ ACCESS_PASSWORD_CHARS_MIN = 10
 ACCESS_PASSWORD_HASH_BYTES_MAX = 256
 ACCESS_TOKEN_BYTES_MAX = 256
 ACCESS_TOKEN_LIFE_MS_MAX = 100 * 366 * 24 * 3_600_000
-"""What ends later has a date that programs cannot show."""
+"""Keeps expiry dates within the range that clients can display."""
 AUDIT_ENTRIES_KEPT = 2_000
-"""Entries of the audit in memory, to be asked for; as many of strangers' failed requests."""
+"""Audit entries kept in memory for queries, plus as many for unauthenticated failures."""
 AUDIT_PAGE_MAX = 500
 AUDIT_TEXT_CHARS_MAX = 512
 AUDIT_FIELDS_MAX = 32
 AUDIT_LIMITED_PER_MINUTE = 1_200
-"""Failed requests, and those of nobody known, that are written down; more are counted."""
+"""Failed or unauthenticated requests audited per minute; further ones are only counted."""
 AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE = 300
 AUDIT_WAITING_MAX = 4_096
-"""Entries waiting for the disk, for each of its files; more are lost, and counted."""
+"""Entries queued for writing, per audit file; further ones are dropped and counted."""
 AUDIT_FILE_BYTES = 8 << 20
 AUDIT_FILES_KEPT = 8
 AUDIT_READ_BYTES = 1 << 20
-"""Of the newest file, read at the start."""
+"""How much of the newest audit file is loaded at startup."""
 TOKEN_SESSIONS_TOLD_MAX = 10_000
 TOKEN_SESSIONS_EACH_TOLD_MAX = 100
-"""Sessions of tokens whose ids a node tells, in all and of one token; of more, how many."""
+"""Session ids listed in a token usage report, in total and per token; the rest are counted."""
 ACCESS_COMMANDS_MAX = 16
-"""Changes of access that one node sees to, one after the other. More: `OverloadedError`."""
+"""Access changes queued on one node. Beyond it: `OverloadedError`."""
 ACCESS_PASSWORDS_WAITING_MAX = 16
-"""Passwords being hashed or compared. More: `OverloadedError`."""
+"""Passwords waiting to be hashed or verified. Beyond it: `OverloadedError`."""
 
 # --- the console --------------------------------------------------------------------------
 CONSOLE_TICK_MS = 500
-"""An open page is looked at so often while things change; it is told only what did."""
+"""Refresh interval of an open page during continuous changes. Only differences are sent."""
 CONSOLE_GLANCE_MS = 100
-"""After a pause, a change is told to open pages within so long."""
+"""Maximum delay before open pages show the first change after a quiet period."""
 CONSOLE_PERIOD_MS = 1_000
-"""What all pages share is collected at most so often."""
+"""Minimum interval between collections of the data that all pages share."""
 CONSOLE_REST_MS = 10_000
-"""Other nodes that are slow to answer are left alone up to so long."""
+"""Maximum interval between collections when other nodes respond slowly."""
 CONSOLE_ASK_MS = 2_000
 CONSOLE_PATIENCE_MS = 150
-"""A page waits so long for other nodes before it is shown; what they say comes later."""
+"""How long a page waits for other nodes before rendering; late data arrives as an update."""
 CONSOLE_STREAMS_MAX = 72
-"""Open pages of one node that are kept live at once; shared."""
+"""Live-updating pages per node; shared."""
 CONSOLE_STREAM_MS = 25_000
-"""A page's stream ends after so long, and the page asks for the next."""
+"""Lifetime of a page's update stream, after which the page reconnects."""
 CONSOLE_SERVICES_MAX = 100_000
-"""Services asked of one other node."""
+"""Services fetched from each other node."""
 CONSOLE_PAGE = 50
 """Rows of a table."""
 CONSOLE_ROWS_MAX = 200
-"""Rows of a table that is not read page by page: events, sessions, entries of the audit."""
+"""Rows of an unpaged table: events, sessions, audit entries."""
 CONSOLE_ANSWERS_MAX = 64
-"""Answers of other nodes that are kept for a second."""
+"""Responses from other nodes, cached for one second."""
 CONSOLE_DRAIN_MS = 20_000
 """How long a drain waits for subscribers."""
 
 # --- client -------------------------------------------------------------------------------
 CLIENT_IN_FLIGHT_MAX = 4096
 CLIENT_CHANGES_QUEUED_MAX = 1024
-"""Changes a subscription keeps for a caller that does not read them; older ones merge."""
+"""Unread changes queued per subscription; older ones are merged."""
 CLIENT_EVENTS_QUEUED_MAX = 2_000
-"""Events that wait for a reader; nodes are asked for more when there is room."""
+"""Unread events queued per feed; fetching pauses while the queue is full."""
 CLIENT_CACHE_BYTES_MAX = 256 << 20
 
 # --- storage ------------------------------------------------------------------------------
 DESCRIPTORS_SPARED = 64
-"""Files that disks may open when connections have taken all that the process may."""
+"""Extra descriptors for disk files when connections have exhausted the process's limit."""
 DESCRIPTORS_LAST = 32
-"""A client that gets one of the last descriptors is told that there are no more, and closed."""
+"""A connection whose descriptor is this close to the limit gets an error and is closed."""
 DESCRIPTORS_TOLD_MS = 60_000
-"""How often the log says that descriptors have run out."""
+"""Minimum interval between log lines about descriptor exhaustion."""
 WAL_SEGMENT_BYTES = 64 << 20
 WAL_RESERVE_BYTES = 4 << 20
-"""Room made ahead of the log's end, in one step."""
+"""Preallocation step of the WAL."""
 WAL_RECORD_BYTES_MAX = 1 << 20
 EPOCH_MAX = (1 << 32) - 2
-"""And of Raft's terms. What is on disk has 32 bits; there must be a next one."""
+"""Also bounds Raft terms. Epochs have 32 bits on disk, and the next one must still fit."""
 REVISION_MAX = (1 << 63) - 1
-"""And of all that counts entries or bytes: nothing that is said to us may overflow on disk."""
+"""Also bounds indexes and offsets, so that no received number overflows the disk format."""
 SNAPSHOT_CHUNK_BYTES = 256 << 10
 BACKUP_PIECE_BYTES_MAX = 64 << 20
 """One chunk of a shard's state, or the manifest, in a backup."""
 BACKUP_READS_MAX = 16
-"""Shards that a node holds as they were, for those who are reading them."""
+"""Point-in-time shard states that a node holds for running backups."""
 BACKUP_READ_IDLE_MS = 60_000
-"""Who asks for no further chunk for so long begins with the shard again."""
+"""Idle time after which a backup must restart reading a shard."""
 EPOCHS_PER_LIFE = 1 << 16
-"""By how much a restore, or a repair that loses something, raises what otherwise rises by one."""
+"""The jump in epochs and similar counters after a restore or a lossy repair."""
 
 # --- the controller and its nodes ---------------------------------------------------------
 NODE_HEARTBEAT_MS = 500
-"""How often a node shows the controller that it lives."""
+"""Interval of a node's heartbeats to the controller."""
 NODE_HEARTBEAT_TIMEOUT_MS = 1_000
-"""A heartbeat without an answer for so long is given up, and another candidate is asked."""
+"""After this timeout, a node sends its heartbeats to another candidate."""
 NODE_REQUEST_TIMEOUT_MS = 2_000
-"""What a node asks of the controller is asked again, of whoever is it then, after so long."""
+"""After this timeout, a request is retried at the current controller."""
 NODE_LEASE_MS = 3_000
-"""Granted with each heartbeat, counted from when it was sent."""
+"""Duration of the lease granted with each heartbeat, counted from when the heartbeat was sent."""
 NODE_GONE_AFTER_MS = NODE_LEASE_MS + 200
-"""A node whose process is known to be gone may be fenced after so much silence."""
+"""Silence after which a node whose process is known to have exited may be fenced."""
 NODE_CUT_OFF_AFTER_MS = 2_000
-"""So long after its lease ended a node sends its subscribers elsewhere."""
+"""Time after its lease expires until a node redirects its subscribers to other nodes."""
 DISK_STUCK_MS = 4_000
-"""A node whose disk is at one write for so long shows no life until it is done, and a candidate
-does not decide: others can."""
+"""If one write takes this long, the node pauses its heartbeats and stops acting as controller, so
+that other nodes take over.
+"""
 NODE_POSITIONS_MAX = 256
-"""Ends of logs in one heartbeat; more come with the next."""
+"""Log positions per heartbeat; the rest follow in the next one."""
 NODE_REFUSED_PAUSE_MS = 2_000
-"""A node that the controller refuses asks again after so long."""
+"""Retry delay after the controller rejects a node's registration."""
 RAFT_BATCH_MESSAGES_MAX = 16_384
-"""What a candidate accepts as one frame of another's messages."""
+"""Raft messages accepted in one frame."""
 SHARD_HOLDERS_MAX = 16
-"""Nodes that one shard's row names: its copies, and those that come and go."""
+"""Holders per shard, including incoming and outgoing copies."""
 IDENTITY_BYTES_MAX = 32
-"""Of a data directory, of a start of a process, of a cluster."""
+"""Length of a directory id, boot id or cluster id."""
 CONTROLLER_PASS_MS = 250
-"""The controller looks at everything at least so often."""
+"""Maximum interval between controller passes."""
 CONTROLLER_CONFIRMED_MS = 1_000
-"""Leases are granted only by a controller that a majority confirmed within so long."""
+"""A controller grants leases only if a majority confirmed its leadership within this time."""
 CONTROLLER_FENCING_MARGIN_MS = 500
-"""Between the end of the last lease of an old controller and the first fencing of a new one."""
+"""Margin between the expiry of an old controller's leases and a new one's first fencing."""
 CONTROLLER_REQUESTS_MAX = 1024
-"""Requests waiting for the controller's decision. More: `OverloadedError`."""
+"""Requests queued at the controller. Beyond it: `OverloadedError`."""
 CONTROLLER_BATCH_MAX = 64
 """Requests decided together, in one entry of the metadata log."""
 CANDIDATE_CATCH_UP_MS = 10_000
-"""A node that is to become a candidate has so long to catch up with the metadata log: whoever
-asked still waits for the answer then."""
+"""Time for a new candidate to catch up with the metadata log; shorter than the caller's timeout."""
 METADATA_PUSHED_ENTRIES_MAX = 1_024
-"""Entries of the metadata log kept for nodes that follow; who is further behind gets a snapshot."""
+"""Metadata entries kept for other nodes. A node that is further behind gets a snapshot."""
 METADATA_PUSHED_BYTES_MAX = 256 << 10
-"""Entries in one message to a node that follows."""
+"""Bytes of metadata entries per message."""
 
 # --- the cluster's metadata log -----------------------------------------------------------
 RAFT_TICK_MS = 100
@@ -455,84 +464,86 @@ RAFT_APPENDS_IN_FLIGHT_MAX = 16
 RAFT_MESSAGE_BYTES_MAX = 128 << 10
 """Entries, or a piece of a snapshot, in one message between candidates."""
 METADATA_ENTRY_BYTES_MAX = 256 << 10
-"""Records that were decided together, encoded."""
+"""Encoded size of one metadata log entry."""
 METADATA_WAITING_MAX = 1024
-"""Appends and reads that wait for a majority. More: `OverloadedError`."""
+"""Appends and reads waiting for a majority. Beyond it: `OverloadedError`."""
 METADATA_UNRESOLVED_MS = 3_000
-"""So long a candidate that no longer leads waits to see what became of its last append."""
+"""How long a deposed leader waits to learn whether its last append committed."""
 METADATA_LOG_ENTRIES_MAX = 2_000
 METADATA_LOG_BYTES_MAX = 8 << 20
-"""Beyond either a snapshot takes the place of the log."""
+"""The log is compacted into a snapshot when it exceeds either limit."""
 METADATA_LOG_ENTRIES_KEPT = 500
-"""Entries below a snapshot that stay in memory, for who is a little behind."""
+"""Entries before a snapshot that stay in memory for slightly lagging followers."""
 METADATA_SEGMENT_BYTES = 4 << 20
 METADATA_RETRY_MS = 500
 """Pause before writing again to a disk that was full."""
 
 # --- links between nodes ------------------------------------------------------------------
 PEER_CONNECTIONS_MAX = 512
-"""Accepted from other nodes, beside those of clients."""
+"""Incoming links from other nodes, counted separately from client connections."""
 PEER_OUTBOUND_BYTES_MAX = 64 << 20
-"""What may wait to be sent on one link; pushes beyond it are dropped."""
+"""Write buffer size per link; pushes beyond it are dropped."""
 PEER_IN_FLIGHT_MAX = 256
-"""Requests on one link that wait for their answer. More: `OverloadedError`."""
+"""Requests in flight per link. Beyond it: `OverloadedError`."""
 PEER_REQUESTS_MAX = 4096
-"""Requests of all other nodes together that this node is at."""
+"""Requests from all other nodes that this node handles concurrently."""
 PEER_MESSAGE_BYTES_MAX = 64 << 20
-"""What a node accepts as one message of another, put together from several frames."""
+"""The largest multi-frame message accepted from another node."""
 PEER_TEXT_BYTES_MAX = 512
 """A name or an address in the hello of a node."""
 PEER_CANDIDATES_MAX = 16
 """Candidates in the hello of a node."""
 PEER_PING_MS = 500
 PEER_SILENT_PINGS_MAX = 4
-"""Pings in a row without any sign of the far end before a link is aborted and dialled again."""
+"""Consecutive pings without any activity from the peer before the link is reconnected."""
 PEER_SILENCE_MS = 3_000
-"""A link on which nothing came for so long is aborted by the end that accepted it."""
+"""The accepting end aborts a link that is silent for this long."""
 PEER_DIAL_TIMEOUT_MS = 1_000
 HOSTS_REMEMBERED_MAX = 1_024
-"""Names of which a process remembers the addresses."""
+"""Host names in the DNS fallback cache."""
 PEER_HELLO_TIMEOUT_MS = 2_000
 PEER_REDIAL_MS = 200
 """The longest pause before a link that was lost is dialled again."""
 PEER_REFUSED_PAUSE_MS = 2_000
-"""The pause after a node that does not want this one."""
+"""Redial delay after a rejected handshake."""
 
 # --- TLS ----------------------------------------------------------------------------------
 TLS_HANDSHAKE_MS = 5_000
 TLS_HANDSHAKES_MAX = 4_608
-"""Connections of all ports of a node that have not got through their handshake; shared among
-addresses. More are closed."""
+"""Concurrent handshakes over all ports; shared among addresses. Further connections are closed."""
 TLS_LINGER_MS = 1_000
-"""So long who failed is listened to, and not heard, so that it reads why."""
+"""How long input is discarded after a failed handshake, so that the client can read the error."""
 TLS_FAULTS_TOLD_MAX = 256
-"""Addresses and faults that were told once and are not told again."""
+"""(address, error) pairs remembered to suppress repeated log lines."""
 TLS_LOOK_MS = 2_000
-"""How often files are looked at; what was changed is read when it is the same twice."""
+"""Polling interval of certificate files. A changed file is loaded once it is stable for two
+polls.
+"""
 TLS_EXPIRY_TOLD_DAYS = 14
 TLS_EXPIRY_TOLD_MS = 24 * 3_600_000
-"""A certificate that ends so soon is warned of, so often."""
+"""How early, and how often, to warn about an expiring certificate."""
 
 # --- replication --------------------------------------------------------------------------
 REPLICATION_ENTRIES_RETAINED = 2_048
-"""Entries of a shard kept in memory for replicas that are behind; others take a snapshot."""
+"""Entries per shard kept in memory for lagging replicas. Those further behind get a snapshot."""
 REPLICATION_BACKLOG_MAX = 64
-"""Messages for a shard whose role is being switched, or of which answers wait for the disk; more
-are sent again by their primary."""
+"""Messages queued per shard during a role change or a disk write. Further ones are dropped, and the
+primary resends them.
+"""
 REPLICATION_BACKLOG_BYTES_MAX = 1 << 20
-"""And about as many bytes of them."""
+"""Approximate size limit of that queue."""
 REPLICATION_BATCH_BYTES = 512 << 10
-"""Messages for one node that leave as one frame."""
+"""Target size of one frame of replication messages."""
 REPLICATION_SNAPSHOT_BYTES_MAX = 256 << 20
-"""States of shards that one node is sending; one that does not fit is dropped, and sent again."""
+"""Memory for snapshots arriving from one node. One that does not fit is dropped and resent."""
 REPLICATION_BATCH_BYTES_MAX = 2 << 20
 REPLICATION_BATCH_MESSAGES_MAX = 16_384
-"""What a node accepts as one frame of another's messages, whatever that one collects."""
+"""The largest replication batch accepted, in bytes and in messages."""
 REPLICATION_ASKS_AT_ONCE = 8
-"""Questions of this node's primaries that the controller is asked at a time."""
+"""Concurrent requests from this node's primaries to the controller."""
 COMMIT_ANNOUNCED_MS = 5
-"""After so long replicas are told of commits that no entries were sent after."""
+"""Delay before a commit position is sent by itself, if no append has carried it."""
 SHARD_SNAPSHOTS_AT_ONCE = 2
-"""Shards that are being sent whole to replicas."""
+"""Concurrent snapshot transfers to replicas."""
 SHARD_INSTALL_RETRY_MS = 1_000
 """Pause before a snapshot that did not fit on the disk is tried again."""

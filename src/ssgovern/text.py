@@ -1,7 +1,7 @@
-"""Text and words as people and their programs write them. Pure.
+"""Lenient parsing of user input: text encodings, letter case and scalar types. Pure.
 
-Knows encodings and letter case, and no file and no meaning. Invariant: nothing is guessed: what
-has no byte order mark is UTF-8 or refused, and a word that is none of those allowed stays as it is.
+Nothing is guessed: text without a byte order mark must be UTF-8, and unrecognised values are
+returned unchanged.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
-    # Before UTF-16, whose mark is the beginning of this one.
+    # Must precede UTF-16, whose byte order mark is a prefix of this one.
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
@@ -31,9 +31,9 @@ _FALSE = frozenset({"false", "no", "off", "0"})
 
 
 def decode_text(raw: bytes) -> str:
-    """Decode what a file or a body holds, without its byte order mark. Raises UnicodeDecodeError.
+    """Decode bytes by their byte order mark, or as UTF-8. Raises UnicodeDecodeError.
 
-    Editors on Windows write UTF-8 with a mark, PowerShell UTF-16.
+    Windows editors write UTF-8 with a mark, and PowerShell writes UTF-16.
     """
     for mark, encoding in _MARKS:
         if raw.startswith(mark):
@@ -42,7 +42,7 @@ def decode_text(raw: bytes) -> str:
 
 
 def looks_like(raw: bytes) -> str:
-    """Return in words what bytes that are no UTF-8 probably are."""
+    """Describe the likely format of bytes that are not UTF-8, for an error message."""
     for mark, encoding in _MARKS[1:]:
         if raw.startswith(mark):
             return f"{encoding[:6].upper()}, as Windows saves it"
@@ -61,15 +61,14 @@ def looks_like(raw: bytes) -> str:
 
 
 def as_meant(value: object, kind: object, choices: Iterable[str] = ()) -> object:
-    """Return a value in the type that is wanted, if it says one; else as it is.
+    """Coerce a value to `kind` or one of `choices` if possible; else return it unchanged.
 
-    `choices`: the words that are allowed, if only some are. A whole number is text, too; one with
-    a fraction is not: 1.10 would have become 1.1 on its way here.
+    Integers convert to strings but floats do not, because parsing has already turned 1.10 into 1.1.
     """
     if kind is str and type(value) is int:
         return str(value)
     if kind is int and isinstance(value, float) and value.is_integer():
-        # Encoders that know one kind of number write 8080.0.
+        # Encoders with a single number type write 8080.0.
         return int(value)
     if not isinstance(value, str):
         return value
@@ -87,7 +86,7 @@ def as_meant(value: object, kind: object, choices: Iterable[str] = ()) -> object
 
 
 def one_of(said: str, words: Iterable[str]) -> str:
-    """Return which of some fixed words is meant, else what was said."""
+    """Return the allowed word that matches the input, or the input itself if none does."""
     plain = said.strip().lower()
     allowed = tuple(words)
     if plain not in allowed:
@@ -96,6 +95,6 @@ def one_of(said: str, words: Iterable[str]) -> str:
 
 
 def yes_or_no(said: str) -> bool | None:
-    """Return what a word for yes or no means; None: it is neither."""
+    """Parse a boolean word such as "yes" or "off". Return None if it is not one."""
     plain = said.strip().lower()
     return plain in _TRUE if plain in _TRUE | _FALSE else None
