@@ -20,7 +20,7 @@ from ssgovern.errors import ConfigError
 
 ENTRY_POINTS = "ssgovern.capabilities"
 """The entry point group in which packages register capabilities."""
-_OURS = ("ssgovern.capabilities.registry", "ssgovern.capabilities.configuration")
+_BUILT_IN = ("ssgovern.capabilities.registry", "ssgovern.capabilities.configuration")
 _NAME = re.compile("[a-z][a-z0-9-]{0,31}")
 
 
@@ -83,11 +83,11 @@ def capabilities() -> Mapping[str, Capability]:
     Raises ConfigError if a package's capability is invalid.
     """
     found: dict[str, Capability] = {}
-    for module in _OURS:
+    for module in _BUILT_IN:
         capability: Capability = import_module(module).CAPABILITY
         found[capability.name] = capability
     for entry in sorted(entry_points(group=ENTRY_POINTS), key=lambda each: each.name):
-        capability = _brought(entry)
+        capability = _load_entry_point(entry)
         _check(capability, found, entry)
         found[capability.name] = capability
     return found
@@ -100,7 +100,7 @@ def with_entries(*, built_in: bool = False) -> tuple[str, ...]:
     `built_in` excludes third-party capabilities.
     """
     found = capabilities().values()
-    ours = {import_module(module).CAPABILITY.name for module in _OURS}
+    ours = {import_module(module).CAPABILITY.name for module in _BUILT_IN}
     return tuple(each.name for each in found if each.part and (not built_in or each.name in ours))
 
 
@@ -111,35 +111,37 @@ def with_piece(piece: str) -> Iterable[tuple[Capability, Any]]:
             yield capability, capability.load(named)
 
 
-def _brought(entry: EntryPoint) -> Capability:
+def _load_entry_point(entry: EntryPoint) -> Capability:
     try:
         capability = entry.load()
     except Exception as error:
-        raise ConfigError(f"{_of(entry)} cannot be imported: {error!r}") from error
+        raise ConfigError(f"{_describe(entry)} cannot be imported: {error!r}") from error
     if not isinstance(capability, Capability):
-        raise ConfigError(f"{_of(entry)} is no ssgovern.capability.Capability")
+        raise ConfigError(f"{_describe(entry)} is no ssgovern.capability.Capability")
     return capability
 
 
 def _check(capability: Capability, found: Mapping[str, Capability], entry: EntryPoint) -> None:
     name = capability.name
     if not _NAME.fullmatch(name):
-        raise ConfigError(f"{_of(entry)} is called {name!r}: allowed are {_NAME.pattern}")
+        raise ConfigError(f"{_describe(entry)} is called {name!r}: allowed are {_NAME.pattern}")
     if name in found:
-        raise ConfigError(f"{_of(entry)}: there is another one called {name!r}: uninstall one")
+        raise ConfigError(
+            f"{_describe(entry)}: there is another one called {name!r}: uninstall one"
+        )
     rights = {*capability.actions, capability.reads, *sum(capability.roles.values(), ())} - {""}
     foreign = sorted(each for each in rights if not each.startswith(f"{name}-"))
     unknown = sorted(rights - {*capability.actions})
     if foreign or unknown:
         raise ConfigError(
-            f"{_of(entry)}: rights {', '.join(foreign or unknown)}: its rights are listed in"
+            f"{_describe(entry)}: rights {', '.join(foreign or unknown)}: its rights are listed in"
             f" `actions` and begin with {name}-"
         )
     commands = {each for other in found.values() for each in other.commands}
     if taken := sorted(commands & {*capability.commands}):
-        raise ConfigError(f"{_of(entry)}: there is a command {taken[0]!r} already")
+        raise ConfigError(f"{_describe(entry)}: there is a command {taken[0]!r} already")
 
 
-def _of(entry: EntryPoint) -> str:
+def _describe(entry: EntryPoint) -> str:
     package = "a package" if entry.dist is None else f"the package {entry.dist.name}"
     return f"the capability {entry.value!r} of {package}"

@@ -85,16 +85,16 @@ def as_meant(value: object, kind: object, choices: Iterable[str] = ()) -> object
     return value
 
 
-def one_of(said: str, words: Iterable[str]) -> str:
+def one_of(text: str, words: Iterable[str]) -> str:
     """Return the allowed word that matches the input, or the input itself if none does."""
-    plain = said.strip().lower()
+    plain = text.strip().lower()
     allowed = tuple(words)
     if plain not in allowed:
         plain = _SHORT_FORMS.get(plain, plain)
-    return plain if plain in allowed else said
+    return plain if plain in allowed else text
 
 
-def yes_or_no(said: str) -> bool | None:
+def yes_or_no(text: str) -> bool | None:
     """Parse a boolean word such as "yes" or "off". Return None if it is not one."""
-    plain = said.strip().lower()
+    plain = text.strip().lower()
     return plain in _TRUE if plain in _TRUE | _FALSE else None

@@ -23,7 +23,7 @@ from enum import Enum
 from typing import NamedTuple, assert_never
 
 from ssgovern.model import NodeId
-from ssgovern.raft.follower import Follower
+from ssgovern.raft.follower import RaftFollower
 from ssgovern.raft.leader import Leader
 from ssgovern.raft.log import RaftLog
 from ssgovern.raft.messages import (
@@ -56,8 +56,8 @@ from ssgovern.raft.state import (
 GONE_TICKS = 3
 """Time for all voters to notice that their leader is dead."""
 
-_NO_PROMISE = HardState()
-_NOTHING = Snapshot()
+_EMPTY_HARD_STATE = HardState()
+_EMPTY_SNAPSHOT = Snapshot()
 _DEFAULTS = RaftSettings()
 
 
@@ -95,7 +95,7 @@ class Raft:
     """The core of one node. Owned by one task."""
 
     leader_type: type[Leader] = Leader
-    follower_type: type[Follower] = Follower
+    follower_type: type[RaftFollower] = RaftFollower
     log_type: type[RaftLog] = RaftLog
 
     def __init__(
@@ -104,8 +104,8 @@ class Raft:
         node: NodeId,
         jitter: Jitter,
         *,
-        hard_state: HardState = _NO_PROMISE,
-        snapshot: Snapshot = _NOTHING,
+        hard_state: HardState = _EMPTY_HARD_STATE,
+        snapshot: Snapshot = _EMPTY_SNAPSHOT,
         entries: Iterable[RaftEntry] = (),
         settings: RaftSettings = _DEFAULTS,
     ) -> None:
@@ -221,7 +221,7 @@ class Raft:
         self._reset_timer()
         for node in log.config.all_voters():
             if node != self.id:
-                state.say_now(
+                state.send_now(
                     PreVote(
                         state.cluster,
                         state.id,
@@ -243,7 +243,7 @@ class Raft:
         state.note("stands for election")
         for node in log.config.all_voters():
             if node != self.id:
-                state.say(
+                state.send_after_sync(
                     Vote(
                         state.cluster,
                         state.id,
@@ -288,7 +288,7 @@ class Raft:
             self.state.note(f"steps down: {self.leader.finished}")
             self._become_follower(self.term, None)
 
-    def _is_loyal(self) -> bool:
+    def _has_active_leader(self) -> bool:
         """Whether to ignore vote requests because the leader was recently active (6.2)."""
         return self.leader is not None or (
             self.leader_id is not None and self._elapsed() < self.state.settings.election_ticks
@@ -306,7 +306,7 @@ class Raft:
             if not self._adopt_term(message):
                 return
         elif message.term < state.term:
-            self._answer_past(message)
+            self._reject_stale_term(message)
             return
         self._dispatch(message)
         self._step_down_if_finished()
@@ -314,9 +314,9 @@ class Raft:
     def _dispatch(self, message: Message) -> None:
         match message:
             case Append() | Heartbeat() | SnapshotPiece():
-                self._obey(message)
+                self._step_follower(message)
             case AppendAnswer() | HeartbeatAnswer() | SnapshotAnswer():
-                self._lead(message)
+                self._step_leader(message)
             case PreVote():
                 self._on_pre_vote(message)
             case PreVoteAnswer():
@@ -336,10 +336,10 @@ class Raft:
         """Adopt a higher term. Return False if the message must be ignored instead."""
         match message:
             case PreVote():
-                return not self._is_loyal()
+                return not self._has_active_leader()
             case PreVoteAnswer(granted=True):
                 return True
-            case Vote(transfer=False) if self._is_loyal():
+            case Vote(transfer=False) if self._has_active_leader():
                 return False
             case Append() | Heartbeat() | SnapshotPiece():
                 self._become_follower(message.term, message.source)
@@ -347,14 +347,14 @@ class Raft:
                 self._become_follower(message.term, None)
         return True
 
-    def _answer_past(self, message: Message) -> None:
+    def _reject_stale_term(self, message: Message) -> None:
         """Reply with the current term to a stale leader or pre-candidate."""
         state = self.state
         match message:
             case Append() | Heartbeat() | SnapshotPiece():
-                state.say_now(NewerTerm(state.cluster, state.id, message.source, state.term))
+                state.send_now(NewerTerm(state.cluster, state.id, message.source, state.term))
             case PreVote():
-                state.say_now(
+                state.send_now(
                     PreVoteAnswer(
                         state.cluster, state.id, message.source, state.term, granted=False
                     )
@@ -364,16 +364,16 @@ class Raft:
 
     def _on_pre_vote(self, message: PreVote) -> None:
         state = self.state
-        granted = message.term > state.term and self._has_all_of_mine(message)
+        granted = message.term > state.term and self._is_up_to_date(message)
         term = message.term if granted else state.term
-        state.say_now(PreVoteAnswer(state.cluster, state.id, message.source, term, granted))
+        state.send_now(PreVoteAnswer(state.cluster, state.id, message.source, term, granted))
 
-    def _has_all_of_mine(self, message: PreVote | Vote) -> bool:
+    def _is_up_to_date(self, message: PreVote | Vote) -> bool:
         return self.state.log.is_up_to_date(message.last_index, message.last_term)
 
     def _on_pre_vote_answer(self, message: PreVoteAnswer) -> None:
-        asked = message.term == self.term + 1
-        if self.role is RaftRole.PRE_CANDIDATE and message.granted and asked:
+        is_current = message.term == self.term + 1
+        if self.role is RaftRole.PRE_CANDIDATE and message.granted and is_current:
             self._granted[message.source] = True
             self._count_votes()
 
@@ -384,20 +384,20 @@ class Raft:
         free = state.hard.vote == message.source or (
             state.hard.vote is None and self.leader_id is None
         )
-        granted = free and self._has_all_of_mine(message)
+        granted = free and self._is_up_to_date(message)
         if granted:
             state.promise(state.term, message.source)
             self.role = RaftRole.FOLLOWER if self.role is RaftRole.PRE_CANDIDATE else self.role
             self._reset_timer()
         answer = VoteAnswer(state.cluster, state.id, message.source, state.term, granted)
-        (state.say if granted else state.say_now)(answer)
+        (state.send_after_sync if granted else state.send_now)(answer)
 
     def _on_vote_answer(self, message: VoteAnswer) -> None:
         if self.role is RaftRole.CANDIDATE and message.granted:
             self._granted[message.source] = True
             self._count_votes()
 
-    def _obey(self, message: Append | Heartbeat | SnapshotPiece) -> None:
+    def _step_follower(self, message: Append | Heartbeat | SnapshotPiece) -> None:
         if self.leader is not None:
             raise SafetyViolationError(f"node {message.source} leads in my term: {self!r}")
         if self.leader_id not in (None, message.source):
@@ -412,7 +412,7 @@ class Raft:
             case SnapshotPiece():
                 self._follower.on_install(message)
 
-    def _lead(self, message: AppendAnswer | HeartbeatAnswer | SnapshotAnswer) -> None:
+    def _step_leader(self, message: AppendAnswer | HeartbeatAnswer | SnapshotAnswer) -> None:
         if self.leader is None:
             return
         match message:
@@ -469,7 +469,7 @@ class Raft:
         """Return the messages that can be sent without waiting for a sync."""
         if self.leader is not None:
             self.leader.flush()
-        messages, self.state.at_once = self.state.at_once, []
+        messages, self.state.immediate = self.state.immediate, []
         return messages
 
     def has_ready(self) -> bool:

@@ -20,7 +20,7 @@ from ssgovern.raft.messages import (
 from ssgovern.raft.state import RaftState, SafetyViolationError
 
 
-class _Arriving:
+class _IncomingSnapshot:
     """A partly received snapshot."""
 
     __slots__ = ("config", "index", "payload", "snapshot_term", "term")
@@ -37,12 +37,12 @@ class _Arriving:
         return (self.term, self.index) == (message.term, message.index)
 
 
-class Follower:
+class RaftFollower:
     __slots__ = ("_arriving", "_state")
 
     def __init__(self, state: RaftState) -> None:
         self._state = state
-        self._arriving: _Arriving | None = None
+        self._arriving: _IncomingSnapshot | None = None
 
     def on_append(self, message: Append) -> None:
         log = self._state.log
@@ -89,7 +89,7 @@ class Follower:
 
     def _answer(self, message: Append | SnapshotPiece, index: int) -> None:
         state = self._state
-        state.say(
+        state.send_after_sync(
             AppendAnswer(
                 state.cluster,
                 state.id,
@@ -105,7 +105,7 @@ class Follower:
     def _refuse(self, message: Append) -> None:
         state, log = self._state, self._state.log
         hint = max(log.last_not_after(message.prev_index, message.prev_term), log.commit)
-        state.say(
+        state.send_after_sync(
             AppendAnswer(
                 state.cluster,
                 state.id,
@@ -126,7 +126,7 @@ class Follower:
                 f"entry {message.commit} was acknowledged, and the disk lost it: {log!r}"
             )
         log.commit_to(message.commit)
-        state.say_now(
+        state.send_now(
             HeartbeatAnswer(
                 state.cluster, state.id, message.source, state.term, message.round, message.tick
             )
@@ -149,14 +149,14 @@ class Follower:
                 arriving.index,
             ):
                 return
-            arriving = self._arriving = _Arriving(message)
+            arriving = self._arriving = _IncomingSnapshot(message)
         if message.offset == len(arriving.payload):
             arriving.payload += message.chunk
             if message.done:
                 self._install(arriving)
                 self._answer(message, log.commit)
                 return
-        state.say_now(
+        state.send_now(
             SnapshotAnswer(
                 state.cluster,
                 state.id,
@@ -170,7 +170,7 @@ class Follower:
     def _holds(self, message: SnapshotPiece) -> bool:
         return self._state.log.matches(message.index, message.snapshot_term)
 
-    def _install(self, arriving: _Arriving) -> None:
+    def _install(self, arriving: _IncomingSnapshot) -> None:
         snapshot = Snapshot(
             arriving.index, arriving.snapshot_term, arriving.config, bytes(arriving.payload)
         )

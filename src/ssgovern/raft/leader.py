@@ -39,11 +39,11 @@ class Leader:
         self.transferee: NodeId | None = None
         self._transfer_until = 0
         self._next_heartbeat = state.now
-        self._stirred = True
+        self._needs_flush = True
         log = state.log
         self.term_start = log.last_index + 1
         """The index of this term's first entry."""
-        self._follow_members()
+        self._update_peers()
         waiting = log.entries(log.commit + 1, log.last_index)
         self.uncommitted_bytes = sum(entry.size_bytes for entry in waiting)
         self._append(None)
@@ -83,7 +83,7 @@ class Leader:
         if self._ticks_agreed(config) <= 0:
             # Without a live majority, not even this change could commit.
             return Refusal.SILENT_MAJORITY
-        if not config.has_majority(filter(self._has_heard, config.members())):
+        if not config.has_majority(filter(self._has_responded, config.members())):
             return Refusal.NOT_HEARD
         if config.agreed(self.match_of) < log.commit:
             # A node may respond to heartbeats yet be unable to write, which would block commits.
@@ -102,7 +102,7 @@ class Leader:
             return Refusal.TERM_NOT_COMMITTED
         return None
 
-    def _has_heard(self, node: NodeId) -> bool:
+    def _has_responded(self, node: NodeId) -> bool:
         """Whether a node has responded in this term. A new leader assumes that all are alive."""
         peer = self.progress.get(node)
         return node == self._state.id if peer is None else bool(peer.match or peer.round)
@@ -118,7 +118,7 @@ class Leader:
         # Our commit index may lag behind earlier leaders' until this term's first entry commits, so
         # the read waits for that entry.
         self.reads.ask(max(self._state.log.commit, self.term_start), context)
-        self._stirred = True
+        self._needs_flush = True
 
     def transfer(self, target: NodeId) -> Refusal | None:
         if not self._state.log.config.is_voter(target) or target not in self.progress:
@@ -127,7 +127,7 @@ class Leader:
             return Refusal.TRANSFERRING
         self.transferee = target
         self._transfer_until = self._state.now + self._state.settings.election_ticks
-        self._stirred = True
+        self._needs_flush = True
         self._state.note(f"hands over to {target}")
         self._maybe_hand_over()
         return None
@@ -137,16 +137,16 @@ class Leader:
         entry = RaftEntry(log.last_index + 1, term, payload)
         log.append(entry)
         self.uncommitted_bytes += entry.size_bytes
-        self._stirred = True
+        self._needs_flush = True
         return Accepted(entry.index, term)
 
     def _append_config(self, config: RaftConfig) -> Accepted:
         self._state.note(f"appends {config!r}")
         accepted = self._append(config)
-        self._follow_members()
+        self._update_peers()
         return accepted
 
-    def _follow_members(self) -> None:
+    def _update_peers(self) -> None:
         """Update the tracked peers. A config takes effect as soon as it is appended."""
         state = self._state
         old, self.progress = self.progress, {}
@@ -169,7 +169,7 @@ class Leader:
             state.note(f"{self.transferee} did not take over")
             self.transferee = None
         if state.now >= self._next_heartbeat:
-            self._beat()
+            self._send_heartbeats()
 
     def lease_ticks_left(self) -> int:
         """Return the number of ticks for which a majority will still reject other candidates.
@@ -182,19 +182,19 @@ class Leader:
         """Return the rest of the election timeout since the last contact with a majority."""
         state = self._state
 
-        def heard(node: NodeId) -> int:
+        def acked_tick(node: NodeId) -> int:
             peer = self.progress.get(node)
             return state.now if peer is None else peer.heard_tick
 
-        return config.agreed(heard) + state.settings.election_ticks - state.now
+        return config.agreed(acked_tick) + state.settings.election_ticks - state.now
 
-    def _beat(self) -> None:
+    def _send_heartbeats(self) -> None:
         state = self._state
         self._next_heartbeat = state.now + state.settings.heartbeat_ticks
         round_ = self.reads.begin_round()
         for node, peer in self.progress.items():
             commit = self._commit_within(peer)
-            state.say_now(
+            state.send_now(
                 Heartbeat(state.cluster, state.id, node, state.term, commit, round_, state.now)
             )
         self._release_reads()
@@ -210,7 +210,7 @@ class Leader:
         log = self._state.log
         if peer is None or message.index > log.last_index:
             return
-        self._stirred = True
+        self._needs_flush = True
         if message.ok:
             if peer.on_matched(message.index):
                 self.maybe_commit()
@@ -226,8 +226,8 @@ class Leader:
         if peer is None or message.tick > self._state.now:
             return
         behind = peer.match < self._state.log.last_index
-        peer.on_heard(message.tick, message.round, behind=behind)
-        self._stirred = True
+        peer.on_heartbeat_answer(message.tick, message.round, behind=behind)
+        self._needs_flush = True
         self._release_reads()
 
     def on_snapshot_answer(self, message: SnapshotAnswer) -> None:
@@ -237,7 +237,7 @@ class Leader:
         if message.offset <= len(peer.snapshot.payload):
             peer.offset = message.offset
             peer.waiting = False
-            self._stirred = True
+            self._needs_flush = True
 
     def _own_match(self) -> int:
         return self._state.log.durable
@@ -256,7 +256,7 @@ class Leader:
             return
         log.commit_to(index)
         self.uncommitted_bytes -= sum(e.size_bytes for e in log.entries(before + 1, index))
-        self._stirred = True
+        self._needs_flush = True
         self._release_reads()
         if log.config_index <= index:
             self._on_config_committed()
@@ -274,7 +274,7 @@ class Leader:
             self.finished = "no longer a voter"
             self.flush()
             best = max(config.voters, key=lambda node: (self.match_of(node), node))
-            state.say_now(TimeoutNow(state.cluster, state.id, best, state.term))
+            state.send_now(TimeoutNow(state.cluster, state.id, best, state.term))
 
     def _release_reads(self) -> None:
         log = self._state.log
@@ -290,20 +290,20 @@ class Leader:
     def _maybe_hand_over(self) -> None:
         target, state = self.transferee, self._state
         if target is not None and self.progress[target].match == state.log.last_index:
-            state.say_now(TimeoutNow(state.cluster, state.id, target, state.term))
+            state.send_now(TimeoutNow(state.cluster, state.id, target, state.term))
 
     # --- sending ---------------------------------------------------------------------------
 
     def flush(self) -> None:
         """Queue all pending heartbeats, appends and snapshot pieces."""
         if self.reads.want_round:
-            self._beat()
-        if self._stirred:
-            self._stirred = False
+            self._send_heartbeats()
+        if self._needs_flush:
+            self._needs_flush = False
             for node, peer in self.progress.items():
-                self._feed(node, peer)
+                self._replicate_to(node, peer)
 
-    def _feed(self, node: NodeId, peer: FollowerProgress) -> None:
+    def _replicate_to(self, node: NodeId, peer: FollowerProgress) -> None:
         log, settings = self._state.log, self._state.settings
         while True:
             if peer.mode is not FollowerMode.SNAPSHOT and peer.next <= log.base_index:
@@ -319,11 +319,11 @@ class Leader:
                 entries = log.batch(
                     peer.next, settings.append_bytes_max, settings.append_entries_max
                 )
-            unsure = peer.nudged or (
+            unsure = peer.needs_probe or (
                 peer.mode is FollowerMode.PROBE and peer.match < log.last_index
             )
-            tells_commit = peer.commit_sent < log.commit and peer.next > log.last_index
-            if not (entries or unsure or tells_commit):
+            commit_is_new = peer.commit_sent < log.commit and peer.next > log.last_index
+            if not (entries or unsure or commit_is_new):
                 return
             self._send_append(node, peer, entries)
             if not entries:
@@ -336,7 +336,7 @@ class Leader:
         prev_index = peer.next - 1
         prev_term = log.term_at(prev_index)
         assert prev_term is not None, f"{node} needs {prev_index}, which is gone: {log!r}"
-        state.say_now(
+        state.send_now(
             Append(
                 state.cluster,
                 state.id,
@@ -357,7 +357,7 @@ class Leader:
         if peer.waiting:
             return
         end = peer.offset + state.settings.snapshot_chunk_bytes
-        state.say_now(
+        state.send_now(
             SnapshotPiece(
                 state.cluster,
                 state.id,

@@ -28,8 +28,8 @@ class FollowerProgress:
         "in_flight",
         "match",
         "mode",
+        "needs_probe",
         "next",
-        "nudged",
         "offset",
         "round",
         "snapshot",
@@ -43,7 +43,7 @@ class FollowerProgress:
         self.next = next_index
         self.waiting = False
         """A probe or snapshot piece is in flight; pause until a response or the next heartbeat."""
-        self.nudged = False
+        self.needs_probe = False
         """Something may have been lost: send an append, even an empty one, to find out."""
         self.in_flight: deque[int] = deque()
         """Last indexes of the appends that were not answered."""
@@ -75,7 +75,7 @@ class FollowerProgress:
 
     def on_sent(self, last_index: int) -> None:
         """Record that an append with entries up to `last_index` was sent."""
-        self.nudged = False
+        self.needs_probe = False
         if self.mode is FollowerMode.PROBE:
             self.waiting = True
         elif last_index >= self.next:
@@ -84,7 +84,7 @@ class FollowerProgress:
 
     def on_matched(self, index: int) -> bool:
         """Record an acknowledgement up to `index`. Return whether `match` advanced."""
-        news = index > self.match
+        advanced = index > self.match
         self.match = max(self.match, index)
         while self.in_flight and self.in_flight[0] <= index:
             self.in_flight.popleft()
@@ -97,7 +97,7 @@ class FollowerProgress:
             if self.match >= self.snapshot.index:
                 self.probe(self.match + 1)
         self.next = max(self.next, self.match + 1)
-        return news
+        return advanced
 
     def on_mismatch(self, refused_index: int, meeting_index: int) -> bool:
         """Handle a rejected append. Return False if the rejection is stale."""
@@ -108,12 +108,12 @@ class FollowerProgress:
         self.probe(min(refused_index, meeting_index + 1))
         return True
 
-    def on_heard(self, tick: int, round_: int, *, behind: bool) -> None:
+    def on_heartbeat_answer(self, tick: int, round_: int, *, behind: bool) -> None:
         """Record a heartbeat response and resume sending."""
         self.heard_tick = max(self.heard_tick, tick)
         self.round = max(self.round, round_)
         self.waiting = False
-        self.nudged = self.nudged or behind
+        self.needs_probe = self.needs_probe or behind
 
     def validate(self) -> None:
         assert self.match < self.next, repr(self)

@@ -73,16 +73,16 @@ class Accepted(NamedTuple):
 
 
 class RaftState:
-    """Owned by one `Raft` and shared with its `Leader` and `Follower`."""
+    """Owned by one `Raft` and shared with its `Leader` and `RaftFollower`."""
 
     __slots__ = (
         "_story",
         "after_sync",
-        "at_once",
         "cluster",
         "hard",
         "hard_changed",
         "id",
+        "immediate",
         "log",
         "lost_reads",
         "now",
@@ -101,7 +101,7 @@ class RaftState:
         self.log = log
         self.now = 0
         """Ticks since this object was made."""
-        self.at_once: list[Message] = []
+        self.immediate: list[Message] = []
         self.after_sync: list[Message] = []
         self.reads: deque[tuple[int, object]] = deque()
         """Confirmed reads: the index to be applied first, and the caller's context."""
@@ -120,10 +120,10 @@ class RaftState:
         self.hard = HardState(term, vote)
         self.hard_changed = self.hard_changed or self.hard != before
 
-    def say_now(self, message: Message) -> None:
-        self.at_once.append(message)
+    def send_now(self, message: Message) -> None:
+        self.immediate.append(message)
 
-    def say(self, message: Message) -> None:
+    def send_after_sync(self, message: Message) -> None:
         # Drop duplicates: the leader keeps retrying, and a full disk can block this queue for days.
         if not self.after_sync or self.after_sync[-1] != message:
             self.after_sync.append(message)

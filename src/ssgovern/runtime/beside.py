@@ -26,11 +26,11 @@ _PROGRAM = (
 )
 
 
-class Beside:
+class WorkerProcess:
     """Starts the worker process on demand and runs one call at a time."""
 
     def __init__(self) -> None:
-        self._turn = threading.Lock()
+        self._lock = threading.Lock()
         self._process: subprocess.Popen[bytes] | None = None
         self._end = _nothing
 
@@ -40,7 +40,7 @@ class Beside:
         Raises LimitExceededError if it exceeds the CPU limit.
         """
         request = pickle.dumps((function, args, limits.BESIDE_CPU_S))
-        with self._turn:
+        with self._lock:
             while True:
                 process = self._process or self._start()
                 try:

@@ -24,11 +24,11 @@ from typing import Final, NamedTuple, TypeVar, TypeVarTuple
 from ssgovern import limits
 from ssgovern.errors import StorageFailedError
 from ssgovern.runtime import Disk, Rng, SyncError
-from ssgovern.runtime.beside import Beside
+from ssgovern.runtime.beside import WorkerProcess
 
 _OPEN_FILES_MAX: Final = 16
 _IOV_MAX: Final = 1024
-_sparing = threading.Lock()
+_rlimit_lock = threading.Lock()
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 _F_FULLFSYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
@@ -39,7 +39,7 @@ _NO_DIRECTORY_SYNC: Final = _NOT_SUPPORTED | {errno.EBADF}
 
 
 class _Job(NamedTuple):
-    deed: Callable[[], None]
+    operation: Callable[[], None]
     future: asyncio.Future[None]
 
 
@@ -79,7 +79,7 @@ class RealDisk:
         return f"<RealDisk {self._path}>"
 
     def names(self) -> list[str]:
-        with _despite_connections(lambda: os.scandir(self._path)) as found:
+        with _open_with_reserve(lambda: os.scandir(self._path)) as found:
             return sorted(item.name for item in found if item.is_file(follow_symlinks=False))
 
     def size(self, name: str) -> int:
@@ -96,9 +96,7 @@ class RealDisk:
             raise StorageFailedError(f"cannot read {path}: {error.strerror}") from error
 
     def _read(self, name: str, offset: int, length: int) -> bytes:
-        descriptor = _despite_connections(
-            lambda: os.open(name, os.O_RDONLY, dir_fd=self._directory)
-        )
+        descriptor = _open_with_reserve(lambda: os.open(name, os.O_RDONLY, dir_fd=self._directory))
         try:
             left = os.fstat(descriptor).st_size - offset if length < 0 else length
             chunks: list[bytes] = []
@@ -129,13 +127,13 @@ class RealDisk:
         return found.f_bavail * found.f_frsize
 
     async def append(self, name: str, chunks: Sequence[bytes], *, sync: bool) -> None:
-        def deed() -> None:
+        def operation() -> None:
             file = self._open(name, create=True)
             file.write(chunks)
             if sync:
                 file.sync()
 
-        await self._do(deed)
+        await self._do(operation)
 
     async def rewrite(self, name: str, offset: int, chunks: Sequence[bytes]) -> None:
         await self._do(lambda: self._open(name).rewrite(offset, chunks))
@@ -147,27 +145,27 @@ class RealDisk:
         await self._do(lambda: self._open(name).sync())
 
     async def truncate(self, name: str, size: int) -> None:
-        def deed() -> None:
+        def operation() -> None:
             file = self._open(name)
             file.cut(size)
 
-        await self._do(deed)
+        await self._do(operation)
 
     async def remove(self, name: str) -> None:
-        def deed() -> None:
+        def operation() -> None:
             os.unlink(name, dir_fd=self._directory)
             self._forget(name)
 
-        await self._do(deed)
+        await self._do(operation)
 
     async def rename(self, source: str, target: str) -> None:
-        def deed() -> None:
+        def operation() -> None:
             os.rename(source, target, src_dir_fd=self._directory, dst_dir_fd=self._directory)
             self._forget(target)
             if (file := self._files.pop(source, None)) is not None:
                 self._files[target] = file
 
-        await self._do(deed)
+        await self._do(operation)
 
     async def sync_directory(self) -> None:
         await self._do(lambda: _sync_directory(self._directory))
@@ -184,7 +182,7 @@ class RealDisk:
             self._forget(name)
         os.close(self._directory)
 
-    async def _do(self, deed: Callable[[], None]) -> None:
+    async def _do(self, operation: Callable[[], None]) -> None:
         if self._closed or self._read_only:
             state = "closed" if self._closed else "open for reading only"
             raise OSError(errno.EROFS, f"the directory is {state}", self._path)
@@ -195,14 +193,14 @@ class RealDisk:
             )
             self._thread.start()
         future = asyncio.get_running_loop().create_future()
-        self._jobs.put(_Job(deed, future))
+        self._jobs.put(_Job(operation, future))
         await future
 
     def _open(self, name: str, *, create: bool = False) -> _OpenFile:
         file = self._files.get(name)
         if file is None:
             self._close_one_of_many()
-            descriptor = _despite_connections(lambda: self._open_to_write(name, create=create))
+            descriptor = _open_with_reserve(lambda: self._open_to_write(name, create=create))
             file = self._files[name] = _OpenFile(descriptor)
         return file
 
@@ -299,7 +297,7 @@ def _work(jobs: SimpleQueue[_Job | None]) -> None:
     while (job := jobs.get()) is not None:
         failure: BaseException | None = None
         try:
-            job.deed()
+            job.operation()
         except BaseException as error:  # noqa: BLE001 (it is raised where the call was awaited)
             failure = error
         # RuntimeError means that the loop is closed, so the result is no longer needed.
@@ -316,7 +314,7 @@ def _resolve(future: asyncio.Future[None], failure: BaseException | None) -> Non
         future.set_exception(failure)
 
 
-def _despite_connections(open_it: Callable[[], T]) -> T:
+def _open_with_reserve(open_it: Callable[[], T]) -> T:
     """Open a file, temporarily raising the descriptor limit if it is exhausted.
 
     Otherwise too many client connections would stop the node at its next segment or snapshot.
@@ -326,7 +324,7 @@ def _despite_connections(open_it: Callable[[], T]) -> T:
     except OSError as error:
         if error.errno != errno.EMFILE:
             raise
-    with _sparing:
+    with _rlimit_lock:
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         more = soft + limits.DESCRIPTORS_SPARED
         if hard != resource.RLIM_INFINITY:
@@ -401,12 +399,12 @@ def _give_to_owner_of(directory: int, made: int | str) -> None:
 
 
 class _Failpoint:
-    __slots__ = ("action", "passages_left", "sleep_ms")
+    __slots__ = ("action", "hits_left", "sleep_ms")
 
-    def __init__(self, action: str, sleep_ms: int, passages: int) -> None:
+    def __init__(self, action: str, sleep_ms: int, hits: int) -> None:
         self.action = action
         self.sleep_ms = sleep_ms
-        self.passages_left = passages
+        self.hits_left = hits
 
 
 _FAILPOINT: Final = re.compile(r"([\w.]+)=(kill|sleep\((\d+)\))(?:@(\d+))?")
@@ -422,10 +420,8 @@ def parse_failpoints(specification: str) -> dict[str, _Failpoint]:
         match = _FAILPOINT.fullmatch(part)
         if match is None:
             raise ValueError(f"failpoint {part!r}: expected name=kill[@N] or name=sleep(MS)[@N]")
-        name, action, sleep_ms, passages = match.groups()
-        failpoints[name] = _Failpoint(
-            action.partition("(")[0], int(sleep_ms or 0), int(passages or 1)
-        )
+        name, action, sleep_ms, hits = match.groups()
+        failpoints[name] = _Failpoint(action.partition("(")[0], int(sleep_ms or 0), int(hits or 1))
     return failpoints
 
 
@@ -445,7 +441,7 @@ class RealRuntime:
         self._directory = directory
         self._failpoints = parse_failpoints(failpoints)
         self._rng = random.Random()
-        self._beside = Beside()
+        self._beside = WorkerProcess()
 
     @property
     def rng(self) -> Rng:
@@ -469,8 +465,8 @@ class RealRuntime:
         failpoint = self._failpoints.get(name)
         if failpoint is None:
             return
-        failpoint.passages_left -= 1
-        if failpoint.passages_left != 0:
+        failpoint.hits_left -= 1
+        if failpoint.hits_left != 0:
             return
         if failpoint.action == "kill":
             sys.stderr.write(f"failpoint {name}: killed\n")

@@ -26,11 +26,11 @@ else:
         ) -> None:
             parent = asyncio.current_task()
             assert parent is not None, "a group is left by the task that entered it"
-            is_taken_back = self._has_cancelled_parent()
+            is_uncancelled = self._has_cancelled_parent()
             try:
                 await super().__aexit__(kind, error, traceback)
             except BaseExceptionGroup:
-                if self._has_cancelled_parent() and not is_taken_back:
+                if self._has_cancelled_parent() and not is_uncancelled:
                     parent.uncancel()
                 if parent.cancelling():
                     parent.uncancel()
@@ -48,10 +48,10 @@ async def cancelled(task: asyncio.Task[None]) -> None:
     """
     caller = asyncio.current_task()
     assert caller is not None, "a coroutine runs in a task"
-    wishes = caller.cancelling()
+    earlier_cancels = caller.cancelling()
     task.cancel()
     try:
         await task
     except asyncio.CancelledError:
-        if caller.cancelling() > wishes:
+        if caller.cancelling() > earlier_cancels:
             raise

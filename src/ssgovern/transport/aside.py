@@ -37,16 +37,16 @@ class Aside:
         """The number of queued and running calls."""
         return len(self._shares)
 
-    def do(self, who: str, function: Callable[[*Ts], T], *args: *Ts) -> asyncio.Future[T]:
+    def do(self, client: str, function: Callable[[*Ts], T], *args: *Ts) -> asyncio.Future[T]:
         """Queue a call and return a future for its result.
 
         Raises OverloadedError if the client's share of the queue is full.
         """
-        self._shares.check(who, "texts are queued for checking")
-        self._shares.take(who)
+        self._shares.check(client, "texts are queued for checking")
+        self._shares.take(client)
         answer: asyncio.Future[T] = asyncio.get_running_loop().create_future()
-        begin = partial(self._begin, who, answer, function, *args)
-        self._waiting.setdefault(who, deque()).append(begin)
+        begin = partial(self._begin, client, answer, function, *args)
+        self._waiting.setdefault(client, deque()).append(begin)
         if not self._is_busy:
             self._next()
         return answer
@@ -54,18 +54,18 @@ class Aside:
     def _next(self) -> None:
         self._is_busy = bool(self._waiting)
         if self._is_busy:
-            who = next(iter(self._waiting))
-            waiting = self._waiting.pop(who)
+            client = next(iter(self._waiting))
+            waiting = self._waiting.pop(client)
             begin = waiting.popleft()
             if waiting:
-                self._waiting[who] = waiting
+                self._waiting[client] = waiting
             begin()
 
     def _begin(
-        self, who: str, answer: asyncio.Future[T], function: Callable[[*Ts], T], *args: *Ts
+        self, client: str, answer: asyncio.Future[T], function: Callable[[*Ts], T], *args: *Ts
     ) -> None:
         def on_done(done: asyncio.Future[T]) -> None:
-            self._shares.give_back(who)
+            self._shares.give_back(client)
             if not answer.cancelled():
                 error = done.exception()
                 if error is None:

@@ -71,14 +71,14 @@ class Channel(FrameConnection):
         "_blocked",
         "_cause",
         "_encode",
-        "_line",
+        "_in_flight_slots",
         "_loop",
         "_lost",
         "_next_id",
         "_on_push",
         "_pending",
-        "_turns",
         "_writable",
+        "_write_lock",
         "messages_received",
     )
 
@@ -92,11 +92,11 @@ class Channel(FrameConnection):
         self._encode = encode_frame
         self._pending: dict[int, _Pending] = {}
         self._next_id = 1
-        self._turns = asyncio.Semaphore(in_flight_max)
+        self._in_flight_slots = asyncio.Semaphore(in_flight_max)
         self._lost = Signal()
         self._writable = asyncio.Event()
         self._writable.set()
-        self._line = asyncio.Lock()
+        self._write_lock = asyncio.Lock()
         self._blocked = 0
         """The number of requests waiting for the connection to become writable."""
         self._cause: SsGovernError | None = None
@@ -133,7 +133,7 @@ class Channel(FrameConnection):
         """
         try:
             async with asyncio.timeout_at(deadline):
-                await self._turns.acquire()
+                await self._in_flight_slots.acquire()
         except TimeoutError:
             raise DeadlineExceededError(
                 f"{self.peer}: too many requests in flight, the time ran out before this one "
@@ -145,7 +145,7 @@ class Channel(FrameConnection):
                 await self._wait_writable(deadline)
             return await self.send_request(type_, body, deadline)
         finally:
-            self._turns.release()
+            self._in_flight_slots.release()
 
     def send_request(
         self, type_: int, body: bytes, deadline: float, *, ahead: bytes = b""
@@ -163,7 +163,7 @@ class Channel(FrameConnection):
             )
         if not self.is_open:
             raise self._lost_error(sent=False)
-        request_id = self._take_id()
+        request_id = self._allocate_id()
         answer: asyncio.Future[bytes] = self._loop.create_future()
         timer = self._loop.call_at(deadline, self._on_deadline, request_id)
         self._pending[request_id] = _Pending(type_, answer, timer)
@@ -187,7 +187,7 @@ class Channel(FrameConnection):
         self.abort()
         self._fail_pending()
 
-    def _take_id(self) -> int:
+    def _allocate_id(self) -> int:
         request_id = self._next_id
         # After 2**32 requests an old one may still be waiting for its answer.
         while request_id in self._pending:
@@ -198,7 +198,7 @@ class Channel(FrameConnection):
     async def _wait_writable(self, deadline: float) -> None:
         self._blocked += 1
         try:
-            async with asyncio.timeout_at(deadline), self._line:
+            async with asyncio.timeout_at(deadline), self._write_lock:
                 await self._writable.wait()
         except TimeoutError:
             raise DeadlineExceededError(

@@ -27,7 +27,7 @@ class Descriptors:
     def __init__(self, most: int = 0) -> None:
         """`most` is the OS limit; 0 disables the check."""
         self.most = most
-        self._told_s = -math.inf
+        self._logged_s = -math.inf
         self.turned_away = 0
         """Connections refused for lack of descriptors."""
 
@@ -41,20 +41,20 @@ class Descriptors:
     def on_turned_away(self, what: str) -> None:
         """Count a refused client; `what` names the port for the log."""
         self.turned_away += 1
-        self._tell(f"{what} turns clients away")
+        self._log_exhaustion(f"{what} turns clients away")
 
     def on_error(self, error: OSError) -> bool:
         """Log and return True if an event loop error means that descriptors are exhausted."""
         if error.errno not in _EXHAUSTED:
             return False
-        self._tell("connections cannot be accepted")
+        self._log_exhaustion("connections cannot be accepted")
         return True
 
-    def _tell(self, what: str) -> None:
+    def _log_exhaustion(self, what: str) -> None:
         now_s = asyncio.get_running_loop().time()
-        if now_s - self._told_s < limits.DESCRIPTORS_TOLD_MS / 1000.0:
+        if now_s - self._logged_s < limits.DESCRIPTORS_TOLD_MS / 1000.0:
             return
-        self._told_s = now_s
+        self._logged_s = now_s
         log.error(
             "%s: all %d file descriptors of this process are in use. Raise the limit: LimitNOFILE="
             " of the systemd unit, --ulimit nofile= of the container, or `ulimit -Hn` of the shell",

@@ -27,7 +27,7 @@ PATIENCE_S = 0.5
 """The connect timeout for every address but the last."""
 
 
-class _Names:
+class _DnsCache:
     """The DNS state of one event loop."""
 
     def __init__(self) -> None:
@@ -36,7 +36,7 @@ class _Names:
         self.addresses: dict[str, list[str]] = {}
 
 
-_names: WeakKeyDictionary[asyncio.AbstractEventLoop, _Names] = WeakKeyDictionary()
+_names: WeakKeyDictionary[asyncio.AbstractEventLoop, _DnsCache] = WeakKeyDictionary()
 
 
 async def connect(make: Callable[[], P], host: str, port: int) -> P:
@@ -71,11 +71,11 @@ async def _addresses_of(host: str, port: int) -> list[str]:
         pass
     else:
         return [host]
-    names = _names.setdefault(asyncio.get_running_loop(), _Names())
+    names = _names.setdefault(asyncio.get_running_loop(), _DnsCache())
     lookup = names.lookups.get(host)
     if lookup is None or lookup.done():
         lookup = asyncio.create_task(_look_up(names, host, port), name=f"look up {host}")
-        lookup.add_done_callback(_take_note)
+        lookup.add_done_callback(_retrieve_exception)
         names.lookups[host] = lookup
     before = names.addresses.get(host)
     try:
@@ -86,25 +86,25 @@ async def _addresses_of(host: str, port: int) -> list[str]:
         return before
 
 
-async def _look_up(names: _Names, host: str, port: int) -> list[str]:
+async def _look_up(names: _DnsCache, host: str, port: int) -> list[str]:
     loop = asyncio.get_running_loop()
     try:
         found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except RuntimeError:
-        found = await asyncio.wrap_future(_look_up_apart(host, port))
+        found = await asyncio.wrap_future(_look_up_in_thread(host, port))
     if len(names.addresses) >= limits.HOSTS_REMEMBERED_MAX:
         del names.addresses[next(iter(names.addresses))]
     names.addresses[host] = list(dict.fromkeys(str(address[0]) for *_, address in found))
     return names.addresses[host]
 
 
-def _take_note(lookup: asyncio.Task[list[str]]) -> None:
+def _retrieve_exception(lookup: asyncio.Task[list[str]]) -> None:
     """Mark a lookup's exception as retrieved, since its callers may have timed out."""
     if not lookup.cancelled():
         lookup.exception()
 
 
-def _look_up_apart(host: str, port: int) -> Future[list[Any]]:
+def _look_up_in_thread(host: str, port: int) -> Future[list[Any]]:
     """Look up a name in a dedicated thread.
 
     The loop's executor rejects work after the main thread exits, but other threads may keep running

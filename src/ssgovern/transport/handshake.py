@@ -144,7 +144,7 @@ def check_response(
     """
     if len(response.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(response.nonce)} bytes")
-    said = PeerSaid(
+    peer = PeerSaid(
         NodeId(response.node_id),
         response.node_name,
         response.boot_id,
@@ -153,18 +153,18 @@ def check_response(
         response.single_node_cluster_id,
         response.directory_id,
     )
-    _check_shape(said)
+    _check_shape(peer)
     if not PROTOCOL_VERSION_MIN <= response.version <= PROTOCOL_VERSION_MAX:
         raise RemoteProtocolError(f"the answer chose protocol version {response.version}")
     proven = None
     if response.proof:
         proven = _check_proofs(
-            me, challenge_of(request, response), _ACCEPTOR, [response.proof], said.node_id
+            me, challenge_of(request, response), _ACCEPTOR, [response.proof], peer.node_id
         )
-    _check_not_me(me, said)
-    _check_meant(request.target_id, said.node_id)
-    _check_belongs(me, said)
-    return said, proven
+    _check_not_me(me, peer)
+    _check_target(request.target_id, peer.node_id)
+    _check_belongs(me, peer)
+    return peer, proven
 
 
 def dialler_proof(
@@ -208,7 +208,7 @@ def answer_hello(
             version_min=PROTOCOL_VERSION_MIN,
             version_max=PROTOCOL_VERSION_MAX,
         )
-    said = PeerSaid(
+    peer = PeerSaid(
         NodeId(request.node_id),
         request.node_name,
         request.boot_id,
@@ -217,13 +217,13 @@ def answer_hello(
         request.single_node_cluster_id,
         request.directory_id,
     )
-    _check_shape(said)
-    _check_not_me(me, said)
-    _check_meant(request.target_id, me.node_id)
-    _check_belongs(me, said)
+    _check_shape(peer)
+    _check_not_me(me, peer)
+    _check_target(request.target_id, me.node_id)
+    _check_belongs(me, peer)
     if not (request.proves_first or me.accepts_older):
         raise PeerRefusedError(
-            f"node {said.node_id} runs an older version than this cluster accepts: upgrade it"
+            f"node {peer.node_id} runs an older version than this cluster accepts: upgrade it"
         )
     response = peer_pb2.PeerHelloResponse(
         version=version,
@@ -238,7 +238,7 @@ def answer_hello(
     )
     if me.secrets and not request.proves_first:
         response.proof = challenge_of(request, response).proof(_ACCEPTOR, me.secrets[0])
-    return said, response
+    return peer, response
 
 
 def answer_proof(
@@ -275,30 +275,30 @@ def _check_proofs(
     raise PeerRefusedError(f"{reason}: set the same cluster.secret on every node")
 
 
-def _check_belongs(me: PeerIdentity, said: PeerSaid) -> None:
+def _check_belongs(me: PeerIdentity, peer: PeerSaid) -> None:
     """Raise PeerRefusedError if two nodes cannot belong to the same cluster.
 
     The check is symmetric, so both sides reach the same result.
     """
-    if me.cluster_id and said.cluster_id and me.cluster_id != said.cluster_id:
+    if me.cluster_id and peer.cluster_id and me.cluster_id != peer.cluster_id:
         raise PeerRefusedError(
-            f"node {said.node_id} belongs to cluster {said.cluster_id.hex()} and node "
+            f"node {peer.node_id} belongs to cluster {peer.cluster_id.hex()} and node "
             f"{me.node_id} to cluster {me.cluster_id.hex()}: correct the addresses, or give the "
             "node that is to join an empty data directory"
         )
-    if me.cluster_id and said.cluster_id:
+    if me.cluster_id and peer.cluster_id:
         # After founding, the metadata log defines the candidates; configuration may be stale.
         return
     mine = tuple(sorted(me.candidates))
-    if mine and said.candidates and mine != said.candidates:
+    if mine and peer.candidates and mine != peer.candidates:
         raise PeerRefusedError(
-            f"node {said.node_id} is configured with candidates {show_candidates(said.candidates)}"
+            f"node {peer.node_id} is configured with candidates {show_candidates(peer.candidates)}"
             f" and node {me.node_id} with {show_candidates(mine)}: write the same "
             "cluster.candidates on every candidate, in the same words"
         )
 
 
-def _check_meant(target: int, answered: int) -> None:
+def _check_target(target: int, answered: int) -> None:
     if target not in (0, answered):
         raise PeerRefusedError(
             f"node {target} was dialled and node {answered} answered: "
@@ -306,15 +306,15 @@ def _check_meant(target: int, answered: int) -> None:
         )
 
 
-def _check_not_me(me: PeerIdentity, said: PeerSaid) -> None:
-    if said.node_id != me.node_id:
+def _check_not_me(me: PeerIdentity, peer: PeerSaid) -> None:
+    if peer.node_id != me.node_id:
         return
-    if said.directory_id != me.directory_id:
+    if peer.directory_id != me.directory_id:
         reason = (
             f"two nodes have the id {me.node_id} ({me.name or 'no name'} and "
-            f"{said.name or 'no name'}): give one of them another node.id"
+            f"{peer.name or 'no name'}): give one of them another node.id"
         )
-    elif said.boot_id != me.boot_id:
+    elif peer.boot_id != me.boot_id:
         reason = (
             f"two nodes run as node {me.node_id} on copies of one data directory: stop one of "
             "them, and start it again with another node.id and an empty data directory"
@@ -324,13 +324,13 @@ def _check_not_me(me: PeerIdentity, said: PeerSaid) -> None:
     raise PeerRefusedError(reason)
 
 
-def _check_shape(said: PeerSaid) -> None:
-    if said.node_id < 1:
+def _check_shape(peer: PeerSaid) -> None:
+    if peer.node_id < 1:
         raise RemoteProtocolError("a hello of a node without an id")
-    texts = [said.name, *(address for _, address in said.candidates)]
-    ids = (said.boot_id, said.cluster_id, said.single_node_cluster_id, said.directory_id)
+    texts = [peer.name, *(address for _, address in peer.candidates)]
+    ids = (peer.boot_id, peer.cluster_id, peer.single_node_cluster_id, peer.directory_id)
     if (
-        len(said.candidates) > limits.PEER_CANDIDATES_MAX
+        len(peer.candidates) > limits.PEER_CANDIDATES_MAX
         or any(len(text) > limits.PEER_TEXT_BYTES_MAX for text in texts)
         or any(len(id_) > NONCE_BYTES for id_ in ids)
     ):

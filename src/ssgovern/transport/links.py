@@ -56,7 +56,7 @@ class _Link:
         "dropped",
         "failure",
         "is_refused",
-        "is_unwanted",
+        "is_removed",
         "node",
         "proven",
         "refusal",
@@ -73,7 +73,7 @@ class _Link:
         self.said: PeerSaid | None = None
         self.proven: Proven | None = None
         self.is_refused = False
-        self.is_unwanted = False
+        self.is_removed = False
         """Set when the peer is removed; the link's task is about to end."""
         self.refusal = ""
         self.failure = f"{address}: not dialled yet"
@@ -113,7 +113,7 @@ class PeerLinks:
         has an incoming link to this one.
         """
         self._me = me
-        self._hears = hears
+        self._has_incoming_link = hears
         self._check = check
         self._tls = tls
         self._runtime = runtime
@@ -142,7 +142,7 @@ class PeerLinks:
         for node, link in list(self._links.items()):
             if wanted.get(node) != link.address:
                 del self._links[node]
-                link.is_unwanted = True
+                link.is_removed = True
                 if link.task is not None:
                     link.task.cancel()
         for node, address in wanted.items():
@@ -158,7 +158,7 @@ class PeerLinks:
                 for link in self._links.values():
                     if link.task is None:
                         link.task = group.create_task(
-                            self._keep(link), name=f"link to node {link.node}"
+                            self._maintain(link), name=f"link to node {link.node}"
                         )
                 await self._changed.wait()
 
@@ -181,7 +181,7 @@ class PeerLinks:
         then a firewall or a wrong address caused the refusal.
         """
         link = self._links.get(node)
-        return link is not None and link.is_refused and not self._hears(node)
+        return link is not None and link.is_refused and not self._has_incoming_link(node)
 
     def refusal(self, node: NodeId) -> str:
         """Return the reason why either side rejected the handshake, or ""."""
@@ -276,21 +276,21 @@ class PeerLinks:
         The dial and handshake have short timeouts, even if `deadline` is far off. Raises like
         `request`, and also PeerRefusedError or UnsupportedVersionError.
         """
-        channel = await self._dial(address, _soon(limits.PEER_DIAL_TIMEOUT_MS, deadline))
+        channel = await self._dial(address, _deadline_in(limits.PEER_DIAL_TIMEOUT_MS, deadline))
         try:
-            soon = _soon(limits.PEER_HELLO_TIMEOUT_MS, deadline)
-            said, _ = await self._shake_hands(channel, 0, soon)
+            soon = _deadline_in(limits.PEER_HELLO_TIMEOUT_MS, deadline)
+            said, _ = await self._handshake(channel, 0, soon)
             return said, await channel.send_request(type_, body, deadline)
         finally:
             channel.abort()
 
     # --- one link --------------------------------------------------------------------------
 
-    async def _keep(self, link: _Link) -> None:
-        while not link.is_unwanted:
+    async def _maintain(self, link: _Link) -> None:
+        while not link.is_removed:
             pause_ms: float = limits.PEER_REDIAL_MS
             try:
-                await self._live_with(link)
+                await self._run_connection(link)
             except SsGovernError as error:
                 self._note_failure(link, error)
                 if error.retry is Retry.NEVER:
@@ -298,14 +298,14 @@ class PeerLinks:
                     pause_ms = limits.PEER_REFUSED_PAUSE_MS
             await asyncio.sleep(self._runtime.rng.uniform(pause_ms / 2, pause_ms) / 1000.0)
 
-    async def _live_with(self, link: _Link) -> None:
+    async def _run_connection(self, link: _Link) -> None:
         """Connect once and keep the link alive. Raises the error that ended it."""
-        channel = await self._dial(link.address, _soon(limits.PEER_DIAL_TIMEOUT_MS))
+        channel = await self._dial(link.address, _deadline_in(limits.PEER_DIAL_TIMEOUT_MS))
         was_open = False
         cause: SsGovernError = UnavailableError("the link is no longer needed")
         try:
-            soon = _soon(limits.PEER_HELLO_TIMEOUT_MS)
-            link.said, link.proven = await self._shake_hands(channel, link.node, soon)
+            soon = _deadline_in(limits.PEER_HELLO_TIMEOUT_MS)
+            link.said, link.proven = await self._handshake(channel, link.node, soon)
             link.channel = channel
             link.dropped = 0
             was_open = True
@@ -320,7 +320,7 @@ class PeerLinks:
         finally:
             link.channel = link.said = link.proven = None
             channel.give_up(cause)
-            if was_open and (link.is_unwanted or not _is_cancelled()):
+            if was_open and (link.is_removed or not _is_cancelled()):
                 self._on_lost(link.node)
 
     async def _dial(self, address: str, deadline: float) -> Channel:
@@ -330,7 +330,7 @@ class PeerLinks:
             raise UnavailableError(error.message) from None
         return await open_channel(host, port, _refuse_push, deadline=deadline, tls=self._tls)
 
-    async def _shake_hands(
+    async def _handshake(
         self, channel: Channel, target: int, deadline: float
     ) -> tuple[PeerSaid, Proven]:
         nonce = self._runtime.random_bytes(handshake.NONCE_BYTES)
@@ -383,9 +383,9 @@ class PeerLinks:
                 else:
                     # The write buffer drains only if the peer's TCP stack acknowledges data.
                     given = waiting + link.sent_bytes - sent_bytes
-                    is_taken = waiting > 0 and channel.outbound_bytes < given
+                    is_draining = waiting > 0 and channel.outbound_bytes < given
                     unanswered += 1
-                    silent = 0 if is_taken else silent + 1
+                    silent = 0 if is_draining else silent + 1
             if silent >= limits.PEER_SILENT_PINGS_MAX or unanswered >= _UNANSWERED_PINGS_MAX:
                 raise UnavailableError(f"{channel.peer} left {unanswered} pings unanswered")
             if await channel.wait_lost(max(0.0, due - loop.time())):
@@ -421,7 +421,7 @@ def _push(link: _Link, channel: Channel, type_: int, body: bytes) -> None:
         channel.send_all(encode_message(Kind.PUSH, type_, 0, body, encode_checked_frame))
 
 
-def _soon(ms: float, deadline: float = math.inf) -> float:
+def _deadline_in(ms: float, deadline: float = math.inf) -> float:
     """Return the loop time `ms` from now, capped at `deadline`."""
     return min(deadline, asyncio.get_running_loop().time() + ms / 1000.0)
 

@@ -31,40 +31,40 @@ class Shares(Generic[K]):
     def __len__(self) -> int:
         return self._taken
 
-    def of(self, who: K) -> int:
+    def of(self, client: K) -> int:
         """Return the number of slots that a client holds."""
-        return self._of[who]
+        return self._of[client]
 
-    def may_take(self, who: K, spare: int = 0) -> bool:
+    def may_take(self, client: K, spare: int = 0) -> bool:
         """Whether a client may acquire another slot, given `spare` extra capacity."""
-        return self._of[who] < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
+        return self._of[client] < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
 
-    def is_fair(self, who: K, room: int) -> bool:
+    def is_fair(self, client: K, room: int) -> bool:
         """Whether a client's current usage would be allowed with a capacity of `room`."""
-        return self._of[who] - 1 < limits.SHARE_TIMES_LEFT * (room - self._taken + 1)
+        return self._of[client] - 1 < limits.SHARE_TIMES_LEFT * (room - self._taken + 1)
 
-    def check(self, who: K, what: str) -> None:
+    def check(self, client: K, what: str) -> None:
         """Raise OverloadedError unless a client may acquire another slot.
 
         `what` follows the count in the message, as in "requests wait for events".
         """
-        if self.may_take(who):
+        if self.may_take(client):
             return
-        mine = self._of[who]
+        mine = self._of[client]
         whose = f", {mine} of them yours: let some of these end" if mine else ": try again later"
         raise OverloadedError(
             f"{self._taken} {what}, and there is room for {self.room}{whose}, or ask another node",
             limit=self.room,
         )
 
-    def take(self, who: K) -> None:
+    def take(self, client: K) -> None:
         """Acquire a slot for a client."""
-        self._of[who] += 1
+        self._of[client] += 1
         self._taken += 1
 
-    def give_back(self, who: K) -> None:
+    def give_back(self, client: K) -> None:
         """Release one of a client's slots."""
-        self._of[who] -= 1
+        self._of[client] -= 1
         self._taken -= 1
-        if not self._of[who]:
-            del self._of[who]
+        if not self._of[client]:
+            del self._of[client]

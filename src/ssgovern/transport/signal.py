@@ -41,7 +41,7 @@ class Signal:
             return True
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[bool] = loop.create_future()
-        timer = None if timeout_s is None else loop.call_later(timeout_s, _give_up, waiter)
+        timer = None if timeout_s is None else loop.call_later(timeout_s, _on_timeout, waiter)
         self._waiters.append(waiter)
         try:
             return await waiter
@@ -51,6 +51,6 @@ class Signal:
                 timer.cancel()
 
 
-def _give_up(waiter: asyncio.Future[bool]) -> None:
+def _on_timeout(waiter: asyncio.Future[bool]) -> None:
     if not waiter.done():
         waiter.set_result(False)

@@ -67,12 +67,12 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
     """One TLS connection: the socket's protocol and the application's transport."""
 
     __slots__ = (
-        "_above",
         "_cause",
         "_handshake_ms",
+        "_has_received",
         "_incoming",
         "_is_dialler",
-        "_is_held",
+        "_is_paused",
         "_loop",
         "_make",
         "_may_begin",
@@ -80,11 +80,11 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         "_on_end",
         "_outgoing",
         "_plain_answer",
+        "_protocol",
         "_raw",
         "_ssl",
         "_stage",
         "_timer",
-        "_was_seen",
     )
 
     def __init__(
@@ -121,12 +121,12 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._handshake_ms = handshake_ms
         self._may_begin = may_begin
         self._stage = _Stage.SHAKING
-        self._above: asyncio.Protocol | None = None
+        self._protocol: asyncio.Protocol | None = None
         self._raw: asyncio.Transport | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._cause: TlsError | None = None
-        self._was_seen = False
-        self._is_held = False
+        self._has_received = False
+        self._is_paused = False
         """Whether the application has paused reading."""
 
     def __repr__(self) -> str:
@@ -149,19 +149,19 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
             return
         self._timer = self._loop.call_later(self._handshake_ms / 1000.0, self._on_too_slow)
         if self._is_dialler:
-            self._shake()
+            self._advance_handshake()
 
     def data_received(self, data: bytes) -> None:
         if self._stage is _Stage.OPEN:
             self._incoming.write(data)
-            self._hand_on()
+            self._deliver()
         elif self._stage is _Stage.SHAKING:
-            if not self._was_seen and data[0] not in (_HANDSHAKE, _ALERT):
+            if not self._has_received and data[0] not in (_HANDSHAKE, _ALERT):
                 self._on_plain()
                 return
-            self._was_seen = True
+            self._has_received = True
             self._incoming.write(data)
-            self._shake()
+            self._advance_handshake()
 
     def eof_received(self) -> bool | None:
         if self._stage is _Stage.SHAKING:
@@ -171,25 +171,25 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         return False
 
     def pause_writing(self) -> None:
-        if self._above is not None:
-            self._above.pause_writing()
+        if self._protocol is not None:
+            self._protocol.pause_writing()
 
     def resume_writing(self) -> None:
-        if self._above is not None:
-            self._above.resume_writing()
+        if self._protocol is not None:
+            self._protocol.resume_writing()
 
     def connection_lost(self, exc: Exception | None) -> None:
         if self._stage is _Stage.SHAKING:
             reason = str(exc) if exc else _closed_early(dialler=self._is_dialler)
             self._end(TlsError(reason))
         self._stop_timer()
-        above, self._above = self._above, None
-        if above is not None:
-            above.connection_lost(self._cause or exc)
+        protocol, self._protocol = self._protocol, None
+        if protocol is not None:
+            protocol.connection_lost(self._cause or exc)
 
     # --- handshake -------------------------------------------------------------------------
 
-    def _shake(self) -> None:
+    def _advance_handshake(self) -> None:
         try:
             self._ssl.do_handshake()
         except ssl.SSLWantReadError:
@@ -204,10 +204,10 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._stop_timer()
         self._stage = _Stage.OPEN
         self._on_end(self, None)
-        self._above = self._make()
-        self._above.connection_made(self)
+        self._protocol = self._make()
+        self._protocol.connection_made(self)
         # Application data may have arrived with the end of the handshake.
-        self._hand_on()
+        self._deliver()
 
     def _on_plain(self) -> None:
         if self._is_dialler:
@@ -246,17 +246,17 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
 
     # --- records ---------------------------------------------------------------------------
 
-    def _hand_on(self) -> None:
+    def _deliver(self) -> None:
         """Deliver all decrypted data in one call, so that none is left if reading pauses."""
-        if self._is_held or self._stage is not _Stage.OPEN:
+        if self._is_paused or self._stage is not _Stage.OPEN:
             return
         pieces: list[bytes] = []
         read = self._ssl.read
-        is_over = False
+        at_eof = False
         try:
             while piece := read(_RECORD_BYTES):
                 pieces.append(piece)
-            is_over = True
+            at_eof = True
         except ssl.SSLWantReadError:
             pass
         except ssl.SSLError as error:
@@ -264,17 +264,17 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         if self._outgoing.pending:
             # Respond to control messages such as key updates.
             self._flush()
-        above = self._above
-        if pieces and above is not None:
-            above.data_received(pieces[0] if len(pieces) == 1 else b"".join(pieces))
+        protocol = self._protocol
+        if pieces and protocol is not None:
+            protocol.data_received(pieces[0] if len(pieces) == 1 else b"".join(pieces))
         if self._cause is not None:
             self.abort()
-        elif is_over and self._stage is _Stage.OPEN:
+        elif at_eof and self._stage is _Stage.OPEN:
             self._on_eof()
 
     def _on_eof(self) -> None:
-        if self._above is not None:
-            self._above.eof_received()
+        if self._protocol is not None:
+            self._protocol.eof_received()
         # Half-closed connections are not supported.
         self.close()
 
@@ -334,28 +334,28 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         return self._stage is not _Stage.OPEN or raw is None or raw.is_closing()
 
     def is_reading(self) -> bool:
-        return not self._is_held and not self.is_closing()
+        return not self._is_paused and not self.is_closing()
 
     def pause_reading(self) -> None:
-        self._is_held = True
+        self._is_paused = True
         if self._raw is not None:
             self._raw.pause_reading()
 
     def resume_reading(self) -> None:
-        if not self._is_held:
+        if not self._is_paused:
             return
-        self._is_held = False
+        self._is_paused = False
         if self._raw is not None:
             self._raw.resume_reading()
             # Data may be buffered if the application paused reading in `connection_made`.
-            self._loop.call_soon(self._hand_on)
+            self._loop.call_soon(self._deliver)
 
     def get_protocol(self) -> asyncio.BaseProtocol:
-        assert self._above is not None, "no application protocol is attached"
-        return self._above
+        assert self._protocol is not None, "no application protocol is attached"
+        return self._protocol
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
-        self._above = cast("asyncio.Protocol", protocol)
+        self._protocol = cast("asyncio.Protocol", protocol)
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
         if self._raw is not None:
@@ -498,15 +498,15 @@ class TlsListener:
         """Other nodes must show a certificate, whether or not clients have to."""
         self._handshakes_max = handshakes_max
         self._handshake_ms = handshake_ms
-        self._shaking: dict[TlsStream, str] = {}
+        self._handshaking: dict[TlsStream, str] = {}
         """Handshakes in progress, with the address that each counts against."""
         self._shares: Shares[str] = Shares(handshakes_max)
-        self._told: dict[tuple[str, str], None] = {}
+        self._logged: dict[tuple[str, str], None] = {}
         self.handshakes = 0
         self.handshakes_failed = 0
 
     def __repr__(self) -> str:
-        return f"<TlsListener shaking={len(self._shaking)} failed={self.handshakes_failed}>"
+        return f"<TlsListener shaking={len(self._handshaking)} failed={self.handshakes_failed}>"
 
     def accepting(
         self, make: Callable[[], asyncio.Protocol], plain_answer: bytes
@@ -517,7 +517,7 @@ class TlsListener:
         """
 
         def accept() -> asyncio.Protocol:
-            if len(self._shaking) >= self._handshakes_max:
+            if len(self._handshaking) >= self._handshakes_max:
                 self.handshakes_failed += 1
                 return _Refusing()
             return TlsStream(
@@ -536,27 +536,27 @@ class TlsListener:
         if not self._shares.may_take(address):
             return False
         self._shares.take(address)
-        self._shaking[stream] = address
+        self._handshaking[stream] = address
         return True
 
     def stop(self) -> None:
         """Abort all handshakes in progress."""
-        for stream in list(self._shaking):
+        for stream in list(self._handshaking):
             stream.abort()
 
     def _on_end(self, stream: TlsStream, error: TlsError | None) -> None:
-        if stream in self._shaking:
-            self._shares.give_back(self._shaking.pop(stream))
+        if stream in self._handshaking:
+            self._shares.give_back(self._handshaking.pop(stream))
         if error is None:
             self.handshakes += 1
             return
         self.handshakes_failed += 1
         # Log each error once per address, so that a retrying client cannot flood the log.
         key = (stream.peer, str(error))
-        if key not in self._told:
-            if len(self._told) >= limits.TLS_FAULTS_TOLD_MAX:
-                self._told.clear()
-            self._told[key] = None
+        if key not in self._logged:
+            if len(self._logged) >= limits.TLS_FAULTS_TOLD_MAX:
+                self._logged.clear()
+            self._logged[key] = None
             log.warning("no TLS connection with %s: %s", *key)
 
 

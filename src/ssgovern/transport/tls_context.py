@@ -55,7 +55,7 @@ def dialling_context(ca: str | None, shown: OwnCertificate | None) -> ssl.SSLCon
         raise _unreadable("ca", ca or "the system's CAs", error) from None
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if shown is not None:
-        _show(context, shown)
+        _load_certificate(context, shown)
     return context
 
 
@@ -66,7 +66,7 @@ def pinned_context(leaf: str, shown: OwnCertificate) -> ssl.SSLContext:
     context.check_hostname = False
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.load_verify_locations(cadata=leaf)
-    _show(context, shown)
+    _load_certificate(context, shown)
     return context
 
 
@@ -80,7 +80,7 @@ def listening_context(
     # Disable session tickets. A client that closes without reading them resets the connection,
     # which can discard its last writes.
     context.num_tickets = 0
-    _show(context, shown)
+    _load_certificate(context, shown)
     if demand is not ssl.CERT_NONE:
         assert ca is not None, "configuration validation requires a CA here"
         _check_pem("ca", ca, _CERTIFICATE)
@@ -92,7 +92,7 @@ def listening_context(
     return context
 
 
-def _show(context: ssl.SSLContext, shown: OwnCertificate) -> None:
+def _load_certificate(context: ssl.SSLContext, shown: OwnCertificate) -> None:
     _check_pem("cert", shown.cert, _CERTIFICATE)
     key = _check_pem("key", shown.key, _KEY)
     if b"ENCRYPTED" in key:

@@ -105,16 +105,16 @@ def registered_of(record: log_pb2.Record) -> InstanceToRegister:
 def _registered_of(raw: raw_pb2.RawRecord) -> InstanceToRegister:
     registered = raw.registered
     instance = registered.instance
-    said = raw_pb2.RawInstance.FromString(instance)
+    fields = raw_pb2.RawInstance.FromString(instance)
     return InstanceToRegister(
         _key_of(registered.service),
-        said.id,
+        fields.id,
         instance,
         SessionId(registered.session_id),
         raw.time_ms,
-        persistent=said.persistent,
-        in_traffic=said.status == model_pb2.STATUS_UP and said.weight > 0.0,
-        lease_ms=said.lease_ms,
+        persistent=fields.persistent,
+        in_traffic=fields.status == model_pb2.STATUS_UP and fields.weight > 0.0,
+        lease_ms=fields.lease_ms,
         condition=registered.condition if registered.HasField("condition") else None,
         rules=raw.rules,
     )

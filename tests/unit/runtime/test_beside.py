@@ -12,7 +12,7 @@ import pytest
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, OverloadedError
-from ssgovern.runtime.beside import Beside
+from ssgovern.runtime.beside import WorkerProcess
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.text import decode_text
 
@@ -23,7 +23,7 @@ def refuse() -> None:
 
 def test_it_answers_as_a_call_does(capfd: pytest.CaptureFixture[str]) -> None:
     """With values and errors, fields included; what is printed there is no answer."""
-    beside = Beside()
+    beside = WorkerProcess()
     assert beside.call(decode_text, (b"\xef\xbb\xbfa",)) == "a"
     assert beside.call(print, ("hello",)) is None
     with pytest.raises(UnicodeDecodeError):
@@ -52,7 +52,7 @@ def test_what_computes_for_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_it_ends_by_itself_and_comes_again() -> None:
-    beside = Beside()
+    beside = WorkerProcess()
     first = beside.call(os.getpid, ())
     os.kill(first, signal.SIGALRM)
     time.sleep(0.1)
@@ -60,14 +60,14 @@ def test_it_ends_by_itself_and_comes_again() -> None:
 
 
 def test_an_end_that_nobody_wanted_is_said() -> None:
-    beside = Beside()
+    beside = WorkerProcess()
     with pytest.raises(OverloadedError, match="ended"):
         beside.call(os._exit, (3,))
     assert beside.call(len, ("ab",)) == 2
 
 
 def test_it_ends_with_who_started_it() -> None:
-    beside = Beside()
+    beside = WorkerProcess()
     process = beside.call(os.getpid, ())
     del beside
     with pytest.raises(ProcessLookupError):

@@ -214,7 +214,7 @@ def test_a_cancelled_call_still_takes_effect_and_hurts_nobody(tmp_path: Path) ->
 def test_failpoints_are_parsed() -> None:
     """Kill or sleep, at the first or at a later passage; faults name the part."""
     parsed = parse_failpoints("wal.after_sync=kill@20, net.after_send=sleep(3000)")
-    assert [(p.action, p.sleep_ms, p.passages_left) for p in parsed.values()] == [
+    assert [(p.action, p.sleep_ms, p.hits_left) for p in parsed.values()] == [
         ("kill", 0, 20),
         ("sleep", 3000, 1),
     ]

@@ -9,7 +9,7 @@ from typing import Final
 
 from ssgovern.model import NodeId
 from ssgovern.raft import HardState, Message, Raft, RaftConfig, RaftEntry, RaftLog, Ready
-from ssgovern.raft.follower import Follower
+from ssgovern.raft.follower import RaftFollower
 from ssgovern.raft.leader import Leader
 from ssgovern.raft.messages import Heartbeat, HeartbeatAnswer, PreVote, Vote
 from ssgovern.raft.progress import FollowerProgress
@@ -46,7 +46,7 @@ class _OwnVoteBeforeSync(Raft):
 
 
 class _VoteWithoutLogCheck(Raft):
-    def _has_all_of_mine(self, message: PreVote | Vote) -> bool:
+    def _is_up_to_date(self, message: PreVote | Vote) -> bool:
         return True
 
 
@@ -109,10 +109,10 @@ class _DoesNotRepair(Leader):
     def on_heartbeat_answer(self, message: HeartbeatAnswer) -> None:
         super().on_heartbeat_answer(message)
         for peer in self.progress.values():
-            peer.nudged = False
+            peer.needs_probe = False
 
 
-class _KeepsConflicts(Follower):
+class _KeepsConflicts(RaftFollower):
     def _store(self, entries: tuple[RaftEntry, ...]) -> None:
         log = self._state.log
         for entry in entries:
@@ -120,7 +120,7 @@ class _KeepsConflicts(Follower):
                 log.append(entry)
 
 
-class _CutsOnEveryAppend(Follower):
+class _CutsOnEveryAppend(RaftFollower):
     """A late append shortens the log to where it ends."""
 
     def _store(self, entries: tuple[RaftEntry, ...]) -> None:
@@ -130,7 +130,7 @@ class _CutsOnEveryAppend(Follower):
             log.truncate(entries[-1].index + 1)
 
 
-class _CommitsToOwnLast(Follower):
+class _CommitsToOwnLast(RaftFollower):
     """Takes its own last entry for one that the leader has too."""
 
     def _follow_commit(self, commit: int, last_new: int) -> None:
@@ -165,7 +165,7 @@ def _with_leader(leader: type[Leader]) -> type[Raft]:
     return type(f"Raft{leader.__name__}", (Raft,), {"leader_type": leader})
 
 
-def _with_follower(follower: type[Follower]) -> type[Raft]:
+def _with_follower(follower: type[RaftFollower]) -> type[Raft]:
     return type(f"Raft{follower.__name__}", (Raft,), {"follower_type": follower})
 
 
