@@ -25,7 +25,7 @@ from ssgovern.model.position import ORIGIN, LogPosition
 from ssgovern.model.reach import Reach
 from ssgovern.model.session import SessionId, session_id_of, session_secret_matches
 from ssgovern.model.shard_map import NodeId, ShardAssignment, ShardMap
-from ssgovern.model.slots import SHARDS, SLOTS, ShardId, Slot, shard_of, shard_of_slot, slot_of
+from ssgovern.model.slots import SHARDS, SLOTS, ShardId, Slot, shard_of, slot_of
 
 __all__ = [
     "DEFAULT_GROUP",
@@ -59,7 +59,6 @@ __all__ = [
     "session_id_of",
     "session_secret_matches",
     "shard_of",
-    "shard_of_slot",
     "slot_of",
     "valid_key",
 ]

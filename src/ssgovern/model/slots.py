@@ -26,11 +26,6 @@ def slot_of(namespace: str, group: str, service: str) -> Slot:
     return Slot(crc_hqx(key.encode(), 0) & (SLOTS - 1))
 
 
-def shard_of_slot(slot: Slot) -> ShardId:
-    """Return the shard that holds a slot."""
-    return ShardId(slot // SLOTS_PER_SHARD)
-
-
 @lru_cache(maxsize=16384)
 def shard_of(namespace: str, group: str, service: str) -> ShardId:
     """Return the shard that holds a service, or another topic."""

@@ -17,7 +17,6 @@ from ssgovern.model import (
     LogPosition,
     Pattern,
     ServiceKey,
-    Slot,
     Status,
     check_instance,
     check_instance_id,
@@ -28,9 +27,9 @@ from ssgovern.model import (
     session_id_of,
     session_secret_matches,
     shard_of,
-    shard_of_slot,
     slot_of,
 )
+from ssgovern.model.slots import SLOTS_PER_SHARD
 
 
 def test_slots_are_those_of_redis_cluster() -> None:
@@ -49,12 +48,12 @@ def test_slots_and_shards_never_move() -> None:
 
 def test_shards_are_equal_runs_of_slots() -> None:
     """Each shard has 64 slots in a row, and both ways to a shard agree."""
-    shards = [shard_of_slot(Slot(slot)) for slot in range(SLOTS)]
+    shards = [slot // SLOTS_PER_SHARD for slot in range(SLOTS)]
     assert shards == sorted(shards)
     assert all(shards.count(shard) == 64 for shard in (0, 1, 255))
     for n in range(200):
         key = ("prod", "g", f"s{n}")
-        assert shard_of(*key) == shard_of_slot(slot_of(*key))
+        assert shard_of(*key) == slot_of(*key) // SLOTS_PER_SHARD
 
 
 @pytest.mark.parametrize(
