@@ -28,7 +28,7 @@ HOSTS_TOLD_MAX = 1_000
 # --- configuration ------------------------------------------------------------------------
 CONFIG_CONTENT_BYTES_MAX = 512 << 10
 """One version of an item."""
-CONFIG_READ_AT_ONCE_BYTES_MAX = 2 << 10
+CONFIG_INLINE_BYTES_MAX = 2 << 10
 """Larger content is validated in the worker process: 512 KiB of YAML takes a second."""
 CONFIG_WRITTEN_OUT_MAX = 2 * CONFIG_CONTENT_BYTES_MAX
 """Characters of a YAML document after expanding aliases."""
@@ -65,7 +65,7 @@ CONFIG_SEARCH_BYTES_MAX = 2 << 20
 """Content scanned per page of a search; reaching it shortens the page."""
 CONFIG_GROUP_SCHEMA_MS = 5_000
 """How long a group schema fetched from another node is cached."""
-CONFIG_GROUP_SCHEMA_ASK_MS = 2_000
+CONFIG_SCHEMA_TIMEOUT_MS = 2_000
 CONFIG_GROUP_SCHEMAS_MAX = 256
 """Group schemas from other nodes in one node's cache."""
 CONFIG_AUDIENCE_MAX = 200
@@ -113,7 +113,7 @@ latter is evicted to make room.
 """
 DECISION_KEPT_MS = 7 * 24 * 3_600_000
 """How long operator decisions are kept for an id after its instance was removed."""
-LOST_REMOVED_AT_ONCE = 1_000
+LOST_REMOVALS_MAX = 1_000
 """Long-lost persistent instances removed per cleanup pass."""
 OWNERS_PER_INSTANCE_MAX = 256
 """Sessions and leases that own one instance. A further owner evicts the oldest."""
@@ -213,11 +213,11 @@ AWAIT_APPLIED_MS_MAX = 30_000
 AWAIT_APPLIED_NAMED_MAX = 20
 """Subscribers named in one answer; the others are counted."""
 SUBSCRIBERS_PAGE_MAX = 1_000
-ASIDE_MAX = 72
+WORKER_QUEUE_MAX = 72
 """Texts queued for parsing or comparison in the worker process; shared."""
 BESIDE_CPU_S = 5
 """CPU time per call in the worker process. Beyond it: `LimitExceededError`."""
-BESIDE_IDLE_S = 60
+WORKER_IDLE_S = 60
 """Idle time after which the worker process exits."""
 CLUSTER_COMMANDS_MAX = 16
 """Concurrent cluster commands per node."""
@@ -346,8 +346,8 @@ AUDIT_FILE_BYTES = 8 << 20
 AUDIT_FILES_KEPT = 8
 AUDIT_READ_BYTES = 1 << 20
 """How much of the newest audit file is loaded at startup."""
-TOKEN_SESSIONS_TOLD_MAX = 10_000
-TOKEN_SESSIONS_EACH_TOLD_MAX = 100
+TOKEN_SESSION_IDS_MAX = 10_000
+TOKEN_SESSION_IDS_EACH_MAX = 100
 """Session ids listed in a token usage report, in total and per token; the rest are counted."""
 ACCESS_COMMANDS_MAX = 16
 """Access changes queued on one node. Beyond it: `OverloadedError`."""
@@ -357,14 +357,14 @@ ACCESS_PASSWORDS_WAITING_MAX = 16
 # --- the console --------------------------------------------------------------------------
 CONSOLE_TICK_MS = 500
 """Refresh interval of an open page during continuous changes. Only differences are sent."""
-CONSOLE_GLANCE_MS = 100
+CONSOLE_POLL_MS = 100
 """Maximum delay before open pages show the first change after a quiet period."""
 CONSOLE_PERIOD_MS = 1_000
 """Minimum interval between collections of the data that all pages share."""
-CONSOLE_REST_MS = 10_000
+CONSOLE_PERIOD_MS_MAX = 10_000
 """Maximum interval between collections when other nodes respond slowly."""
-CONSOLE_ASK_MS = 2_000
-CONSOLE_PATIENCE_MS = 150
+CONSOLE_TIMEOUT_MS = 2_000
+CONSOLE_RENDER_WAIT_MS = 150
 """How long a page waits for other nodes before rendering; late data arrives as an update."""
 CONSOLE_STREAMS_MAX = 72
 """Live-updating pages per node; shared."""
@@ -394,7 +394,7 @@ DESCRIPTORS_SPARED = 64
 """Extra descriptors for disk files when connections have exhausted the process's limit."""
 DESCRIPTORS_LAST = 32
 """A connection whose descriptor is this close to the limit gets an error and is closed."""
-DESCRIPTORS_TOLD_MS = 60_000
+DESCRIPTORS_LOG_MS = 60_000
 """Minimum interval between log lines about descriptor exhaustion."""
 WAL_SEGMENT_BYTES = 64 << 20
 WAL_RESERVE_BYTES = 4 << 20
@@ -513,7 +513,7 @@ TLS_HANDSHAKES_MAX = 4_608
 """Concurrent handshakes over all ports; shared among addresses. Further connections are closed."""
 TLS_LINGER_MS = 1_000
 """How long input is discarded after a failed handshake, so that the client can read the error."""
-TLS_FAULTS_TOLD_MAX = 256
+TLS_FAULTS_LOGGED_MAX = 256
 """(address, error) pairs remembered to suppress repeated log lines."""
 TLS_LOOK_MS = 2_000
 """Polling interval of certificate files. A changed file is loaded once it is stable for two

@@ -100,7 +100,7 @@ def work() -> None:
     # Redirect stdout to stderr, so that library output cannot corrupt the responses.
     os.dup2(2, 1)
     while True:
-        signal.alarm(limits.BESIDE_IDLE_S)
+        signal.alarm(limits.WORKER_IDLE_S)
         try:
             function, args, seconds = pickle.load(requests)
         except EOFError:

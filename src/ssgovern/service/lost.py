@@ -42,7 +42,7 @@ class LostInstances:
         count = 0
         for state in states if self._rules else ():
             for entry in list(state.lost.values()):
-                if count >= limits.LOST_REMOVED_AT_ONCE:
+                if count >= limits.LOST_REMOVALS_MAX:
                     return count
                 if self._is_over(entry, now_ms):
                     try:

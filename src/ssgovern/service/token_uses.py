@@ -42,12 +42,12 @@ class TokenUses:
     def _uses(
         self, now: int, connected: Mapping[str, list[bytes]]
     ) -> Iterator[native_pb2.TokenUse]:
-        room = limits.TOKEN_SESSIONS_TOLD_MAX
+        room = limits.TOKEN_SESSION_IDS_MAX
         for token_id, last in self._last.items():
             sessions = connected.get(token_id, [])
             use = native_pb2.TokenUse(token_id=token_id, sessions=len(sessions))
             if sessions:
-                if len(sessions) <= min(room, limits.TOKEN_SESSIONS_EACH_TOLD_MAX):
+                if len(sessions) <= min(room, limits.TOKEN_SESSION_IDS_EACH_MAX):
                     use.session_ids.extend(each[:_ID_BYTES] for each in sessions)
                     room -= len(sessions)
             else:

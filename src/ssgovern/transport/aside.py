@@ -1,7 +1,7 @@
 """A fair queue for CPU-heavy calls that `Runtime.beside` runs off the event loop.
 
 Calls run one at a time, round-robin across clients, so a busy client mostly delays itself. At most
-`limits.ASIDE_MAX` calls are pending.
+`limits.WORKER_QUEUE_MAX` calls are pending.
 """
 
 from __future__ import annotations
@@ -20,18 +20,18 @@ T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 
-class Aside:
+class WorkerQueue:
     """The worker queue of one event loop."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
-        self._shares: Shares[str] = Shares(limits.ASIDE_MAX)
+        self._shares: Shares[str] = Shares(limits.WORKER_QUEUE_MAX)
         self._waiting: dict[str, deque[Callable[[], None]]] = {}
         """Pending calls per client, in round-robin order."""
         self._is_busy = False
 
     def __repr__(self) -> str:
-        return f"<Aside busy={self._is_busy} {self._shares!r}>"
+        return f"<WorkerQueue busy={self._is_busy} {self._shares!r}>"
 
     def __len__(self) -> int:
         """The number of queued and running calls."""

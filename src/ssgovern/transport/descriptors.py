@@ -4,7 +4,7 @@ Event loops hide it: uvloop accepts and immediately closes connections, and asyn
 for a second. The OS assigns the lowest free descriptor, so listeners check each new connection's
 descriptor and reject the connection with a reason if it is near the limit.
 
-The error is logged at most once per `DESCRIPTORS_TOLD_MS`.
+The error is logged at most once per `DESCRIPTORS_LOG_MS`.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class Descriptors:
 
     def _log_exhaustion(self, what: str) -> None:
         now_s = asyncio.get_running_loop().time()
-        if now_s - self._logged_s < limits.DESCRIPTORS_TOLD_MS / 1000.0:
+        if now_s - self._logged_s < limits.DESCRIPTORS_LOG_MS / 1000.0:
             return
         self._logged_s = now_s
         log.error(

@@ -554,7 +554,7 @@ class TlsListener:
         # Log each error once per address, so that a retrying client cannot flood the log.
         key = (stream.peer, str(error))
         if key not in self._logged:
-            if len(self._logged) >= limits.TLS_FAULTS_TOLD_MAX:
+            if len(self._logged) >= limits.TLS_FAULTS_LOGGED_MAX:
                 self._logged.clear()
             self._logged[key] = None
             log.warning("no TLS connection with %s: %s", *key)

@@ -11,7 +11,7 @@ import pytest
 from ssgovern import limits
 from ssgovern.errors import OverloadedError
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.transport.aside import Aside
+from ssgovern.transport.aside import WorkerQueue
 
 
 class Held(RealRuntime):
@@ -30,7 +30,7 @@ class Held(RealRuntime):
 def test_who_asks_for_much_waits_longest() -> None:
     async def main() -> None:
         runtime, order = Held(), []
-        aside = Aside(runtime)
+        aside = WorkerQueue(runtime)
         asked = [aside.do("many", order.append, f"many {n}") for n in range(3)]
         asked.append(aside.do("one", order.append, "one"))
         asked[1].cancel()
@@ -50,15 +50,15 @@ def test_the_room_is_shared() -> None:
 
     async def main() -> None:
         runtime = Held()
-        aside = Aside(runtime)
-        for _ in range(limits.ASIDE_MAX * 8 // 9):
+        aside = WorkerQueue(runtime)
+        for _ in range(limits.WORKER_QUEUE_MAX * 8 // 9):
             aside.do("many", int)
         with pytest.raises(OverloadedError, match="yours"):
             aside.do("many", int)
         aside.do("one", int)
 
-        real = Aside(RealRuntime())
-        for _ in range(2 * limits.ASIDE_MAX):
+        real = WorkerQueue(RealRuntime())
+        for _ in range(2 * limits.WORKER_QUEUE_MAX):
             with pytest.raises(ValueError, match="invalid literal"):
                 await real.do("one", int, "x")
         assert await real.do("one", int, "3") == 3

@@ -120,7 +120,7 @@ async def _fetch_group_schema(call: NativeRequest[Any], topic: ServiceKey) -> No
             pb.ReadConfigResponse,
             repeatable=True,
             key=topic,
-            timeout_ms=limits.CONFIG_GROUP_SCHEMA_ASK_MS,
+            timeout_ms=limits.CONFIG_SCHEMA_TIMEOUT_MS,
         )
     except NotFoundError:
         schemas.put(topic, None, call.now_ms)

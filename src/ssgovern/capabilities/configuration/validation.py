@@ -44,7 +44,7 @@ class Validation(NamedTuple):
         """Whether it may be slow, and so must run off the event loop."""
         if self.schema is not None or self.text.name.endswith(SCHEMA):
             return True
-        return len(self.text.content) > limits.CONFIG_READ_AT_ONCE_BYTES_MAX
+        return len(self.text.content) > limits.CONFIG_INLINE_BYTES_MAX
 
 
 def validate(validation: Validation) -> None:

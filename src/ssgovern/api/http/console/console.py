@@ -244,7 +244,7 @@ class Console:
         return html(text, problem.status)
 
     async def _page(self, page: Page, call: Call) -> Response:
-        patience_s = limits.CONSOLE_PATIENCE_MS / 1000.0
+        patience_s = limits.CONSOLE_RENDER_WAIT_MS / 1000.0
         await self._picture.collect(self._wall_ms(), patience_s)
         view = await page.make(call._replace(recalled=self._recalled.within(patience_s)))
         query = dict(call.query)
@@ -382,7 +382,7 @@ class Console:
 
     async def _shard(self, call: Call) -> Response:
         self._check_everywhere(call, "read")
-        await self._picture.collect(self._wall_ms(), limits.CONSOLE_PATIENCE_MS / 1000.0)
+        await self._picture.collect(self._wall_ms(), limits.CONSOLE_RENDER_WAIT_MS / 1000.0)
         number = number_of(call, "shard")
         if number >= SHARDS:
             raise NotFoundError(call.look.say("not_found_text"))

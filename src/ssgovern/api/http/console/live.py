@@ -122,7 +122,7 @@ class Streams:
         ends_s = loop.time() + limits.CONSOLE_TICK_MS / 1000.0
         while (left_s := ends_s - loop.time()) > 0.0:
             with suppress(TimeoutError):
-                async with asyncio.timeout(min(left_s, limits.CONSOLE_GLANCE_MS / 1000.0)):
+                async with asyncio.timeout(min(left_s, limits.CONSOLE_POLL_MS / 1000.0)):
                     await self._looking.wait()
                     return True
             if not is_busy and self._changes() != seen:

@@ -105,7 +105,7 @@ class Picture:
 
     def _count(self, now_s: float) -> None:
         """Recount the local shards that have changed."""
-        if now_s - self._counted_s < limits.CONSOLE_GLANCE_MS / 1000.0:
+        if now_s - self._counted_s < limits.CONSOLE_POLL_MS / 1000.0:
             return
         self._counted_s = now_s
         self.cluster = self._backend.cluster_status(shards=False)
@@ -147,14 +147,16 @@ class Picture:
         spent_s = self._asked_s - began_s
         # Collecting takes only a small share of a node's time, however large the cluster is.
         period_s = limits.CONSOLE_PERIOD_MS / 1000.0
-        self._rest_s = max(period_s * 0.8, min(limits.CONSOLE_REST_MS / 1000.0, 20.0 * spent_s))
+        self._rest_s = max(
+            period_s * 0.8, min(limits.CONSOLE_PERIOD_MS_MAX / 1000.0, 20.0 * spent_s)
+        )
 
     async def _ask_statuses(self, lately_ms: int) -> None:
         answers = await self._backend.gateway.ask_all(
             MessageType.STATUS,
             native_pb2.StatusRequest(lately_ms=lately_ms),
             native_pb2.StatusResponse,
-            timeout_ms=limits.CONSOLE_ASK_MS,
+            timeout_ms=limits.CONSOLE_TIMEOUT_MS,
         )
         statuses: dict[NodeId, native_pb2.StatusResponse] = {}
         unreachable: dict[NodeId, SsGovernError] = {}
@@ -201,7 +203,7 @@ class Picture:
                     MessageType.LIST_SERVICES,
                     request,
                     native_pb2.ListServicesResponse,
-                    timeout_ms=limits.CONSOLE_ASK_MS,
+                    timeout_ms=limits.CONSOLE_TIMEOUT_MS,
                 )
                 for each in page.services:
                     key = each.service
@@ -228,7 +230,7 @@ class Picture:
                 MessageType.NAMESPACES,
                 request,
                 native_pb2.NamespacesResponse,
-                timeout_ms=limits.CONSOLE_ASK_MS,
+                timeout_ms=limits.CONSOLE_TIMEOUT_MS,
             )
             found += page.namespaces
             if not page.more:

@@ -30,7 +30,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 T = TypeVar("T")
 
-_TIMEOUT_S = limits.CONSOLE_ASK_MS / 1000.0
+_TIMEOUT_S = limits.CONSOLE_TIMEOUT_MS / 1000.0
 _FRESH_S = limits.CONSOLE_PERIOD_MS / 1000.0 * 0.6
 
 
@@ -130,7 +130,7 @@ class Recalled:
                 MessageType.FIND_INSTANCES,
                 request,
                 native_pb2.FindInstancesResponse,
-                timeout_ms=limits.CONSOLE_ASK_MS,
+                timeout_ms=limits.CONSOLE_TIMEOUT_MS,
             )
             found += [(key_from_wire(each.service), each.instance) for each in page.instances]
             if len(found) >= wanted.page_size or not page.HasField("looked_at"):
@@ -177,7 +177,7 @@ class Recalled:
                 native_pb2.AccessRequest(question=native_pb2.AccessQuestion()),
                 native_pb2.AccessResponse,
                 repeatable=True,
-                timeout_ms=limits.CONSOLE_ASK_MS,
+                timeout_ms=limits.CONSOLE_TIMEOUT_MS,
             )
 
         return await self.recall(("access",), ask)
@@ -190,7 +190,7 @@ class Recalled:
                 MessageType.ACCESS,
                 native_pb2.AccessRequest(question=native_pb2.AccessQuestion(uses=True)),
                 native_pb2.AccessResponse,
-                timeout_ms=limits.CONSOLE_ASK_MS,
+                timeout_ms=limits.CONSOLE_TIMEOUT_MS,
             )
             told = [each for each in answers.values() if not isinstance(each, SsGovernError)]
             return merged_uses(told, is_whole=len(told) == len(answers))

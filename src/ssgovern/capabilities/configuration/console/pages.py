@@ -55,7 +55,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.service.access import person_of
-from ssgovern.transport.aside import Aside
+from ssgovern.transport.aside import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
@@ -100,7 +100,7 @@ class ConfigPages:
         self._site = site
         self._backend = site.backend
         self._access = site.access
-        self._aside = Aside(site.backend.runtime)
+        self._aside = WorkerQueue(site.backend.runtime)
 
     # --- the list --------------------------------------------------------------------------
 

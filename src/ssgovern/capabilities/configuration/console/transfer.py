@@ -33,7 +33,7 @@ from ssgovern.capabilities.configuration.zips import Unpacked, unpack, write_arc
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.model.topics import SCHEMA
-from ssgovern.transport.aside import Aside
+from ssgovern.transport.aside import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
@@ -63,7 +63,7 @@ class Transfers:
         self._site = site
         self._backend = site.backend
         self._access = site.access
-        self._aside = Aside(site.backend.runtime)
+        self._aside = WorkerQueue(site.backend.runtime)
         site.on("GET", "/config/export", self.export)
         site.on("GET", "/config/import", self.form)
         site.on("POST", "/review/config/import", self.review)
