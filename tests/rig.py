@@ -31,7 +31,8 @@ from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import Target
 from ssgovern.replication.primary import PrimaryLog, Proposal, Waiter
-from ssgovern.service.push import PushService, Who
+from ssgovern.service.push import PushService
+from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.frames import FrameReader, MessageAssembler, MessageType
@@ -300,7 +301,7 @@ class Follower:
         self.applied: dict[ServiceKey, LogPosition] | None = None
         self.asked = 0
         """How often it was asked to say what it has applied."""
-        self.who = Who(session_of("follower"), "follower", "10.0.0.9:9")
+        self.who = SubscriberIdentity(session_of("follower"), "follower", "10.0.0.9:9")
         self.takes = True
         self.credit: int | None = None
         """Frames it still takes; None: any number."""

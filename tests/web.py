@@ -15,8 +15,7 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.api.http.port.app import Front
 from ssgovern.api.native import replies
-from ssgovern.api.native.changes import changes_of
-from ssgovern.api.native.namespaces import page_of_namespaces
+from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.capabilities.configuration.native import encoded_changes, published, step_taken
 from ssgovern.capabilities.configuration.service import Configuration
@@ -31,10 +30,10 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service import checks
-from ssgovern.service.finding import find
 from ssgovern.service.placement import Standalone
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
+from ssgovern.service.search import find
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import error_from_message, key_from_wire, key_to_wire

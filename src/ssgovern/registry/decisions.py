@@ -43,7 +43,7 @@ UNDECIDED = OperatorDecision()
 OUT_OF_SERVICE = OperatorDecision(out_of_service=True)
 
 
-def put_over(document: model_pb2.Instance, decision: OperatorDecision | None) -> None:
+def apply_decision(document: model_pb2.Instance, decision: OperatorDecision | None) -> None:
     """Apply a decision to an owner's document."""
     if decision is None:
         return
@@ -94,11 +94,11 @@ def decide(
     decision = decision._replace(
         metadata_set=tuple(sorted(pairs.items())), metadata_removed=tuple(sorted(removed))
     )
-    told = model_pb2.Instance()
-    told.CopyFrom(document)
-    put_over(told, decision)
-    told.ClearField("own")
-    if change.metadata_set and told.ByteSize() > limits.INSTANCE_BYTES_MAX:
+    result = model_pb2.Instance()
+    result.CopyFrom(document)
+    apply_decision(result, decision)
+    result.ClearField("own")
+    if change.metadata_set and result.ByteSize() > limits.INSTANCE_BYTES_MAX:
         return LimitExceededError(
             f"the instance would be longer than {limits.INSTANCE_BYTES_MAX} bytes",
             field="instance",

@@ -64,23 +64,23 @@ class Directory:
     def _parts_of(self, key: ServiceKey) -> Iterator[Directory]:
         return (part for reach, part in self._parts.items() if reach.matches(key))
 
-    def replace(self, gone: Iterable[ServiceKey], come: Iterable[ServiceKey]) -> None:
+    def replace(self, removed: Iterable[ServiceKey], added: Iterable[ServiceKey]) -> None:
         """Remove existing keys, then add new ones, in bulk.
 
         Costs one binary search per key and one copy of the list.
         """
-        comes = dict.fromkeys(gone, False)
-        for key in come:
+        is_added = dict.fromkeys(removed, False)
+        for key in added:
             # A key that is both removed and added stays.
-            if comes.pop(key, True):
-                comes[key] = True
+            if is_added.pop(key, True):
+                is_added[key] = True
         keys, at = self._keys, 0
         replaced: list[ServiceKey] = []
-        for key in sorted(comes):
+        for key in sorted(is_added):
             index = bisect_left(keys, key, at)
             replaced += keys[at:index]
             at = index
-            if comes[key]:
+            if is_added[key]:
                 replaced.append(key)
             else:
                 assert keys[index] == key, f"{key} is not in the directory"

@@ -180,15 +180,15 @@ def owned_by(session_id: bytes, owners: tuple[StoredInstance, ...]) -> StoredIns
     return next((each for each in owners if each.session_id == session_id), None)
 
 
-def joins_there(registered: InstanceToRegister, there: StoredInstance) -> bool:
+def adds_owner(registered: InstanceToRegister, existing: StoredInstance) -> bool:
     """Whether a registration adds an owner to an instance instead of replacing it."""
-    said = model_pb2.Instance.FromString(registered.instance)
-    old = model_pb2.Instance.FromString(there.encoded)
+    incoming = model_pb2.Instance.FromString(registered.instance)
+    old = model_pb2.Instance.FromString(existing.encoded)
     # An unhealthy instance has lost its last owner.
-    return (said.host, said.port) == (old.host, old.port) and not old.unhealthy
+    return (incoming.host, incoming.port) == (old.host, old.port) and not old.unhealthy
 
 
-def speaker_of(owners: tuple[StoredInstance, ...]) -> StoredInstance:
+def visible_owner(owners: tuple[StoredInstance, ...]) -> StoredInstance:
     """Return the owner whose document subscribers get: the newest that is up, else the newest."""
     if len(owners) > 1:
         for each in reversed(owners):
@@ -197,7 +197,7 @@ def speaker_of(owners: tuple[StoredInstance, ...]) -> StoredInstance:
     return owners[-1]
 
 
-def say_the_same(document: model_pb2.Instance, old: model_pb2.Instance) -> bool:
+def same_content(document: model_pb2.Instance, old: model_pb2.Instance) -> bool:
     """Whether two documents are equal apart from revision and registration time.
 
     Overwrites those two fields of `old`.
@@ -209,7 +209,7 @@ def say_the_same(document: model_pb2.Instance, old: model_pb2.Instance) -> bool:
 
 def repeats(entry: StoredInstance, before: StoredInstance) -> bool:
     """Whether an owner repeats its registration unchanged, as it does to renew it."""
-    return say_the_same(own_document(entry), own_document(before))
+    return same_content(own_document(entry), own_document(before))
 
 
 def revision_in(entry: StoredInstance) -> int:

@@ -12,13 +12,11 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.model import LogPosition
-
-if TYPE_CHECKING:
-    from ssgovern.registry.entries import StoredInstance
+from ssgovern.registry.entries import StoredInstance
 
 
 class InstanceEvent(NamedTuple):
@@ -45,7 +43,7 @@ REGISTERED = -1
 UPDATED = -2
 DEREGISTERED = -3
 
-_Noted = tuple[int, LogPosition, "StoredInstance | None", "StoredInstance | None", bytes, int]
+_Noted = tuple[int, LogPosition, StoredInstance | None, StoredInstance | None, bytes, int]
 
 
 class RecentEvents:

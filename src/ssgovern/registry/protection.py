@@ -32,18 +32,14 @@ import math
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
 
 from ssgovern import limits
 from ssgovern.model import SHARDS
-from ssgovern.registry.session_counts import SessionCounts, count_shards, shards_of
-
-if TYPE_CHECKING:
-    from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import Session, SessionCounts, count_shards, shards_of
 
 _CONNECTED_SHARE = 1 / 8
 """Share of instance-owning clients that must be connected for the node to count as reachable."""
-_BACK_AT_ONCE = 1_000
+_RECONNECTS_IN_GRACE_MAX = 1_000
 """Above this many disconnected clients, reconnecting outlasts the close grace, at any share."""
 
 
@@ -86,7 +82,7 @@ class Protection:
             return
         self._forget_ended(now_ms)
         ended = self._owners_ended
-        if counts.closed > _BACK_AT_ONCE or self._too_many(
+        if counts.closed > _RECONNECTS_IN_GRACE_MAX or self._too_many(
             counts.closed + ended, counts.owners + ended
         ):
             self._many_closed_ms = now_ms
@@ -97,7 +93,7 @@ class Protection:
             if self._too_many(counts.closed_per_shard[shard] + ended, total + ended):
                 self._many_closed_per_shard_ms[shard] = now_ms
 
-    def look(self, due: Sequence[Session], counts: SessionCounts, now_ms: float) -> None:
+    def on_tick(self, due: Sequence[Session], counts: SessionCounts, now_ms: float) -> None:
         """Record whether enough clients are connected. Call on every tick."""
         silent = sum(1 for each in due if each.connection is not None and each.shards)
         if counts.connected - silent < _CONNECTED_SHARE * counts.owners:

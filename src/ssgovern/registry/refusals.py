@@ -39,17 +39,21 @@ def refusal(
 
 
 def unmet(
-    condition: native_pb2.Condition, instance_id: str, there: StoredInstance | None, *, joins: bool
+    condition: native_pb2.Condition,
+    instance_id: str,
+    existing: StoredInstance | None,
+    *,
+    joins: bool,
 ) -> SsGovernError | None:
     """Return an error if a registration's condition does not hold."""
     if condition.none:
-        if there is None or (joins and condition.or_joins):
+        if existing is None or (joins and condition.or_joins):
             return None
-        revision = revision_in(there)
+        revision = revision_in(existing)
         return RevisionConflictError(f"instance {instance_id!r} already exists", revision=revision)
-    if there is None:
+    if existing is None:
         return RevisionConflictError(f"there is no instance {instance_id!r}", revision=0)
-    return other_revision(there, condition.revision) if condition.revision else None
+    return other_revision(existing, condition.revision) if condition.revision else None
 
 
 def other_revision(entry: StoredInstance, wanted: int) -> SsGovernError | None:

@@ -18,14 +18,12 @@ Invariant: `counts` equals a full recount of all sessions.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from ssgovern.errors import SsGovernError
-from ssgovern.model import SessionId
-from ssgovern.registry.protection import Protection
-from ssgovern.registry.session_counts import SessionCounts
+from ssgovern.model import SHARDS, SessionId, ShardId
 
 _HELD_PER_TICK = 20_000
 """When no session expires, one tick is skipped per this many held sessions, to save rescans."""
@@ -55,13 +53,13 @@ class Session:
         "ended",
         "held_since_ms",
         "id",
+        "in_flight",
         "incomplete",
         "is_lease",
         "last_heard_ms",
         "protected_at_ms",
         "shards",
         "ttl_ms",
-        "under_way",
         "wheel_slot",
     )
 
@@ -93,7 +91,7 @@ class Session:
 
         A bit is cleared only when another node takes over the shard, and expiry with it.
         """
-        self.under_way = 0
+        self.in_flight = 0
         """Leases only: registrations that are proposed but have no outcome yet."""
         self.wheel_slot = 0
 
@@ -112,17 +110,99 @@ class SessionTiming:
     tick_ms: float = 250
 
 
+def _zeros() -> list[int]:
+    return [0] * SHARDS
+
+
+@dataclass(slots=True)
+class SessionCounts:
+    """Session counts per shard, and of *owners*: clients (not leases) that may own instances.
+
+    Updated on every change, so that detecting a mass disconnect needs no scan of all sessions.
+    """
+
+    per_shard: list[int] = field(default_factory=_zeros)
+    """How many sessions may own instances in each shard."""
+    leases_per_shard: list[int] = field(default_factory=_zeros)
+    """Leases per shard."""
+    closed_per_shard: list[int] = field(default_factory=_zeros)
+    """Sessions per shard that lost their connection and have not reconnected."""
+    owners: int = 0
+    connected: int = 0
+    """Owners that have a connection."""
+    closed: int = 0
+    """Owners that lost their connection and have not reconnected. A node restart does not count."""
+
+    def __repr__(self) -> str:
+        return (
+            f"<SessionCounts owners={self.owners} connected={self.connected} closed={self.closed}>"
+        )
+
+    def add(self, session: Session, shards: int, by: int = 1) -> None:
+        """Count a session in `shards`, and as an owner if those are all of its shards.
+
+        `by=-1` subtracts it; do that before changing the session.
+        """
+        if not shards:
+            return
+        is_closed = session.closed_at_ms is not None
+        if shards == session.shards and not session.is_lease:
+            self.owners += by
+            self.connected += by * (session.connection is not None)
+            self.closed += by * is_closed
+        count_shards(self.per_shard, shards, by)
+        if session.is_lease:
+            count_shards(self.leases_per_shard, shards, by)
+        if is_closed:
+            count_shards(self.closed_per_shard, shards, by)
+
+    def remove(self, session: Session, shards: int) -> None:
+        """Undo `add`. To be called before the session changes."""
+        self.add(session, shards, -1)
+
+
+def shards_of(mask: int) -> Iterator[ShardId]:
+    """Yield the shards whose bits are set."""
+    while mask:
+        low = mask & -mask
+        yield ShardId(low.bit_length() - 1)
+        mask ^= low
+
+
+def count_shards(per_shard: list[int], mask: int, by: int) -> None:
+    """Add `by` to each shard whose bit is set."""
+    while mask:
+        low = mask & -mask
+        per_shard[low.bit_length() - 1] += by
+        mask ^= low
+
+
+class ExpiryGuard(Protocol):
+    """Decides which due sessions may expire. Implemented by `protection.Protection`."""
+
+    def on_closed(self, session: Session, counts: SessionCounts, now_ms: float) -> None:
+        """Handle a lost connection; `counts` already includes it."""
+
+    def on_tick(self, due: Sequence[Session], counts: SessionCounts, now_ms: float) -> None:
+        """Handle a tick, even one with no due sessions."""
+
+    def judge(
+        self, due: Sequence[Session], counts: SessionCounts, now_ms: float
+    ) -> tuple[list[Session], list[Session]]:
+        """Split due sessions into those that end now and those held back."""
+
+
 class SessionTable:
     """All sessions of a node."""
 
-    def __init__(self, timing: SessionTiming, protection: Protection) -> None:
+    def __init__(self, timing: SessionTiming, protection: ExpiryGuard) -> None:
         self._timing = timing
         self._protection = protection
         self._sessions: dict[SessionId, Session] = {}
         self._wheel: dict[int, dict[Session, None]] = {}
         self._next_slot: int | None = None
         self._held: dict[Session, None] = {}
-        self._ticks_off = 0
+        self._ticks_to_skip = 0
         """Ticks left to skip because no held session can expire yet."""
         self._last_tick_ms: float | None = None
         self._stalled_ms = 0.0
@@ -312,8 +392,8 @@ class SessionTable:
         running_ms = now_ms - self._stalled_ms
         self._latest_ms = running_ms + 2 * timing.tick_ms
 
-        if self._ticks_off:
-            self._ticks_off -= 1
+        if self._ticks_to_skip:
+            self._ticks_to_skip -= 1
             return []
         due: list[Session] = []
         for session in list(self._held):
@@ -324,14 +404,14 @@ class SessionTable:
             session.held_since_ms = None
             self._schedule(session)
         due += self._take_due(running_ms)
-        self._protection.look(due, self.counts, running_ms)
+        self._protection.on_tick(due, self.counts, running_ms)
         if not due:
             return due
         ending, holding = self._protection.judge(due, self.counts, running_ms)
         for session in holding:
             self._held[session] = None
         if not ending:
-            self._ticks_off = len(holding) // _HELD_PER_TICK
+            self._ticks_to_skip = len(holding) // _HELD_PER_TICK
         return ending
 
     def _running_ms(self, now_ms: float) -> float:

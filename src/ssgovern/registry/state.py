@@ -18,20 +18,20 @@ from ssgovern import limits
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DONE, LogPosition, Outcome, Pattern, ServiceKey, SessionId, ShardId
 from ssgovern.model.topics import split_group
-from ssgovern.registry.decisions import UNDECIDED, decide, put_over
+from ssgovern.registry.decisions import UNDECIDED, apply_decision, decide
 from ssgovern.registry.entries import (
     NO_SESSION,
     Service,
     StoredInstance,
+    adds_owner,
     entry_of,
     is_available,
-    joins_there,
     own_document,
     owned_by,
     repeats,
     revision_in,
-    say_the_same,
-    speaker_of,
+    same_content,
+    visible_owner,
 )
 from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, RecentEvents
 from ssgovern.registry.parts import Part, make_part
@@ -98,8 +98,8 @@ class ShardState(Topics[Service]):
                 del self.epoch_starts[: -limits.EPOCH_STARTS_KEPT]
                 return DONE
             case "capability":
-                said = record.capability
-                return self.part(said.name).apply(self.position, record.time_ms, said.body)
+                incoming = record.capability
+                return self.part(incoming.name).apply(self.position, record.time_ms, incoming.body)
             case _:
                 # A record type of a newer version, which must not be written until all nodes know
                 # it.
@@ -121,7 +121,7 @@ class ShardState(Topics[Service]):
         old = None
         if service is not None:
             old = service.instances.get(instance_id)
-        joins = old is not None and registered.rules and joins_there(registered, old)
+        joins = old is not None and registered.rules and adds_owner(registered, old)
         if registered.condition is not None:
             error = unmet(registered.condition, instance_id, old, joins=bool(joins))
             if error is not None:
@@ -159,7 +159,7 @@ class ShardState(Topics[Service]):
         if decision is not None:
             if decision.changes_document and not joins:
                 document = model_pb2.Instance.FromString(encoded)
-                put_over(document, decision)
+                apply_decision(document, decision)
                 encoded, available = encode(document), is_available(document)
             available = available and not decision.out_of_service
         entry = StoredInstance(
@@ -203,7 +203,7 @@ class ShardState(Topics[Service]):
         others = others[1 - limits.OWNERS_PER_INSTANCE_MAX :]
         # A returning owner counts as the oldest, so the newer owners' registration stays visible.
         owners = (entry, *others) if comes_back else (*others, entry)
-        shown = self._settle(service, old, owners, revision, always=always)
+        shown = self._recompute(service, old, owners, revision, always=always)
         if shown.encoded is old.encoded:
             return Outcome(before=old.encoded, instance_revision=revision_in(old))
         if self.events is not None:
@@ -286,8 +286,8 @@ class ShardState(Topics[Service]):
             return Outcome(error=error)
         owners = tuple(changed.get(each, each) for each in owners)
         # Bump the revision on a conditional write, so that only one of two succeeds.
-        always = mine is None or change.if_revision > 0 or speaker_of(owners) is changed[mine]
-        shown = self._settle(service, entry, owners, revision, always=always)
+        always = mine is None or change.if_revision > 0 or visible_owner(owners) is changed[mine]
+        shown = self._recompute(service, entry, owners, revision, always=always)
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, change.session_id, UPDATED)
         if mine is not None and shown.session_id != mine.session_id:
@@ -336,7 +336,7 @@ class ShardState(Topics[Service]):
         """Remove one of several owners and recompute the instance from the rest."""
         owners = self.services[entry.key].owners_of(entry)
         others = tuple(each for each in owners if each is not mine)
-        shown = self._settle(self.services[entry.key], entry, others, revision)
+        shown = self._recompute(self.services[entry.key], entry, others, revision)
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, session_id, cause)
 
@@ -366,7 +366,7 @@ class ShardState(Topics[Service]):
         self.note(service, revision, entry.id, entry.encoded)
         service.instances[entry.id] = entry
 
-    def _settle(
+    def _recompute(
         self,
         service: Service,
         old: StoredInstance,
@@ -379,11 +379,11 @@ class ShardState(Topics[Service]):
 
         If subscribers would see no difference, bytes and revision are kept, unless `always` is set.
         """
-        speaker = speaker_of(owners)
-        document = own_document(speaker)
-        put_over(document, service.decisions.get(old.id))
+        visible = visible_owner(owners)
+        document = own_document(visible)
+        apply_decision(document, service.decisions.get(old.id))
         encoded = old.encoded
-        if always or not say_the_same(document, model_pb2.Instance.FromString(encoded)):
+        if always or not same_content(document, model_pb2.Instance.FromString(encoded)):
             document.revision = revision
             encoded = encode(document)
             self.note(service, revision, old.id, encoded)
@@ -391,12 +391,12 @@ class ShardState(Topics[Service]):
             service.key,
             old.id,
             encoded,
-            speaker.session_id,
-            persistent=speaker.persistent,
+            visible.session_id,
+            persistent=visible.persistent,
             available=is_available(document),
-            lease_ms=speaker.lease_ms,
+            lease_ms=visible.lease_ms,
         )
-        after = tuple(shown if each is speaker else each for each in owners)
+        after = tuple(shown if each is visible else each for each in owners)
         service.size_bytes += sum(len(each.encoded) for each in after) - service.bytes_of(old)
         for each in service.owners_of(old):
             self._disown(each)

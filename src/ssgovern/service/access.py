@@ -34,7 +34,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
-from ssgovern.service.node_tokens import NodeTokens, ShownNode
+from ssgovern.service.node_tokens import NodeTokens, VerifiedNode
 from ssgovern.service.token_uses import TokenUses
 from ssgovern.wire.pb import native_pb2
 
@@ -107,7 +107,7 @@ class Access:
         self._expiring: dict[str, Principal] = {}
         self.enforced = required or bool(self._admin_tokens)
         self.uses = TokenUses(wall_ms)
-        self._nodes: dict[ShownNode, Principal] = {}
+        self._nodes: dict[VerifiedNode, Principal] = {}
         self.secrets_told: Callable[[], native_pb2.AcceptedSecrets] = native_pb2.AcceptedSecrets
         """Reports to an admin which cluster secrets this node accepts."""
 
@@ -130,21 +130,21 @@ class Access:
         was_enforced = self.enforced
         self.enforced = was_enforced or bool(state)
         changed = [each for each in self._principals.values() if self._update(each)]
-        self._tell(changed, always=self.enforced != was_enforced)
+        self._notify(changed, always=self.enforced != was_enforced)
 
     def look(self) -> None:
         """Invalidate expired tokens and outdated node tokens. Call about once a second."""
         if self._expiring:
             now_ms = self._wall_ms()
             over = [each for each in self._expiring.values() if each.expires_at_ms <= now_ms]
-            self._tell([each for each in over if self._update(each)])
+            self._notify([each for each in over if self._update(each)])
         if self.nodes is not None and self._nodes:
-            gone = [shown for shown in self._nodes if not self.nodes.holds(shown)]
-            for shown in gone:
-                self._nodes[shown].refusal = "the cluster secret was changed: connect again"
-            self._tell([self._nodes.pop(shown) for shown in gone])
+            gone = [verified for verified in self._nodes if not self.nodes.holds(verified)]
+            for verified in gone:
+                self._nodes[verified].refusal = "the cluster secret was changed: connect again"
+            self._notify([self._nodes.pop(verified) for verified in gone])
 
-    def _tell(self, changed: Sequence[Principal], *, always: bool = False) -> None:
+    def _notify(self, changed: Sequence[Principal], *, always: bool = False) -> None:
         for principal in changed:
             if principal.refusal:
                 self._principals.pop(principal.credential, None)
@@ -268,18 +268,18 @@ class Access:
 
     # --- nodes -----------------------------------------------------------------------------
 
-    def node_of(self, token: str, session_id: bytes, nonce: bytes) -> ShownNode | None:
+    def node_of(self, token: str, session_id: bytes, nonce: bytes) -> VerifiedNode | None:
         """Return the node that a token proves, if any, even while access control is off."""
         return None if self.nodes is None else self.nodes.check(token, session_id, nonce)
 
     def _authenticate_node(self, token: str, session_id: bytes, nonce: bytes) -> Principal:
-        shown = self.node_of(token, session_id, nonce)
-        if shown is None:
+        verified = self.node_of(token, session_id, nonce)
+        if verified is None:
             raise UnauthenticatedError(_BAD_TOKEN)
-        found = self._nodes.get(shown)
+        found = self._nodes.get(verified)
         if found is None:
-            name = f"node {shown.node_id}" if shown.node_id else "a node"
-            found = self._nodes[shown] = Principal(name, INTERNAL)
+            name = f"node {verified.node_id}" if verified.node_id else "a node"
+            found = self._nodes[verified] = Principal(name, INTERNAL)
             found.everywhere = ACTIONS
         return found
 
@@ -294,16 +294,16 @@ class Access:
         missing right.
         """
         if not self.allows(principal, action, ServiceKey(namespace, group, service)):
-            raise _denied(_somebody(principal), action, namespace, f"{group}/{service}")
+            raise _denied(_authenticated(principal), action, namespace, f"{group}/{service}")
 
     def allows(self, principal: Principal | None, action: str, key: ServiceKey) -> bool:
         """Whether an action is allowed for a service. Raises UnauthenticatedError."""
         if not self.enforced:
             return True
-        somebody = _somebody(principal)
-        if action in somebody.everywhere:
+        caller = _authenticated(principal)
+        if action in caller.everywhere:
             return True
-        reach = somebody.somewhere.get(action)
+        reach = caller.somewhere.get(action)
         return reach is not None and reach.matches(key)
 
     def is_granted(self, action: str, key: ServiceKey) -> bool:
@@ -337,17 +337,17 @@ class Access:
         """Raise unless an action is allowed for all services."""
         if not self.enforced:
             return
-        somebody = _somebody(principal)
-        if action not in somebody.everywhere:
-            raise _denied(somebody, action, ANY, ANY)
+        caller = _authenticated(principal)
+        if action not in caller.everywhere:
+            raise _denied(caller, action, ANY, ANY)
 
     def check_somewhere(self, principal: Principal | None, action: str) -> None:
         """Raise unless an action is allowed for at least one service."""
         if not self.enforced:
             return
-        somebody = _somebody(principal)
-        if action not in somebody.everywhere and action not in somebody.somewhere:
-            raise _denied(somebody, action, ANY, ANY)
+        caller = _authenticated(principal)
+        if action not in caller.everywhere and action not in caller.somewhere:
+            raise _denied(caller, action, ANY, ANY)
 
     def reach(
         self, principal: Principal | None, action: str, asked: Reach | None = None
@@ -412,7 +412,7 @@ def role_names(state: AccessState) -> list[str]:
     return [*BUILT_IN, *sorted(state.roles)]
 
 
-def _somebody(principal: Principal | None) -> Principal:
+def _authenticated(principal: Principal | None) -> Principal:
     if principal is None:
         raise UnauthenticatedError(_NO_TOKEN)
     if principal.refusal:

@@ -17,27 +17,40 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from heapq import nsmallest
 from itertools import islice
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple, Protocol
 
 from ssgovern import limits
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
 from ssgovern.registry.state import ShardState
-from ssgovern.registry.subscriptions import Target
+from ssgovern.registry.subscriptions import SubscriptionTable, Target
+from ssgovern.service.receiver import PushReceiver
+from ssgovern.service.registry import RegistryService
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import applied_pb2
 
-if TYPE_CHECKING:
-    from ssgovern.service.push import PushReceiver, PushService
-    from ssgovern.service.registry import RegistryService
-
-_TELL_AGAIN_S = 0.5
+_REPUSH_S = 0.5
 """Push a service again if a subscriber has not reported on it this long after being asked."""
 _UINT32_MAX = (1 << 32) - 1
 """As milliseconds, about 50 days."""
-_ASK = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
+_REPORT_REQUEST = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
 
 Answer = Callable[[applied_pb2.AwaitAppliedResponse], None]
+
+
+class PushQueue(Protocol):
+    """The part of `PushService` that tracks undelivered pushes."""
+
+    subscriptions: SubscriptionTable[PushReceiver]
+
+    def is_untold(self, key: ServiceKey) -> bool:
+        """Whether a change of a service is queued or being pushed."""
+
+    def lacks(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
+        """Whether a subscriber has missed a push of a service."""
+
+    def tell_again(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
+        """Push a service to a subscriber again, starting at `known`."""
 
 
 class _Departed(NamedTuple):
@@ -51,7 +64,7 @@ class _Departed(NamedTuple):
     until_s: float
 
 
-class _Lack(NamedTuple):
+class _Laggards(NamedTuple):
     """The subscribers that have not applied a position."""
 
     connected: dict[PushReceiver, None]
@@ -68,11 +81,11 @@ class Wait:
         "answer",
         "asked",
         "deadline_s",
-        "have_said",
         "is_over",
         "key",
-        "lack",
+        "laggards",
         "position",
+        "reported",
         "target",
         "who",
     )
@@ -87,22 +100,22 @@ class Wait:
         self.answer = answer
         self.target: LogPosition | None = None
         """The position subscribers must reach; None until this node has applied `position`."""
-        self.lack: _Lack | None = None
+        self.laggards: _Laggards | None = None
         """The subscribers that lagged at the last check; None before the first."""
         self.asked: dict[PushReceiver, float] = {}
         """When each subscriber was asked to report; infinity once the service was re-pushed."""
-        self.have_said: dict[PushReceiver, None] = {}
+        self.reported: dict[PushReceiver, None] = {}
         """Subscribers that reported the target, even if their report was evicted since."""
         self.is_over = False
 
     def __repr__(self) -> str:
-        return f"<Wait {self.key} {self.position!r} for {self.lack}>"
+        return f"<Wait {self.key} {self.position!r} for {self.laggards}>"
 
 
 class AppliedPositions:
     """The applied positions of one node's subscribers."""
 
-    def __init__(self, registry: RegistryService, push: PushService) -> None:
+    def __init__(self, registry: RegistryService, push: PushQueue) -> None:
         self._registry = registry
         self._push = push
         self._waits: dict[ServiceKey, dict[Wait, None]] = {}
@@ -138,21 +151,23 @@ class AppliedPositions:
         if self._waits and key in self._waits:
             self.wake()
 
-    def on_said(self, subscriber: PushReceiver, said: applied_pb2.Applied, now_s: float) -> None:
+    def on_report(
+        self, subscriber: PushReceiver, report: applied_pb2.Applied, now_s: float
+    ) -> None:
         """Record a subscriber's report, ignoring services that it is not subscribed to."""
         applied = subscriber.applied
         if applied is None:
             applied = subscriber.applied = {}
-        for each in said.services:
+        for each in report.services:
             service = each.service
             key = ServiceKey(service.namespace, service.group, service.service)
             if not self._follows(subscriber, key):
                 continue
             position = LogPosition(each.epoch, each.revision)
-            told = self._recent.get(key)
-            if told is not None and told[-1][0] == position:
+            pushed = self._recent.get(key)
+            if pushed is not None and pushed[-1][0] == position:
                 # Share one position object among all subscribers.
-                position, offered_s = told[-1]
+                position, offered_s = pushed[-1]
                 if position != applied.get(key):
                     self.on_delay(max(0.0, now_s - each.age_ms / 1000.0 - offered_s))
             # Reinsert, so that the newest report is evicted last.
@@ -167,11 +182,11 @@ class AppliedPositions:
         self, waits: dict[Wait, None], subscriber: PushReceiver, position: LogPosition
     ) -> None:
         for wait in waits:
-            if wait.lack is None or wait.target is None or position < wait.target:
+            if wait.laggards is None or wait.target is None or position < wait.target:
                 continue
-            wait.lack.connected.pop(subscriber, None)
-            wait.have_said[subscriber] = None
-            if not wait.lack:
+            wait.laggards.connected.pop(subscriber, None)
+            wait.reported[subscriber] = None
+            if not wait.laggards:
                 self.wake()
 
     def _follows(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
@@ -271,16 +286,16 @@ class AppliedPositions:
             wait.target = self._target(wait.key, wait.position)
             if wait.target is None:
                 return False
-        lack = wait.lack
-        if lack is not None:
-            self._forget_gone(wait.key, lack)
-            lack.departed[:] = self._still_away(lack.departed, wait.key, now_s)
-        if not lack:
+        laggards = wait.laggards
+        if laggards is not None:
+            self._forget_gone(wait.key, laggards)
+            laggards.departed[:] = self._still_away(laggards.departed, wait.key, now_s)
+        if not laggards:
             # Recompute before reporting success: subscribers may have come or gone meanwhile.
-            lack = wait.lack = self._lacking(wait, now_s)
-        if lack:
-            self._see_to(wait, lack, now_s)
-        return not lack
+            laggards = wait.laggards = self._lacking(wait, now_s)
+        if laggards:
+            self._prompt(wait, laggards, now_s)
+        return not laggards
 
     def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
         """Return the position a subscriber must have applied to be current as of `position`.
@@ -298,23 +313,23 @@ class AppliedPositions:
             return position
         return min(position, position_at(state, service.revision))
 
-    def _lacking(self, wait: Wait, now_s: float) -> _Lack:
+    def _lacking(self, wait: Wait, now_s: float) -> _Laggards:
         key, target = wait.key, wait.target or wait.position
         connected = {
             each: None
             for each in self._audience(key)
             if each.applied is not None
             and each.applied.get(key, ORIGIN) < target
-            and each not in wait.have_said
+            and each not in wait.reported
         }
         departed = [
             each
             for subscriber, each in self._departed.items()
             if each.applied.get(key, ORIGIN) < target
-            and subscriber not in wait.have_said
+            and subscriber not in wait.reported
             and any(_covers(followed, key) for followed in each.targets)
         ]
-        return _Lack(connected, self._still_away(departed, key, now_s))
+        return _Laggards(connected, self._still_away(departed, key, now_s))
 
     def _still_away(
         self, departed: list[_Departed], key: ServiceKey, now_s: float
@@ -334,21 +349,21 @@ class AppliedPositions:
             and not session.ended
         ]
 
-    def _forget_gone(self, key: ServiceKey, lack: _Lack) -> None:
-        for subscriber in [each for each in lack.connected if not self._follows(each, key)]:
-            del lack.connected[subscriber]
+    def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
+        for subscriber in [each for each in laggards.connected if not self._follows(each, key)]:
+            del laggards.connected[subscriber]
             # If it disconnected while lagging, `_lacking` finds it in `_departed`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         return self._push.subscriptions.audience(key)
 
-    def _see_to(self, wait: Wait, lack: _Lack, now_s: float) -> None:
+    def _prompt(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
         """Ask lagging subscribers to report; push again to those whose position is unknown."""
         push, key, asked = self._push, wait.key, wait.asked
         if push.is_untold(key):
             return
         exists = self._registry.state_of(key).topic(key) is not None
-        for subscriber in lack.connected:
+        for subscriber in laggards.connected:
             if push.lacks(subscriber, key):
                 continue
             asked_s = asked.get(subscriber)
@@ -357,7 +372,7 @@ class AppliedPositions:
                 self._asking[subscriber] = None
                 continue
             known = (subscriber.applied or {}).get(key)
-            if now_s - asked_s < _TELL_AGAIN_S or (exists and known is not None):
+            if now_s - asked_s < _REPUSH_S or (exists and known is not None):
                 continue
             # The subscriber's report was evicted or is inconclusive. A new push makes it report a
             # position at least as new as the previous one.
@@ -374,7 +389,7 @@ class AppliedPositions:
                 continue
             del self._asking[subscriber]
             if subscriber.can_take:
-                subscriber.take(_ASK)
+                subscriber.take(_REPORT_REQUEST)
             asked += 1
             if asked == limits.FAN_OUT_SLICE:
                 return True
@@ -386,18 +401,18 @@ class AppliedPositions:
         key = wait.key
         audience = self._audience(key)
         silent = [each for each in audience if each.applied is None]
-        lack = self._lacking(wait, now_s)
+        laggards = self._lacking(wait, now_s)
         named = limits.AWAIT_APPLIED_NAMED_MAX
         response = applied_pb2.AwaitAppliedResponse(
-            applied=not lack and wait.target is not None,
-            lacking_total=len(lack.connected) + len(lack.departed),
+            applied=not laggards and wait.target is not None,
+            lacking_total=len(laggards.connected) + len(laggards.departed),
             silent_total=len(silent),
-            subscribers_total=len(audience) + len(lack.departed),
+            subscribers_total=len(audience) + len(laggards.departed),
             node_lacks=wait.target is None,
         )
-        for each in islice(lack.connected, named):
+        for each in islice(laggards.connected, named):
             response.lacking.append(self._row(each, key, now_s))
-        for gone in lack.departed[: max(0, named - len(response.lacking))]:
+        for gone in laggards.departed[: max(0, named - len(response.lacking))]:
             response.lacking.append(_departed_row(gone, key))
         for each in silent[:named]:
             response.silent.append(self._row(each, key, now_s))

@@ -140,14 +140,14 @@ def condition(registration: native_pb2.Registration, *, by_client: bool) -> nati
     `by_client`: the owner is a client session, not a lease. Clients send the `none` condition only
     when they re-register, and released SDKs do not set `or_joins`, so it is implied.
     """
-    said = registration.condition
-    match said.WhichOneof("there_is"):
-        case "revision" if said.revision:
-            return native_pb2.Condition(revision=said.revision)
-        case "any" if said.any:
+    requested = registration.condition
+    match requested.WhichOneof("there_is"):
+        case "revision" if requested.revision:
+            return native_pb2.Condition(revision=requested.revision)
+        case "any" if requested.any:
             return native_pb2.Condition(any=True)
-        case "none" if said.none:
-            return native_pb2.Condition(none=True, or_joins=said.or_joins or by_client)
+        case "none" if requested.none:
+            return native_pb2.Condition(none=True, or_joins=requested.or_joins or by_client)
         case _:
             # Perhaps from a newer client. An unknown condition must not be treated as met.
             raise InvalidArgumentError(
@@ -243,7 +243,7 @@ def lease_ttl_ms(ttl_ms: int) -> int:
     return ttl_ms
 
 
-def is_nobody(lease: native_pb2.Lease) -> bool:
+def is_ownerless(lease: native_pb2.Lease) -> bool:
     """Whether the lease is empty, which registers instances without an owner."""
     return not lease.session_id and not lease.session_secret and not lease.ttl_ms
 

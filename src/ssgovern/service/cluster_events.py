@@ -35,7 +35,7 @@ _ROW_SENTENCES_MAX = 3
 Rows = Mapping[ShardId, ShardRow]
 
 
-class Decided(NamedTuple):
+class ClusterDecision(NamedTuple):
     """One decision."""
 
     sentence: str
@@ -47,7 +47,7 @@ class ClusterEvent(NamedTuple):
 
     log_index: int
     time_ms: int
-    decided: tuple[Decided, ...]
+    decided: tuple[ClusterDecision, ...]
 
 
 class ClusterEvents:
@@ -90,7 +90,7 @@ def add_cluster(events: Iterable[ClusterEvent], response: native_pb2.EventsRespo
             )
 
 
-def _decided(records: Sequence[Record], before: Rows) -> Iterator[Decided]:
+def _decided(records: Sequence[Record], before: Rows) -> Iterator[ClusterDecision]:
     of_rows = 0
     rest: list[ClusterFact] = []
     for record in records:
@@ -101,7 +101,7 @@ def _decided(records: Sequence[Record], before: Rows) -> Iterator[Decided]:
                 rest.append(fact)
                 continue
         if record.reason:
-            yield Decided(record.reason[: limits.CLUSTER_EVENT_CHARS_MAX], fact)
+            yield ClusterDecision(record.reason[: limits.CLUSTER_EVENT_CHARS_MAX], fact)
     if rest:
         shards = [shard for fact in rest for shard in fact.shards]
         alike = {(each.kind, *each.nodes, 0, *each.nodes_before) for each in rest}
@@ -109,7 +109,7 @@ def _decided(records: Sequence[Record], before: Rows) -> Iterator[Decided]:
         if len(alike) == 1:
             summary.CopyFrom(rest[0])
             summary.shards[:] = shards
-        yield Decided(f"and {len(rest)} more changes of shards", summary)
+        yield ClusterDecision(f"and {len(rest)} more changes of shards", summary)
 
 
 def fact_of(record: Record, before: Rows) -> ClusterFact:

@@ -22,18 +22,18 @@ class Directories:
         found: dict[str, list[ServiceKey]] = {}
         for state in states:
             for name in ("", *state.parts):
-                found.setdefault(name, []).extend(_told(state, name))
+                found.setdefault(name, []).extend(_non_empty(state, name))
         for name, keys in found.items():
-            self._called(name).fill(keys)
+            self._named(name).fill(keys)
 
     def like(self, group: str) -> Directory:
         """Return the directory of the capability that a group belongs to."""
-        return self._called(split_group(group)[0])
+        return self._named(split_group(group)[0])
 
     def replace(self, before: ShardState, state: ShardState) -> None:
         """Update the directories when a shard's state is replaced."""
         for name in dict.fromkeys(("", *before.parts, *state.parts)):
-            self._called(name).replace(_told(before, name), _told(state, name))
+            self._named(name).replace(_non_empty(before, name), _non_empty(state, name))
 
     def follow(self, changes: Iterable[TopicChange]) -> None:
         """Add the topics that became non-empty and remove those that became empty."""
@@ -45,13 +45,13 @@ class Directories:
                 else:
                     self.like(topic.key.group).remove(topic.key)
 
-    def _called(self, name: str) -> Directory:
+    def _named(self, name: str) -> Directory:
         found = self._by_name.get(name)
         if found is None:
             found = self._by_name[name] = Directory()
         return found
 
 
-def _told(state: ShardState, name: str) -> list[ServiceKey]:
+def _non_empty(state: ShardState, name: str) -> list[ServiceKey]:
     topics = state.parts.get(name) if name else state
     return [] if topics is None else [key for key, each in topics.topics.items() if each.documents]

@@ -48,10 +48,10 @@ class EventReads:
         if request.newest:
             self._newest(request, reach, most, response)
         else:
-            self._behind(request, reach, most, response)
+            self._after_cursor(request, reach, most, response)
         return response
 
-    def goes_on(
+    def advance(
         self, request: native_pb2.EventsRequest, answered: native_pb2.EventsResponse
     ) -> None:
         """Move a request's cursor to the end of an empty response."""
@@ -60,7 +60,7 @@ class EventReads:
         request.after = answered.last
         request.after_index = answered.last_index
 
-    def has_news(self, request: native_pb2.EventsRequest) -> bool:
+    def has_more(self, request: native_pb2.EventsRequest) -> bool:
         """Whether there are events after a request's cursor."""
         return self._recent.last > request.after or (
             request.cluster and self.cluster.last_index > request.after_index
@@ -73,15 +73,17 @@ class EventReads:
         most: int,
         response: native_pb2.EventsResponse,
     ) -> None:
-        found = [event for _, event in islice(_wanted(self._recent.newest(), request, reach), most)]
-        response.events.extend(map(_said, reversed(found)))
+        found = [
+            event for _, event in islice(_matching(self._recent.newest(), request, reach), most)
+        ]
+        response.events.extend(map(_to_wire, reversed(found)))
         response.last = self._recent.last
         if request.cluster and _wants(request, native_pb2.EVENT_CLUSTER):
             decided = self.cluster.newest(most, request.from_ms, request.before_ms)
             add_cluster(decided, response)
         response.last_index = self.cluster.last_index
 
-    def _behind(
+    def _after_cursor(
         self,
         request: native_pb2.EventsRequest,
         reach: Reach | None,
@@ -91,8 +93,8 @@ class EventReads:
         recent = self._recent
         after = request.after if request.life == self._life else 0
         response.lost = 0 < after < recent.first - 1
-        found = list(islice(_wanted(recent.after(after), request, reach), most))
-        response.events.extend(_said(event) for _, event in found)
+        found = list(islice(_matching(recent.after(after), request, reach), most))
+        response.events.extend(_to_wire(event) for _, event in found)
         # A full page may have more matches after it; otherwise all events were scanned.
         response.last = found[-1][0] if len(found) == most else recent.last
         is_wanted = request.cluster and _wants(request, native_pb2.EVENT_CLUSTER)
@@ -106,7 +108,7 @@ def _wants(request: native_pb2.EventsRequest, kind: native_pb2.EventKind) -> boo
     return not request.kinds or kind in request.kinds
 
 
-def _wanted(
+def _matching(
     events: Iterable[tuple[int, InstanceEvent]],
     request: native_pb2.EventsRequest,
     reach: Reach | None,
@@ -148,14 +150,14 @@ def changes_between(
 # --- formatting ---------------------------------------------------------------------------
 
 
-def _said(event: InstanceEvent) -> native_pb2.Event:
+def _to_wire(event: InstanceEvent) -> native_pb2.Event:
     """Convert an event to its wire form."""
     before = None if event.before is None else _decoded(event.before.encoded)
     after = None if event.after is None else _decoded(event.after.encoded)
     shown = after or before
     assert shown is not None, "an event has a before or an after"
     key: ServiceKey = event.entry.key
-    said = native_pb2.Event(
+    message = native_pb2.Event(
         kind=_kind(event, before, after),
         time_ms=event.time_ms,
         instance_id=event.entry.id,
@@ -165,12 +167,12 @@ def _said(event: InstanceEvent) -> native_pb2.Event:
         revision=event.position.revision,
         session_id=event.session_id,
     )
-    wire_key = said.service
+    wire_key = message.service
     wire_key.namespace, wire_key.group, wire_key.service = key
     if before is not None and after is not None:
         for name, was, now in _cut_differences(before, after):
-            said.changes.add(name=name, before=was, after=now)
-    return said
+            message.changes.add(name=name, before=was, after=now)
+    return message
 
 
 def _address(shown: model_pb2.Instance) -> str:
@@ -232,14 +234,14 @@ def _kind(
     return native_pb2.EVENT_UPDATED
 
 
-_NOT_SAID = frozenset(
+_NOT_COMPARED = frozenset(
     {"id", "revision", "registered_at_ms", "metadata", "own", "unhealthy_since_ms"}
 )
 """Fields left out of the comparison: metadata is compared by key, the rest is bookkeeping."""
 _OPPOSITES = {"persistent": "ephemeral", "unhealthy": "healthy", "out_of_service": "enabled"}
 """Wire flags are inverted so that the default is absent; events use the SDK's and API's names."""
 _FIELDS = [
-    field.name for field in model_pb2.Instance.DESCRIPTOR.fields if field.name not in _NOT_SAID
+    field.name for field in model_pb2.Instance.DESCRIPTOR.fields if field.name not in _NOT_COMPARED
 ]
 
 
@@ -251,16 +253,16 @@ def _differences(
         was, now = getattr(before, name), getattr(after, name)
         if was != now:
             if name in _OPPOSITES:
-                yield _OPPOSITES[name], _shown(name, not was), _shown(name, not now)
+                yield _OPPOSITES[name], _formatted(name, not was), _formatted(name, not now)
             else:
-                yield name, _shown(name, was), _shown(name, now)
+                yield name, _formatted(name, was), _formatted(name, now)
     for key in sorted({*before.metadata, *after.metadata}):
         had, has = before.metadata.get(key), after.metadata.get(key)
         if had != has:
             yield f"metadata.{key}", had or "", has or ""
 
 
-def _shown(name: str, value: object) -> str:
+def _formatted(name: str, value: object) -> str:
     if name == "status" and isinstance(value, int):
         name = model_pb2.Status.Name(model_pb2.Status.ValueType(value))
         return name.removeprefix("STATUS_").lower()

@@ -25,9 +25,9 @@ class Hosts:
     """Checks hosts, and warns of each instance once."""
 
     def __init__(self) -> None:
-        self._told: dict[tuple[str, str], None] = {}
+        self._warned: dict[tuple[str, str], None] = {}
 
-    def look(self, states: Iterable[ShardState]) -> None:
+    def warn_of_stored(self, states: Iterable[ShardState]) -> None:
         """Warn at startup about stored instances with an uncallable host.
 
         Checks one instance per service: a program makes this mistake in all its instances, and
@@ -55,19 +55,19 @@ class Hosts:
         why = why_uncallable(host)
         if not why:
             return
-        if not (_is_there(host, record, state) or _is_restored(record)):
+        if not (_exists(host, record, state) or _is_restored(record)):
             raise InvalidArgumentError(why, field="host")
         place = str(record.key), record.instance_id
-        if place not in self._told:
-            if len(self._told) >= limits.HOSTS_TOLD_MAX:
-                self._told.clear()
-            self._told[place] = None
+        if place not in self._warned:
+            if len(self._warned) >= limits.HOSTS_TOLD_MAX:
+                self._warned.clear()
+            self._warned[place] = None
             log.warning(
                 "%s of %s stays registered, but its %s", record.instance_id, record.key, why
             )
 
 
-def _is_there(host: str, record: InstanceToRegister, state: ShardState) -> bool:
+def _exists(host: str, record: InstanceToRegister, state: ShardState) -> bool:
     """Whether the instance is already registered at this host."""
     service = state.services.get(record.key)
     entry = None if service is None else service.instances.get(record.instance_id)

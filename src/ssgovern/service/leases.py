@@ -11,26 +11,45 @@ reports success.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from ssgovern.errors import InvalidArgumentError, OutcomeUnknownError, SsGovernError
 from ssgovern.model import Outcome, SessionId, ShardId, shard_of
-from ssgovern.registry.session_counts import shards_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import Session, SessionTable, shards_of
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import checks
+from ssgovern.service.placement import Placement
 from ssgovern.wire.codec import error_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 
-if TYPE_CHECKING:
-    from ssgovern.service.registry import RegistryService
+
+class SessionRegistry(Protocol):
+    """The operations of `RegistryService` that leases share with ordinary sessions."""
+
+    sessions: SessionTable
+    placement: Placement
+
+    def register(
+        self,
+        session: Session | None,
+        request: native_pb2.RegisterRequest,
+        waiter: Waiter,
+        lease_ms: int = 0,
+    ) -> list[Proposal]:
+        """Propose every registration of the request, or none."""
+
+    def end_session(self, session: Session, reason: log_pb2.SessionEnd, waiter: Waiter) -> int:
+        """Propose a session's end in each shard it has claimed."""
+
+    def state_at(self, shard: ShardId) -> ShardState:
+        """Return a shard's current state."""
 
 
 class Leases:
     """The leases of one node."""
 
-    def __init__(self, registry: RegistryService) -> None:
+    def __init__(self, registry: SessionRegistry) -> None:
         self._registry = registry
         self._table = registry.sessions
         self.renewals = 0
@@ -57,7 +76,7 @@ class Leases:
         `end_waiter` receives that outcome.
         """
         checks.batch(len(request.registrations))
-        if checks.is_nobody(request.lease):
+        if checks.is_ownerless(request.lease):
             checks.persistent(request.registrations)
             return self._registry.register(None, request, waiter)
         lease_id = self.owner(request.lease)
@@ -66,12 +85,12 @@ class Leases:
         lease = self._open(lease_id, shard, ttl_ms, now_ms, end_waiter)
         try:
             proposals = self._registry.register(
-                lease, request, _UnderWay(self, lease, waiter), lease_ms=ttl_ms
+                lease, request, _LeaseWaiter(self, lease, waiter), lease_ms=ttl_ms
             )
         except SsGovernError:
             self._table.drop_idle(lease)
             raise
-        lease.under_way += len(proposals)
+        lease.in_flight += len(proposals)
         return proposals
 
     def owner(self, lease: native_pb2.Lease) -> SessionId:
@@ -150,7 +169,7 @@ class Leases:
             # The next primary may still commit it. Keep the lease until the shard moves or the
             # lease expires, so that its end is logged after this registration.
             return
-        lease.under_way -= 1
+        lease.in_flight -= 1
         if outcome.error is not None:
             self._maybe_forget(lease, self._registry.state_at(proposal.shard))
 
@@ -163,13 +182,13 @@ class Leases:
 
     def _maybe_forget(self, lease: Session, state: ShardState) -> bool:
         """Drop a lease that has no instances and no registrations in flight."""
-        if lease.under_way or lease.id in state.owned or self._table.find(lease.id) is not lease:
+        if lease.in_flight or lease.id in state.owned or self._table.find(lease.id) is not lease:
             return False
         self._table.unclaim(lease, 1 << state.shard)
         return self._table.drop_idle(lease)
 
 
-class _UnderWay:
+class _LeaseWaiter:
     """Updates a lease with a registration's outcome, then calls the wrapped waiter."""
 
     __slots__ = ("_lease", "_leases", "_waiter")

@@ -21,7 +21,7 @@ _PURPOSE = b"ss-govern node as client"
 _OLDER_PURPOSE = b"ss-govern session of a node"
 
 
-class ShownNode(NamedTuple):
+class VerifiedNode(NamedTuple):
     """The node that presented a valid token, and the key that verified it."""
 
     node_id: int
@@ -29,7 +29,7 @@ class ShownNode(NamedTuple):
     key: bytes
 
     def __repr__(self) -> str:
-        return f"<ShownNode {self.node_id}>"
+        return f"<VerifiedNode {self.node_id}>"
 
 
 class NodeTokens:
@@ -63,7 +63,7 @@ class NodeTokens:
             return ""
         return BEGIN + hmac.digest(self._keys()[0], _OLDER_PURPOSE + session_id, "sha256").hex()
 
-    def check(self, token: str, session_id: bytes, nonce: bytes) -> ShownNode | None:
+    def check(self, token: str, session_id: bytes, nonce: bytes) -> VerifiedNode | None:
         """Verify a token against the connection's challenge; return its node, or None."""
         if not (session_id and token.startswith(BEGIN)):
             return None
@@ -78,20 +78,20 @@ class NodeTokens:
         for key in reversed(self._keys()):
             expected = hmac.digest(key, covered, "sha256").hex().encode()
             if any(hmac.compare_digest(expected, proof) for proof in proofs):
-                return ShownNode(int(number), key)
+                return VerifiedNode(int(number), key)
         return None
 
-    def _check_older(self, text: str, session_id: bytes) -> ShownNode | None:
+    def _check_older(self, text: str, session_id: bytes) -> VerifiedNode | None:
         if self.accepts_older():
             for key in self._keys():
                 expected = hmac.digest(key, _OLDER_PURPOSE + session_id, "sha256").hex()
                 if hmac.compare_digest(expected.encode(), text.encode()):
-                    return ShownNode(0, key)
+                    return VerifiedNode(0, key)
         return None
 
-    def holds(self, shown: ShownNode) -> bool:
+    def holds(self, verified: VerifiedNode) -> bool:
         """Whether a previously verified token is still acceptable."""
-        return shown.key in self._keys() and (shown.node_id != 0 or self.accepts_older())
+        return verified.key in self._keys() and (verified.node_id != 0 or self.accepts_older())
 
 
 def _covered(source: int, target: int, nonce: bytes, session_id: bytes) -> bytes:

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from itertools import islice
-from typing import Any, NamedTuple, Protocol
+from typing import Any
 
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, OverloadedError
@@ -28,7 +28,6 @@ from ssgovern.model import (
     Pattern,
     Reach,
     ServiceKey,
-    SessionId,
     ShardId,
     shard_of,
 )
@@ -37,41 +36,11 @@ from ssgovern.registry.subscriptions import MaskedPattern, SubscriptionTable, Ta
 from ssgovern.registry.topics import CatchUp, Topic, TopicChange
 from ssgovern.service.applied import AppliedPositions, position_at
 from ssgovern.service.placement import ALL_SHARDS, check_holds
+from ssgovern.service.receiver import PushReceiver
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.codec import encode, key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_message
 from ssgovern.wire.pb import native_pb2, raw_pb2
-
-
-class Who(NamedTuple):
-    """A subscriber, for people."""
-
-    session_id: SessionId
-    client_name: str
-    address: str
-
-
-class PushReceiver(Protocol):
-    """The far end of subscriptions: in practice a connection."""
-
-    behind: dict[ServiceKey, LogPosition]
-    """Services it lacks something of, with the position it has."""
-    applied: dict[ServiceKey, LogPosition] | None
-    """What it says it has applied, as far as that is kept; None: it does not say."""
-
-    @property
-    def who(self) -> Who:
-        """Whose it is."""
-
-    @property
-    def can_take(self) -> bool:
-        """Whether it takes pushes now: open and not congested."""
-
-    def take(self, frame: bytes) -> None:
-        """Send one frame to it."""
-
-    def lacks(self) -> None:
-        """It lacks something from now: see to it that `catch_up` is called for it."""
 
 
 class Suspended:

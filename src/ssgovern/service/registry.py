@@ -33,16 +33,15 @@ from ssgovern.model import (
 )
 from ssgovern.registry.entries import NO_SESSION, Service
 from ssgovern.registry.events import RecentEvents
-from ssgovern.registry.session_counts import shards_of
-from ssgovern.registry.sessions import Connection, Session, SessionTable
+from ssgovern.registry.sessions import Connection, Session, SessionTable, shards_of
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import TopicChange
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import checks, sizes
 from ssgovern.service.directories import Directories
-from ssgovern.service.ends import EndsDue
 from ssgovern.service.hosts import Hosts
 from ssgovern.service.leases import Leases
+from ssgovern.service.pending_ends import PendingEnds
 from ssgovern.service.placement import (
     ALL_SHARDS,
     Placement,
@@ -51,7 +50,7 @@ from ssgovern.service.placement import (
     mask_from_wire,
     mask_of,
 )
-from ssgovern.service.removals import TellOwner
+from ssgovern.service.removals import NotifyOwners
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2, raw_pb2
 from ssgovern.wire.records import Record
@@ -120,9 +119,9 @@ class RegistryService:
         self._states = states
         self._proposer = proposer
         self._wall_ms = wall_ms
-        self._ends_due = EndsDue()
+        self._pending_ends = PendingEnds()
         self._hosts = Hosts()
-        self._hosts.look(states)
+        self._hosts.warn_of_stored(states)
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
         """Session ends that are proposed but not applied: their instances still exist."""
         self.placement: Placement = placement or Standalone()
@@ -188,7 +187,7 @@ class RegistryService:
             shards.append(shard)
             size_bytes += len(record.instance)
         proposer.check_room(len(records), size_bytes)
-        ends_due = self._ends_due.by_shard
+        ends_due = self._pending_ends.by_shard
         proposals = []
         for shard, record in zip(shards, records, strict=True):
             if session is not None:
@@ -220,7 +219,7 @@ class RegistryService:
             ),
         )
         if request.any_owner:
-            waiter = TellOwner(self.sessions, request, waiter)
+            waiter = NotifyOwners(self.sessions, request, waiter)
         self._proposer.propose(shard, record, waiter)
         self.deregistrations += 1
 
@@ -331,26 +330,26 @@ class RegistryService:
         Call on every tick. The budget of about `limits.ENDS_RETRIED_MAX` per call is split among
         the shards, so that none is starved.
         """
-        shards = self._ends_due.shards()
+        shards = self._pending_ends.shards()
         count = 0
         for shard in shards:
             try:
                 self.placement.check_write(shard)
             except ShardMovedError:
-                self._ends_due.drop(shard)
+                self._pending_ends.drop(shard)
                 continue
             except (ShardUnavailableError, OverloadedError):
                 continue
             share = max(1, limits.ENDS_RETRIED_MAX // len(shards))
-            for session_id, reason in self._ends_due.take(shard, share):
-                self._propose_end(session_id, shard, reason, self._ends_due)
+            for session_id, reason in self._pending_ends.take(shard, share):
+                self._propose_end(session_id, shard, reason, self._pending_ends)
                 count += 1
         return count
 
     @property
     def ends_due(self) -> int:
         """Number of session ends that wait for their shard to accept writes."""
-        return len(self._ends_due)
+        return len(self._pending_ends)
 
     def retry_end(self, session_id: SessionId, shard: ShardId, now_ms: float) -> None:
         """Handle a session end that the log rejected: let the session expire again later.
@@ -360,7 +359,7 @@ class RegistryService:
         """
         session = self.sessions.find(session_id)
         if session is not None and not session.ended:
-            self._ends_due.add(session_id, shard, log_pb2.SESSION_END_EXPIRED)
+            self._pending_ends.add(session_id, shard, log_pb2.SESSION_END_EXPIRED)
             return
         if session is None:
             session = self.sessions.open(session_id, now_ms)
@@ -408,7 +407,7 @@ class RegistryService:
         except ShardMovedError:
             return False
         except (ShardUnavailableError, OverloadedError):
-            self._ends_due.add(session_id, shard, reason)
+            self._pending_ends.add(session_id, shard, reason)
             return False
         return True
 
@@ -426,9 +425,9 @@ class RegistryService:
 
         The shard must be writable.
         """
-        reason = self._ends_due.take_one(session_id, shard)
+        reason = self._pending_ends.take_one(session_id, shard)
         if reason is not None:
-            self._propose_end(session_id, shard, reason, self._ends_due)
+            self._propose_end(session_id, shard, reason, self._pending_ends)
 
     # --- gaining and losing shards ---------------------------------------------------------
 
@@ -448,7 +447,7 @@ class RegistryService:
                 if session is not None and session.ended:
                     # The pending end applies to its previous shards, not to this new one.
                     for other in shards_of(session.shards):
-                        self._ends_due.add(session_id, other, log_pb2.SESSION_END_EXPIRED)
+                        self._pending_ends.add(session_id, other, log_pb2.SESSION_END_EXPIRED)
                     table.end(session)
                     session = None
                 if session is None and lease_ms:
@@ -468,7 +467,7 @@ class RegistryService:
         """Stop expiring sessions in shards of which this node is no longer primary."""
         leaving = list(shards)
         for shard in leaving:
-            self._ends_due.drop(shard)
+            self._pending_ends.drop(shard)
         self.sessions.unclaim_all(mask_of(leaving))
 
     def drop_shard(self, shard: ShardId) -> None:

@@ -14,7 +14,7 @@ from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2
 
 
-class TellOwner:
+class NotifyOwners:
     """Calls the wrapped waiter with a removal's outcome, then notifies the instance's owners."""
 
     __slots__ = ("_request", "_sessions", "_waiter")

@@ -24,11 +24,11 @@ def check_registered(state: ShardState, record: InstanceToRegister) -> None:
     added_bytes = len(record.instance)
     if service is None or service.size_bytes + added_bytes <= limits.SERVICE_BYTES_MAX:
         return
-    there = service.instances.get(record.instance_id)
-    if there is not None:
-        owners = service.owners_of(there)
+    existing = service.instances.get(record.instance_id)
+    if existing is not None:
+        owners = service.owners_of(existing)
         is_one_more = owned_by(record.session_id, owners) is None
-        if added_bytes <= len(there.encoded) and not (is_one_more and len(owners) > 1):
+        if added_bytes <= len(existing.encoded) and not (is_one_more and len(owners) > 1):
             return
     raise _too_long(record.key, service.size_bytes)
 
@@ -44,8 +44,8 @@ def check_changed(
         or service.size_bytes + change.ByteSize() <= limits.SERVICE_BYTES_MAX
     ):
         return
-    there = service.instances.get(instance_id)
-    before = {} if there is None else own_document(there).metadata
+    existing = service.instances.get(instance_id)
+    before = {} if existing is None else own_document(existing).metadata
     if any(
         len(value.encode()) > len(before.get(name, "").encode())
         for name, value in change.metadata_set.items()

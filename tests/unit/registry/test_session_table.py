@@ -9,8 +9,7 @@ from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.registry import sessions as sessions_module
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.session_counts import shards_of
-from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
+from ssgovern.registry.sessions import Session, SessionTable, SessionTiming, shards_of
 
 TICK = 250.0
 

@@ -13,7 +13,7 @@ from ssgovern.errors import OverloadedError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, shard_of
 from ssgovern.registry.sessions import Session
 from ssgovern.service.applied import AppliedPositions, Wait
-from ssgovern.service.push import PushReceiver, Who
+from ssgovern.service.receiver import PushReceiver, SubscriberIdentity
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import applied_pb2, native_pb2
 
@@ -59,7 +59,7 @@ class Stage:
         """A subscriber with a session, that has its lists and has said so."""
         follower = Follower(self.rig)
         self.rig.hello(name, Wire(name))
-        follower.who = Who(session_of(name), name, f"{name}:1")
+        follower.who = SubscriberIdentity(session_of(name), name, f"{name}:1")
         for target in targets:
             follower.subscribe(target)
         follower.catch_up()
@@ -77,7 +77,7 @@ class Stage:
                 revision=position.revision,
                 age_ms=age_ms,
             )
-        self.applied.on_said(follower, said, self.now_s)
+        self.applied.on_report(follower, said, self.now_s)
 
     def position(self, key: ServiceKey = ORDERS) -> LogPosition:
         return self.rig.states[shard_of(*key)].position
@@ -305,7 +305,7 @@ def test_what_nobody_asked_for_is_not_kept(stage: Stage) -> None:
     follower = stage.follower("a", ORDERS)
     said = applied_pb2.Applied()
     said.services.add(service=key_to_wire(BILLING), epoch=1, revision=1)
-    stage.applied.on_said(follower, said, stage.now_s)
+    stage.applied.on_report(follower, said, stage.now_s)
     assert list(follower.applied or ()) == [ORDERS]
 
 

@@ -133,8 +133,8 @@ def test_many_ends_are_proposed_in_portions(rig: Rig) -> None:
     """However many ends are due, one tick proposes a bounded number, of every shard some."""
     count = 2 * limits.ENDS_RETRIED_MAX
     for number in range(count):
-        rig.registry._ends_due.add(session_of(f"s{number}"), SHARD, log_pb2.SESSION_END_EXPIRED)
-    rig.registry._ends_due.add(session_of("other"), OTHER, log_pb2.SESSION_END_EXPIRED)
+        rig.registry._pending_ends.add(session_of(f"s{number}"), SHARD, log_pb2.SESSION_END_EXPIRED)
+    rig.registry._pending_ends.add(session_of("other"), OTHER, log_pb2.SESSION_END_EXPIRED)
     assert 0 < rig.registry.retry_ends() <= limits.ENDS_RETRIED_MAX
     assert [p.shard for p in rig.queue].count(OTHER) == 1
     rig.commit()

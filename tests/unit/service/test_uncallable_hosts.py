@@ -60,7 +60,7 @@ def test_what_a_node_starts_with_stays(rig: Rig, caplog: pytest.LogCaptureFixtur
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "0.0.0.0", restored=True)
     with caplog.at_level(logging.WARNING, "ssgovern.service"):
-        Hosts().look(rig.states)
+        Hosts().warn_of_stored(rig.states)
     [warning] = caplog.messages[1:]
     assert "instances of 1 services stay registered at hosts that cannot be called" in warning
     assert "as a of prod/default/orders at 0.0.0.0" in warning

@@ -14,8 +14,7 @@ from google.protobuf.message import Message
 from rig import Answer, Follower, Rig, Wire
 
 from ssgovern import limits
-from ssgovern.api.native.changes import changes_of
-from ssgovern.api.native.namespaces import page_of_namespaces
+from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.controller.state import Record, RowsChanged
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import NodeId, Pattern, Reach, ServiceKey, shard_of
@@ -159,8 +158,8 @@ def test_events_are_those_of_services_that_may_be_read(rig: Rig, owner: Session)
     request = native_pb2.EventsRequest(life=b"life", after=1, cluster=True, limit=10)
     page = reads.read(request, PAY)
     assert [each.service.service for each in page.events] == ["pay-1", "pay-2"]
-    reads.goes_on(request, page)
-    assert not reads.has_news(request)
+    reads.advance(request, page)
+    assert not reads.has_more(request)
     register(rig, owner, "hidden-9")
     assert not reads.read(request, PAY).events
     request = native_pb2.EventsRequest(newest=True, cluster=True)

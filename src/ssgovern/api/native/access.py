@@ -201,7 +201,7 @@ GUARDS: dict[int, Guard] = {
 # --- open connections after a change of rights --------------------------------------------------
 
 
-def look_again(
+def recheck_connections(
     access: Access, connections: Iterable[NativeConnection], changed: Sequence[Principal]
 ) -> None:
     """Close connections whose principal is invalid or may no longer read its subscriptions.

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 from ssgovern import limits
 from ssgovern.api.native import replies
+from ssgovern.api.native.elsewhere import Elsewhere
+from ssgovern.api.native.work_queue import WorkQueue
 from ssgovern.errors import (
     HelloRequiredError,
     InvalidArgumentError,
@@ -42,7 +44,8 @@ from ssgovern.registry.subscriptions import Target
 from ssgovern.service import checks
 from ssgovern.service.access import INTERNAL, Access, Principal
 from ssgovern.service.audit import Audit
-from ssgovern.service.push import PushService, Who
+from ssgovern.service.push import PushService
+from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.service.registry import RegistryService
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import decode, error_to_wire
@@ -58,11 +61,6 @@ from ssgovern.wire.frames import (
 )
 from ssgovern.wire.pb import applied_pb2, log_pb2, model_pb2, native_pb2
 
-if TYPE_CHECKING:
-    from ssgovern.api.native.elsewhere import Elsewhere
-    from ssgovern.api.native.observing import ActivityRequests
-    from ssgovern.api.native.work_queue import WorkQueue
-
 # Plain ints for values used on every frame: enum attribute access is slower.
 _REQUEST = int(Kind.REQUEST)
 _PUSH = int(Kind.PUSH)
@@ -70,7 +68,7 @@ _RESPONSE = int(Kind.RESPONSE)
 _HEARTBEAT = int(MessageType.HEARTBEAT)
 
 
-class Host(Protocol):
+class ConnectionHost(Protocol):
     """The server, as its connections see it."""
 
     registry: RegistryService
@@ -84,9 +82,7 @@ class Host(Protocol):
     access: Access
     """Access control, which `handlers` consult when it is enforced."""
     audit: Audit
-    observing: ActivityRequests
-    """Serves session listings and events."""
-    turns: WorkQueue
+    work_queue: WorkQueue
     """Spreads expensive requests over event loop iterations."""
     elsewhere: Elsewhere
     stopping: bool
@@ -132,6 +128,14 @@ class Host(Protocol):
         self, request: native_pb2.ClusterStatusRequest
     ) -> native_pb2.ClusterStatusResponse:
         """Return this node's view of the cluster. Raises if it is not part of one."""
+
+    def read_sessions(self, request: native_pb2.SessionsRequest) -> native_pb2.SessionsResponse:
+        """Return a page of the node's sessions."""
+
+    def read_events(
+        self, connection: NativeConnection, request_id: int, request: native_pb2.EventsRequest
+    ) -> None:
+        """Respond with recent events, immediately or after a long poll."""
 
     def read_shard(
         self, connection: NativeConnection, request: native_pb2.ReadShardRequest
@@ -189,7 +193,7 @@ class NativeConnection(FrameConnection):
         "token",
     )
 
-    def __init__(self, host: Host) -> None:
+    def __init__(self, host: ConnectionHost) -> None:
         super().__init__(limits.STRANGER_FRAME_BODY_BYTES_MAX)
         self.host = host
         self._output: list[bytes] = []
@@ -237,7 +241,7 @@ class NativeConnection(FrameConnection):
         try:
             session = self.session
             if session is None or session.connection is not self:
-                self._on_stranger(type_, request_id, body)
+                self._on_sessionless(type_, request_id, body)
                 return
             # Any message counts as a heartbeat.
             host = self.host
@@ -250,7 +254,7 @@ class NativeConnection(FrameConnection):
                 if handler is None:
                     raise UnsupportedTypeError(f"type {type_} is not known here", type=type_)
                 if self._write_paused or host.stopping:
-                    self._check_may_ask(type_)
+                    self._check_accepting(type_)
                 handler(self, session, request_id, body)
         except SsGovernError as error:
             if isinstance(error, RemoteProtocolError):
@@ -269,15 +273,15 @@ class NativeConnection(FrameConnection):
             return
         host.registry.sessions.hear(session, host.now_ms())
         try:
-            said = decode(applied_pb2.Applied, body)
+            report = decode(applied_pb2.Applied, body)
         except InvalidArgumentError as error:
             raise RemoteProtocolError(error.message) from None
-        if len(said.services) > limits.APPLIED_PER_MESSAGE_MAX:
+        if len(report.services) > limits.APPLIED_PER_MESSAGE_MAX:
             raise RemoteProtocolError(
-                f"{len(said.services)} services applied in one message: at most "
+                f"{len(report.services)} services applied in one message: at most "
                 f"{limits.APPLIED_PER_MESSAGE_MAX} are allowed"
             )
-        host.push.applied.on_said(self, said, host.now_ms() / 1000.0)
+        host.push.applied.on_report(self, report, host.now_ms() / 1000.0)
 
     def on_protocol_error(self, error: RemoteProtocolError) -> None:
         self.refuse(error)
@@ -344,7 +348,7 @@ class NativeConnection(FrameConnection):
         if self._write_paused and self.outbound_bytes > limits.OUTBOUND_HARD_BYTES:
             self.abort()
 
-    # --- service.push.PushReceiver -----------------------------------------------------------
+    # --- service.receiver.PushReceiver -----------------------------------------------------
 
     @property
     def can_take(self) -> bool:
@@ -360,10 +364,10 @@ class NativeConnection(FrameConnection):
         self.host.wants_catch_up(self)
 
     @property
-    def who(self) -> Who:
+    def who(self) -> SubscriberIdentity:
         """The client's identity. Valid only after the handshake."""
         assert self.session is not None, "a subscriber has completed the handshake"
-        return Who(self.session.id, self.client_name, self.peer)
+        return SubscriberIdentity(self.session.id, self.client_name, self.peer)
 
     # --- requests --------------------------------------------------------------------------
 
@@ -398,7 +402,7 @@ class NativeConnection(FrameConnection):
             return self.session.id.hex()
         return principal.credential
 
-    def _on_stranger(self, type_: int, request_id: int, body: bytes) -> None:
+    def _on_sessionless(self, type_: int, request_id: int, body: bytes) -> None:
         """Handle a request that arrives before the handshake or after the session ended."""
         if self.session is not None:
             raise SessionUnknownError(
@@ -474,7 +478,7 @@ class NativeConnection(FrameConnection):
         response.principal = "" if self.principal is None else self.principal.name
         self.reply(MessageType.HELLO, request_id, response.SerializeToString())
 
-    def _check_may_ask(self, type_: int) -> None:
+    def _check_accepting(self, type_: int) -> None:
         if type_ in _ALWAYS_ANSWERED:
             return
         if self.host.stopping:
@@ -501,7 +505,7 @@ class NativeConnection(FrameConnection):
             self.flush()
 
         self.take_slot()
-        if self.host.turns.take(again):
+        if self.host.work_queue.take(again):
             return True
         self.in_flight += 1
         return False
@@ -581,7 +585,7 @@ HANDLERS: dict[int, Handler] = {
     MessageType.SUBSCRIBE: NativeConnection._on_subscribe,
     MessageType.UNSUBSCRIBE: NativeConnection._on_unsubscribe,
 }
-OF_INSTANCES: dict[int, Handler] = {
+INSTANCE_HANDLERS: dict[int, Handler] = {
     MessageType.REGISTER: NativeConnection._on_register,
     MessageType.DEREGISTER: NativeConnection._on_deregister,
     MessageType.UPDATE: NativeConnection._on_update,

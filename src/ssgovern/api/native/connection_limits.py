@@ -18,7 +18,7 @@ from ssgovern.transport.shares import Shares
 log = logging.getLogger("ssgovern.native")
 
 
-class Places:
+class ConnectionLimits:
     """Counts one port's connections by address."""
 
     def __init__(
@@ -36,18 +36,18 @@ class Places:
         usable = descriptors - limits.DESCRIPTORS_SPARED
         self._room_of_clients = min(most, usable) if usable > 0 else most
         self._shares: Shares[str] = Shares(most)
-        self._told_ms = -math.inf
+        self._logged_ms = -math.inf
 
     def __len__(self) -> int:
         return len(self._shares)
 
     def may_open(self, address: str) -> bool:
         """Whether another connection from this address may start a handshake."""
-        who = counted_as(address)
+        client = counted_as(address)
         return (
             len(self._shares) < self._most + self._spare
-            and self._shares.of(who) < self._most_per_address + self._spare
-            and self._shares.may_take(who, self._spare)
+            and self._shares.of(client) < self._most_per_address + self._spare
+            and self._shares.may_take(client, self._spare)
         )
 
     def open(self, address: str) -> None:
@@ -60,30 +60,30 @@ class Places:
 
     def check(self, address: str, now_ms: float) -> None:
         """Raise OverloadedError if an already counted client exceeds a limit."""
-        who = counted_as(address)
+        client = counted_as(address)
         if (
             len(self._shares) > self._most
-            or self._shares.of(who) > self._most_per_address
-            or not self._shares.is_fair(who, self._room_of_clients)
+            or self._shares.of(client) > self._most_per_address
+            or not self._shares.is_fair(client, self._room_of_clients)
         ):
             raise self.refusal(address, now_ms)
 
     def refusal(self, address: str, now_ms: float) -> OverloadedError:
         """Log a rejection and return the error for the client."""
-        who = counted_as(address)
-        there = f"{self._shares.of(who)} of them from {who}"
-        if now_ms - self._told_ms >= limits.FULL_TOLD_MS:
-            self._told_ms = now_ms
+        client = counted_as(address)
+        share = f"{self._shares.of(client)} of them from {client}"
+        if now_ms - self._logged_ms >= limits.FULL_TOLD_MS:
+            self._logged_ms = now_ms
             log.error(
                 "The native port is rejecting clients: it has %d connections, %s. Raise "
                 "limits.connections_max (%d), limits.connections_per_address_max (%d) or the "
                 "limit of file descriptors",
                 len(self._shares),
-                there,
+                share,
                 self._most,
                 self._most_per_address,
             )
         return OverloadedError(
-            f"this node is at its limit of connections, {there}: try another node",
+            f"this node is at its limit of connections, {share}: try another node",
             limit=self._most,
         )

@@ -15,7 +15,7 @@ from ssgovern.service.placement import Placement
 from ssgovern.wire.frames import Kind, MessageType, encode_message
 
 
-class Follower(Protocol):
+class MapReceiver(Protocol):
     """A client connection that receives map updates."""
 
     @property
@@ -26,7 +26,7 @@ class Follower(Protocol):
         """Send one frame to it."""
 
 
-F = TypeVar("F", bound=Follower)
+F = TypeVar("F", bound=MapReceiver)
 
 
 class MapFollowers(Generic[F]):
@@ -34,16 +34,16 @@ class MapFollowers(Generic[F]):
 
     def __init__(self, placement: Placement) -> None:
         self._placement = placement
-        self._told: dict[F, int] = {}
+        self._sent: dict[F, int] = {}
         self._encoded: dict[int, tuple[int, bytes]] = {}
         """Cache: starting version -> (resulting version, encoded update)."""
         self._wake = asyncio.Event()
 
     def __len__(self) -> int:
-        return len(self._told)
+        return len(self._sent)
 
     def __contains__(self, follower: F) -> bool:
-        return follower in self._told
+        return follower in self._sent
 
     def update(self, since: int) -> tuple[int, bytes]:
         """Return the current map version and the encoded changes since version `since`."""
@@ -57,11 +57,11 @@ class MapFollowers(Generic[F]):
 
     def add(self, follower: F, version: int) -> None:
         """Start sending a follower the updates after `version`."""
-        self._told[follower] = version
+        self._sent[follower] = version
 
     def remove(self, follower: F) -> None:
         """Stop sending updates to a follower."""
-        self._told.pop(follower, None)
+        self._sent.pop(follower, None)
 
     def wake(self) -> None:
         """Schedule updates after the map has changed."""
@@ -70,7 +70,7 @@ class MapFollowers(Generic[F]):
 
     def wake_for(self, follower: F) -> None:
         """Schedule an update for a follower that is no longer congested."""
-        if follower in self._told:
+        if follower in self._sent:
             self._wake.set()
 
     async def run(self) -> None:
@@ -78,20 +78,20 @@ class MapFollowers(Generic[F]):
         while True:
             await self._wake.wait()
             self._wake.clear()
-            await self._tell_all()
+            await self._send_updates()
 
-    async def _tell_all(self) -> None:
+    async def _send_updates(self) -> None:
         updates: dict[int, tuple[int, list[bytes]]] = {}
-        for number, follower in enumerate(list(self._told)):
+        for number, follower in enumerate(list(self._sent)):
             if number and number % limits.FAN_OUT_SLICE == 0:
                 await asyncio.sleep(0)
-            since = self._told.get(follower)
+            since = self._sent.get(follower)
             if since is None or since >= self._placement.map_version or not follower.can_take:
                 continue
             update = updates.get(since)
             if update is None:
                 update = updates[since] = self._encode(since)
-            self._told[follower], frames = update
+            self._sent[follower], frames = update
             for frame in frames:
                 follower.take(frame)
 

@@ -84,9 +84,9 @@ class PeerConnection(FrameConnection):
         "_challenge",
         "_handed_over",
         "_written",
-        "address_told",
+        "advertised_address",
+        "has_received",
         "in_flight",
-        "is_heard",
         "is_link",
         "proven",
         "said",
@@ -99,7 +99,7 @@ class PeerConnection(FrameConnection):
         self,
         acceptor: PeerAcceptor,
         said: PeerSaid,
-        address_told: str,
+        advertised_address: str,
         challenge: Challenge,
         *,
         is_link: bool,
@@ -112,12 +112,12 @@ class PeerConnection(FrameConnection):
         self._written = 0
         self.said = said
         """The peer's hello. Untrusted until `is_proven`."""
-        self.address_told = address_told
+        self.advertised_address = advertised_address
         self.is_link = is_link
         """Whether the peer dialled this node by id, rather than any node at this address."""
         self.proven: Proven | None = None
         self.in_flight = 0
-        self.is_heard = True
+        self.has_received = True
         self.silent_ticks = 0
         self.stalled_ticks = 0
         self.taken = 0
@@ -134,7 +134,7 @@ class PeerConnection(FrameConnection):
     # --- FrameConnection -------------------------------------------------------------------
 
     def data_received(self, data: bytes) -> None:
-        self.is_heard = True
+        self.has_received = True
         super().data_received(data)
         if self._handed_over:
             self._handed_over = False
@@ -239,8 +239,8 @@ class PeerConnection(FrameConnection):
             return "handshake timed out" if self.silent_ticks > _HELLO_TICKS_MAX else ""
         if not self.proven.holds(self._acceptor.me):
             return "the cluster secret was changed since the link was made"
-        self.silent_ticks = 0 if self.is_heard else self.silent_ticks + 1
-        self.is_heard = False
+        self.silent_ticks = 0 if self.has_received else self.silent_ticks + 1
+        self.has_received = False
         if self.silent_ticks >= _SILENT_TICKS_MAX:
             return "it is silent"
         waiting = self.outbound_bytes
@@ -319,8 +319,8 @@ class PeerAcceptor:
         before = self._links.get(said.node_id)
         if before is not None and before.said.directory_id != said.directory_id:
             raise PeerRefusedError(
-                f"node {said.node_id} is here already, from {before.address_told}, with another "
-                "data directory: give one of the two another node.id"
+                f"node {said.node_id} is here already, from {before.advertised_address}, with "
+                "another data directory: give one of the two another node.id"
             )
         self._make_room()
         connection = PeerConnection(
@@ -344,7 +344,7 @@ class PeerAcceptor:
         The handler runs first, so that a rejected peer cannot close an existing link.
         """
         said = connection.said
-        self.handler.said_hello(said, connection.address_told)
+        self.handler.said_hello(said, connection.advertised_address)
         self._refusals.pop(said.node_id, None)
         if connection.is_link:
             before = self._links.get(said.node_id)

@@ -39,7 +39,7 @@ class _Reply:
         self._request_id = request_id
 
 
-class _TellingReply(_Reply):
+class _WriteReply(_Reply):
     """A response that includes the previous instance if the client requested it."""
 
     __slots__ = ("_tell_before",)
@@ -54,7 +54,7 @@ class _TellingReply(_Reply):
         return model_pb2.Instance.FromString(outcome.before)
 
 
-class RegisterReply(_TellingReply):
+class RegisterReply(_WriteReply):
     """Answers a registration of one instance, the common case."""
 
     __slots__ = ()
@@ -65,7 +65,7 @@ class RegisterReply(_TellingReply):
         self._connection.reply(_REGISTER, self._request_id, result)
 
 
-class RegisterBatchReply(_TellingReply):
+class RegisterBatchReply(_WriteReply):
     """Answers a batch. Results are in request order, regardless of commit order."""
 
     __slots__ = ("_outcomes", "_proposals")
@@ -115,7 +115,7 @@ def encode_result(
     return encode(native_pb2.RegisterResponse(results=[result]))
 
 
-class DeregisterReply(_TellingReply):
+class DeregisterReply(_WriteReply):
     """Answers a removal."""
 
     __slots__ = ()
@@ -137,7 +137,7 @@ class DeregisterReply(_TellingReply):
         connection.reply(MessageType.DEREGISTER, self._request_id, response.SerializeToString())
 
 
-class UpdateReply(_TellingReply):
+class UpdateReply(_WriteReply):
     """Answers an update with the resulting instance.
 
     Without `may_read`, the response has only the id, revision and lease TTL.

@@ -15,15 +15,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from ssgovern import limits
 from ssgovern.api.native import access as rights
-from ssgovern.api.native import (
-    applied,
-    capabilities,
-    observing,
-    questions,
-)
+from ssgovern.api.native import activity, applied, capabilities, cluster
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import HANDLERS, Handler, NativeConnection
-from ssgovern.api.native.connection_limits import Places
+from ssgovern.api.native.connection_limits import ConnectionLimits
 from ssgovern.api.native.elsewhere import Elsewhere
 from ssgovern.api.native.map_followers import MapFollowers
 from ssgovern.api.native.peer import PeerAcceptor
@@ -68,12 +63,12 @@ Administer = Callable[[NativeConnection, int, native_pb2.AccessRequest], None]
 
 
 class NativeServer:
-    """The native port of a node; the `Host` of its connections."""
+    """The native port of a node; the `ConnectionHost` of its connections."""
 
     handlers: Mapping[int, Handler] = {
         **HANDLERS,
-        **questions.HANDLERS,
-        **observing.HANDLERS,
+        **cluster.HANDLERS,
+        **activity.HANDLERS,
         **rights.HANDLERS,
         **applied.HANDLERS,
         **auditing.HANDLERS,
@@ -107,12 +102,12 @@ class NativeServer:
         self.services = capabilities.services(registry)
         self.stopping = False
         self._hello = hello
-        self.observing = observing.ActivityRequests(registry, life, NodeId(hello.node_id))
+        self.observing = activity.ActivityRequests(registry, life, NodeId(hello.node_id))
         self.set_map_version(hello.map_version)
         self._cluster_status = cluster_status
         self._cluster_command = cluster_command
         self._commands: TaskGroup | None = None
-        self._commands_under_way = 0
+        self._commands_in_flight = 0
         self._map_followers: MapFollowers[NativeConnection] = MapFollowers(registry.placement)
         self._shard_reads: ShardReads[NativeConnection] = ShardReads(registry)
         self._status = status
@@ -128,7 +123,7 @@ class NativeServer:
         self.access.listeners.append(self._on_access)
         self._guard()
         self._loop = asyncio.get_running_loop()
-        self.turns = WorkQueue()
+        self.work_queue = WorkQueue()
         self.elsewhere = elsewhere
         self._server: Listening | None = None
         self._tls: TlsListener | None = None
@@ -136,7 +131,7 @@ class NativeServer:
         """The bound address, set by `listen`."""
         self._connections: dict[NativeConnection, None] = {}
         # Spare slots let other nodes reach the handshake even when clients fill the port.
-        self._places = Places(
+        self._limits = ConnectionLimits(
             connections_max,
             connections_per_address_max,
             descriptors=self._descriptors.most,
@@ -208,14 +203,14 @@ class NativeServer:
     def send_away(self, error: SsGovernError) -> int:
         """Close connections that expect pushes or have requests in flight; return how many."""
         followers = self._map_followers
-        told = [
+        affected = [
             each
             for each in self._connections
             if each.subscriptions or each.in_flight or each in followers
         ]
-        for connection in told:
+        for connection in affected:
             connection.refuse(error)
-        return len(told)
+        return len(affected)
 
     def flush(self) -> None:
         """Send the responses buffered during a log batch."""
@@ -230,7 +225,7 @@ class NativeServer:
         if self._rights_due:
             self._rights_due = False
             changed, self._rights_changed = list(self._rights_changed), {}
-            rights.look_again(self.access, list(self._connections), changed)
+            rights.recheck_connections(self.access, list(self._connections), changed)
         for connection, deadline_ms in list(self._strangers.items()):
             if now_ms < deadline_ms:
                 break
@@ -264,7 +259,7 @@ class NativeServer:
         self._rights_changed.update(dict.fromkeys(changed))
         self._rights_due = True
 
-    # --- Host ------------------------------------------------------------------------------
+    # --- ConnectionHost --------------------------------------------------------------------
 
     def now_ms(self) -> float:
         return self._loop.time() * 1000.0
@@ -273,10 +268,10 @@ class NativeServer:
         address = connection.address
         if self.stopping:
             raise OverloadedError("this node is stopping: try another")
-        if not self._places.may_open(address):
-            raise self._places.refusal(address, self.now_ms())
+        if not self._limits.may_open(address):
+            raise self._limits.refusal(address, self.now_ms())
         self._connections[connection] = None
-        self._places.open(address)
+        self._limits.open(address)
         if self._strangers and self._descriptors.are_short(connection.transport):
             # Evict the oldest connection without a session, to free a descriptor for another node
             # or an HTTP health check.
@@ -287,7 +282,7 @@ class NativeServer:
         self._strangers[connection] = self.now_ms() + limits.HELLO_TIMEOUT_MS
 
     def check_room(self, connection: NativeConnection) -> None:
-        self._places.check(connection.address, self.now_ms())
+        self._limits.check(connection.address, self.now_ms())
         if self._descriptors.are_short(connection.transport):
             self._descriptors.on_turned_away("the native port")
             raise OverloadedError("this node has no file descriptors left")
@@ -320,7 +315,7 @@ class NativeServer:
         if principal is not None and principal.credential.startswith(TOKEN):
             # A token is in use until its connection closes.
             self.access.uses.note(principal.credential.removeprefix(TOKEN))
-        self._places.close(connection.address)
+        self._limits.close(connection.address)
 
     def welcomed(self, connection: NativeConnection) -> None:
         self._strangers.pop(connection, None)
@@ -354,6 +349,14 @@ class NativeServer:
             raise _no_cluster()
         return self._cluster_status(request)
 
+    def read_sessions(self, request: native_pb2.SessionsRequest) -> native_pb2.SessionsResponse:
+        return self.observing.sessions.read(request, self.now_ms())
+
+    def read_events(
+        self, connection: NativeConnection, request_id: int, request: native_pb2.EventsRequest
+    ) -> None:
+        self.observing.read_events(connection, request_id, request)
+
     def read_shard(
         self, connection: NativeConnection, request: native_pb2.ReadShardRequest
     ) -> native_pb2.ReadShardResponse:
@@ -371,14 +374,14 @@ class NativeServer:
             raise InvalidArgumentError(
                 "a command of a kind this node does not know", field="command"
             )
-        if self._commands_under_way >= limits.CLUSTER_COMMANDS_MAX:
+        if self._commands_in_flight >= limits.CLUSTER_COMMANDS_MAX:
             raise OverloadedError(
-                f"{self._commands_under_way} commands are under way on this node already",
+                f"{self._commands_in_flight} commands are under way on this node already",
                 limit=limits.CLUSTER_COMMANDS_MAX,
             )
-        self._commands_under_way += 1
+        self._commands_in_flight += 1
         self._commands.create_task(
-            self._carry_out(self._cluster_command(request), connection, request_id, request),
+            self._run_command(self._cluster_command(request), connection, request_id, request),
             name="cluster command",
         )
 
@@ -398,7 +401,7 @@ class NativeServer:
             raise InvalidArgumentError("access cannot be changed on this node")
         self._administer(connection, request_id, request)
 
-    async def _carry_out(
+    async def _run_command(
         self,
         answering: Awaitable[native_pb2.ClusterCommandResponse],
         connection: NativeConnection,
@@ -416,7 +419,7 @@ class NativeServer:
             auditing.note(connection, action, detail=f"{detail}: {response.sentence}")
             connection.reply(type_, request_id, response.SerializeToString())
         finally:
-            self._commands_under_way -= 1
+            self._commands_in_flight -= 1
             connection.in_flight -= 1
         connection.flush()
 

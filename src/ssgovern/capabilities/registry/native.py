@@ -7,14 +7,11 @@ the hot path, and older clients depend on these types. Other capabilities share 
 
 from __future__ import annotations
 
-from ssgovern.api.native import audit, changes, connection, leases, namespaces, questions
+from ssgovern.api.native import audit, connection, services
 
 HANDLERS = audit.noting(
     {
-        **connection.OF_INSTANCES,
-        **questions.OF_SERVICES,
-        **leases.HANDLERS,
-        **namespaces.HANDLERS,
-        **changes.HANDLERS,
+        **connection.INSTANCE_HANDLERS,
+        **services.HANDLERS,
     }
 )

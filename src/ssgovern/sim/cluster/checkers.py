@@ -19,8 +19,7 @@ from typing import TYPE_CHECKING
 from ssgovern import limits
 from ssgovern.model import ServiceKey, ShardId
 from ssgovern.node.cluster_node import ClusterNode
-from ssgovern.registry.session_counts import shards_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import Session, shards_of
 from ssgovern.sim.judges.claims import Claims, difference
 from ssgovern.sim.judges.ledger import LedgerEntry, ShardLedger
 from ssgovern.sim.judges.sessions import SessionsJudge

@@ -16,14 +16,13 @@ from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
 from ssgovern.node.shards.recovery import Recovered
 from ssgovern.registry.entries import Service
 from ssgovern.registry.protection import Protection
-from ssgovern.registry.session_counts import SessionCounts
-from ssgovern.registry.sessions import Connection, Session, SessionTable
+from ssgovern.registry.sessions import Connection, Session, SessionCounts, SessionTable
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import CatchUp, TopicChange
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.runtime import Disk
 from ssgovern.service import checks
-from ssgovern.service.push import PushReceiver
+from ssgovern.service.receiver import PushReceiver
 from ssgovern.sim.single.observed import ObservedNode, replace_method
 from ssgovern.sim.world.passing_disk import AckBeforeSyncDisk, RetrySyncDisk
 from ssgovern.wire.frames import Kind, MessageType, encode_message
@@ -229,6 +228,7 @@ class ProtectionNeverEnds(ObservedNode):
 
     def _session_table(self) -> SessionTable:
         table = super()._session_table()
+        assert isinstance(table._protection, Protection)
         table._protection = _EndlessProtection(table._protection._policy)
         return table
 

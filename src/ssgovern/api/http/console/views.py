@@ -22,7 +22,7 @@ from ssgovern.controller.rows import NOBODY
 from ssgovern.errors import DiskFullError, SsGovernError
 from ssgovern.model import NodeId, ServiceKey, shard_of, slot_of
 from ssgovern.registry.entries import is_available
-from ssgovern.service.finding import Wanted
+from ssgovern.service.search import SearchText
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 
@@ -362,7 +362,7 @@ async def read_service(backend: Backend, key: ServiceKey, asked: Asked) -> Found
         available = 0
     total = len(encoded)
     if asked.q:
-        is_in = Wanted(asked.q).is_in
+        is_in = SearchText(asked.q).is_in
         kept = [index for index, each in enumerate(encoded) if is_in(each)]
     else:
         kept = list(range(total))

@@ -19,7 +19,7 @@ from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import ApiRequest
-from ssgovern.api.native.namespaces import page_of_namespaces
+from ssgovern.api.native.services import page_of_namespaces
 from ssgovern.client.operating.all_nodes import ask_primaries, split_errors
 from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import (

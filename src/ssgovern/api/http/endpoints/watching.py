@@ -31,7 +31,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ORIGIN, Instance, LogPosition, Reach, ServiceKey, SessionId, shard_of
-from ssgovern.service.push import Who
+from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.wire.codec import instance_to_wire
 from ssgovern.wire.pb import model_pb2
 
@@ -86,7 +86,7 @@ class Waker:
         client = request.scope.get("client") or ("?", 0)
         # It has no session; the random id tells it apart from others in lists.
         name = SessionId(context.backend.runtime.random_bytes(16))
-        self.who = Who(name, "http", f"{client[0]}:{client[1]}")
+        self.who = SubscriberIdentity(name, "http", f"{client[0]}:{client[1]}")
         self.wakeup = asyncio.Event()
         self.behind: dict[ServiceKey, LogPosition] = {}
         self.applied: dict[ServiceKey, LogPosition] | None = None

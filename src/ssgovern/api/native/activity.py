@@ -16,8 +16,8 @@ from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model import NodeId
 from ssgovern.registry.sessions import Connection, Session
 from ssgovern.service.events import EventReads
-from ssgovern.service.observing import SessionReads, Speaker
 from ssgovern.service.registry import RegistryService
+from ssgovern.service.session_reads import ConnectionSummary, SessionReads
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import MessageType
@@ -48,7 +48,7 @@ class ActivityRequests:
 
     def __init__(self, registry: RegistryService, life: bytes, node_id: NodeId) -> None:
         self.events = EventReads(registry.events, life, node_id)
-        self.sessions = SessionReads(registry, node_id, _speaker_of)
+        self.sessions = SessionReads(registry, node_id, _describe)
         self._loop = asyncio.get_running_loop()
         self._waiting: dict[_Waiting, None] = {}
         self._shares: Shares[str] = Shares(limits.EVENTS_WAITING_MAX)
@@ -69,7 +69,7 @@ class ActivityRequests:
             return
         connection.take_slot()
         self._shares.check(connection.asker, "requests wait for events of this node")
-        self.events.goes_on(request, response)
+        self.events.advance(request, response)
         wait_ms = min(request.wait_ms, limits.EVENTS_WAIT_MS_MAX)
         until_ms = self._loop.time() * 1000.0 + wait_ms
         connection.in_flight += 1
@@ -81,10 +81,10 @@ class ActivityRequests:
     def _set_timer(self) -> None:
         if self._timer is None and self._waiting:
             self._timer = self._loop.call_later(
-                limits.EVENTS_LOOK_MS / 1000.0, lambda: self._look(deque(self._waiting))
+                limits.EVENTS_LOOK_MS / 1000.0, lambda: self._poll(deque(self._waiting))
             )
 
-    def _look(self, left: deque[_Waiting]) -> None:
+    def _poll(self, left: deque[_Waiting]) -> None:
         """Check the remaining long polls, yielding to the event loop after each scan of events."""
         now_ms = self._loop.time() * 1000.0
         while left:
@@ -92,10 +92,10 @@ class ActivityRequests:
             over = now_ms >= waiting.until_ms
             if not waiting.connection.is_open:
                 self._forget(waiting)
-            elif over or self.events.has_news(waiting.request):
-                if self._may_answer(waiting, over=over):
+            elif over or self.events.has_more(waiting.request):
+                if self._maybe_answer(waiting, over=over):
                     self._forget(waiting)
-                self._loop.call_soon(self._look, left)
+                self._loop.call_soon(self._poll, left)
                 return
         self._timer = None
         self._set_timer()
@@ -104,7 +104,7 @@ class ActivityRequests:
         del self._waiting[waiting]
         self._shares.give_back(waiting.asker)
 
-    def _may_answer(self, waiting: _Waiting, *, over: bool) -> bool:
+    def _maybe_answer(self, waiting: _Waiting, *, over: bool) -> bool:
         """Respond if a long poll has events or has timed out; return whether it was answered."""
         connection, request = waiting.connection, waiting.request
         try:
@@ -113,7 +113,7 @@ class ActivityRequests:
             connection.reply_error(MessageType.EVENTS, waiting.request_id, error_to_wire(error))
         else:
             if not (over or response.events or response.lost):
-                self.events.goes_on(request, response)
+                self.events.advance(request, response)
                 return False
             _answer(connection, waiting.request_id, response)
         connection.in_flight -= 1
@@ -127,9 +127,11 @@ def _answer(
     connection.reply(MessageType.EVENTS, request_id, response.SerializeToString())
 
 
-def _speaker_of(connection: Connection) -> Speaker:
+def _describe(connection: Connection) -> ConnectionSummary:
     assert isinstance(connection, NativeConnection), "sessions have only native connections"
-    return Speaker(connection.client_name, str(connection.peer), len(connection.subscriptions))
+    return ConnectionSummary(
+        connection.client_name, str(connection.peer), len(connection.subscriptions)
+    )
 
 
 def _sessions(
@@ -138,8 +140,7 @@ def _sessions(
     if not connection.has_turn(MessageType.SESSIONS, request_id, body):
         return
     request = decode(native_pb2.SessionsRequest, body)
-    host = connection.host
-    response = host.observing.sessions.read(request, host.now_ms())
+    response = connection.host.read_sessions(request)
     connection.reply(MessageType.SESSIONS, request_id, response.SerializeToString())
 
 
@@ -147,7 +148,7 @@ def _events(connection: NativeConnection, _session: Session, request_id: int, bo
     if not connection.has_turn(MessageType.EVENTS, request_id, body):
         return
     request = decode(native_pb2.EventsRequest, body)
-    connection.host.observing.read_events(connection, request_id, request)
+    connection.host.read_events(connection, request_id, request)
 
 
 HANDLERS: dict[int, Handler] = {

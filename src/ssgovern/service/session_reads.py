@@ -15,13 +15,12 @@ from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, SessionId, check_text
 from ssgovern.model.session import SESSION_ID_BYTES
-from ssgovern.registry.session_counts import shards_of
-from ssgovern.registry.sessions import Connection, Session
+from ssgovern.registry.sessions import Connection, Session, shards_of
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
 
 
-class Speaker(NamedTuple):
+class ConnectionSummary(NamedTuple):
     """The details of a session's connection that a listing shows."""
 
     client_name: str
@@ -36,10 +35,10 @@ class SessionReads:
         self,
         registry: RegistryService,
         node_id: NodeId,
-        speaker_of: Callable[[Connection], Speaker],
+        describe: Callable[[Connection], ConnectionSummary],
     ) -> None:
         self._registry = registry
-        self._speaker_of = speaker_of
+        self._describe = describe
         self._node_id = node_id
         self._order: list[SessionId] = []
         self._ordered_at_ms = -math.inf
@@ -73,10 +72,10 @@ class SessionReads:
             if session is None:
                 continue
             connection = session.connection
-            speaker = None if connection is None else self._speaker_of(connection)
-            if wanted and (speaker is None or wanted not in speaker.client_name.casefold()):
+            client = None if connection is None else self._describe(connection)
+            if wanted and (client is None or wanted not in client.client_name.casefold()):
                 continue
-            self._summarize(session, speaker, now_ms, response.sessions.add())
+            self._summarize(session, client, now_ms, response.sessions.add())
         return response
 
     def _ordered(self, now_ms: float) -> list[SessionId]:
@@ -88,7 +87,7 @@ class SessionReads:
     def _summarize(
         self,
         session: Session,
-        speaker: Speaker | None,
+        client: ConnectionSummary | None,
         now_ms: float,
         summary: native_pb2.SessionSummary,
     ) -> None:
@@ -105,9 +104,9 @@ class SessionReads:
         summary.ttl_ms = int(session.ttl_ms)
         if session.closed_at_ms is not None:
             summary.closed_ms = int(table.age_ms(session.closed_at_ms, now_ms))
-        if speaker is not None:
+        if client is not None:
             summary.connected = True
-            summary.client_name = speaker.client_name
-            summary.address = speaker.address
-            summary.subscriptions = speaker.subscriptions
+            summary.client_name = client.client_name
+            summary.address = client.address
+            summary.subscriptions = client.subscriptions
             summary.connected_ms = int(table.age_ms(session.attached_at_ms, now_ms))

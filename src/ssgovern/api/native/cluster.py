@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from ssgovern.api.native.connection import Handler, NativeConnection
 from ssgovern.registry.sessions import Session
-from ssgovern.service.finding import find
 from ssgovern.wire.codec import decode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -17,33 +16,6 @@ from ssgovern.wire.pb import native_pb2
 def _status(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
     status = connection.host.status(decode(native_pb2.StatusRequest, body))
     connection.reply(MessageType.STATUS, request_id, status.SerializeToString())
-
-
-def _claim(connection: NativeConnection, session: Session, request_id: int, body: bytes) -> None:
-    request = decode(native_pb2.ClaimRequest, body)
-    response = connection.host.registry.claim(session, request)
-    connection.reply(MessageType.CLAIM, request_id, response.SerializeToString())
-
-
-def _list_services(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
-) -> None:
-    if not connection.has_turn(MessageType.LIST_SERVICES, request_id, body):
-        return
-    request = decode(native_pb2.ListServicesRequest, body)
-    reach = connection.reach(request.reach, like=request.group)
-    response = connection.host.registry.list_services(request, reach)
-    connection.reply(MessageType.LIST_SERVICES, request_id, response.SerializeToString())
-
-
-def _find_instances(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
-) -> None:
-    if not connection.has_turn(MessageType.FIND_INSTANCES, request_id, body):
-        return
-    request = decode(native_pb2.FindInstancesRequest, body)
-    response = find(connection.host.registry, request, connection.reach(request.reach))
-    connection.reply(MessageType.FIND_INSTANCES, request_id, response.SerializeToString())
 
 
 def _shard_map(
@@ -86,9 +58,4 @@ HANDLERS: dict[int, Handler] = {
     MessageType.CLUSTER_STATUS: _cluster_status,
     MessageType.READ_SHARD: _read_shard,
     MessageType.CLUSTER_COMMAND: _cluster_command,
-}
-OF_SERVICES: dict[int, Handler] = {
-    MessageType.CLAIM: _claim,
-    MessageType.LIST_SERVICES: _list_services,
-    MessageType.FIND_INSTANCES: _find_instances,
 }

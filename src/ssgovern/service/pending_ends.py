@@ -14,7 +14,7 @@ from ssgovern.replication.primary import Proposal
 from ssgovern.wire.pb import log_pb2
 
 
-class EndsDue:
+class PendingEnds:
     """The queued ends, by shard. Also the `Waiter` for them once they are proposed."""
 
     def __init__(self) -> None:
@@ -22,7 +22,7 @@ class EndsDue:
         """Never holds an empty queue. Read-only; a plain attribute because writes check it."""
 
     def __repr__(self) -> str:
-        return f"<EndsDue {len(self)} in {len(self.by_shard)} shards>"
+        return f"<PendingEnds {len(self)} in {len(self.by_shard)} shards>"
 
     def __len__(self) -> int:
         return sum(map(len, self.by_shard.values()))

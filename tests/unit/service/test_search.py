@@ -9,7 +9,7 @@ from rig import Answer, Rig
 from ssgovern import limits
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.registry.sessions import Session
-from ssgovern.service.finding import Wanted, find
+from ssgovern.service.search import SearchText, find
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
 
@@ -106,6 +106,6 @@ def test_a_filter_looks_at_everything_an_instance_says() -> None:
     it = instance("a", host="10.0.0.5", port=8080, metadata={"rack": "R7", "peer": "10.0.0.70"})
     encoded = it.SerializeToString()
     for text in ("r7", "10.0.0.5", "10.0.0.5:8080", "10.0.0.70", "10.0.0", "peer"):
-        assert Wanted(text).is_in(encoded), text
+        assert SearchText(text).is_in(encoded), text
     for text in ("10.0.0.7", "10.0.0.5:808", "r8"):
-        assert not Wanted(text).is_in(encoded), text
+        assert not SearchText(text).is_in(encoded), text

@@ -21,7 +21,7 @@ from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 
-class Wanted:
+class SearchText:
     """A case-insensitive search text: part of an id or host, or `host:port`."""
 
     def __init__(self, text: str) -> None:
@@ -78,7 +78,7 @@ def find(
 
     Raises InvalidArgumentError and the errors of `check_holds`.
     """
-    wanted = Wanted(request.text[: limits.NAME_CHARS_MAX])
+    wanted = SearchText(request.text[: limits.NAME_CHARS_MAX])
     if not wanted.text:
         raise InvalidArgumentError("give a part of an id, or an address", field="text")
     shards = mask_from_wire(request.shards) or ALL_SHARDS
@@ -111,7 +111,7 @@ def find(
     return response
 
 
-def _in_service(service: Service, wanted: Wanted) -> Iterator[model_pb2.Instance]:
+def _in_service(service: Service, wanted: SearchText) -> Iterator[model_pb2.Instance]:
     named = service.instances.get(wanted.typed)
     if named is not None:
         yield model_pb2.Instance.FromString(named.encoded)

@@ -7,14 +7,14 @@ import logging
 import pytest
 
 from ssgovern import limits
-from ssgovern.api.native.connection_limits import Places
+from ssgovern.api.native.connection_limits import ConnectionLimits
 from ssgovern.errors import OverloadedError
 
 
 def test_few_descriptors_are_shared_too(caplog: pytest.LogCaptureFixture) -> None:
     """Where the process may have fewer files than one address may have connections, the address
     leaves some; the log says so once a minute."""
-    places = Places(100_000, 20_000, descriptors=limits.DESCRIPTORS_SPARED + 90)
+    places = ConnectionLimits(100_000, 20_000, descriptors=limits.DESCRIPTORS_SPARED + 90)
     for _ in range(80):
         assert places.may_open("10.0.0.1")
         places.open("10.0.0.1")
@@ -32,7 +32,7 @@ def test_few_descriptors_are_shared_too(caplog: pytest.LogCaptureFixture) -> Non
 
 def test_addresses_of_one_network_count_together() -> None:
     """Of IPv6 somebody may have any number; other nodes have room until they say what they are."""
-    places = Places(100_000, 2, spare=1)
+    places = ConnectionLimits(100_000, 2, spare=1)
     for number in range(3):
         assert places.may_open(f"2001:db8::{number}")
         places.open(f"2001:db8::{number}")
