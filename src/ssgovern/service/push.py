@@ -1,16 +1,15 @@
-"""Telling subscribers what changed.
+"""Pushes changes to subscribers.
 
-A change is encoded once and the same bytes go to every subscriber that is up to date. One that
-is not (new, back from a lost connection, or slow) has the services it lacks noted in `behind`,
-with the position it has; it is told what is missing when it can take it, which for a slow one
-means that many deltas have become one. Nobody waits for anybody.
+A change is encoded once, and the same bytes go to every up-to-date subscriber. For a new,
+reconnected or slow subscriber, `behind` records the missed topics and its position in each. It is
+caught up when its connection has room, with many deltas merged into one. No subscriber blocks
+another.
 
-Knows states and subscriptions; knows a subscriber only as something that takes frames. Owned by
-one driver, which calls `next_change` and `catch_up` in turns.
+Owned by one driver, which alternates between `next_change` and `catch_up`.
 
-A shard may leave the node and come back. While it is away (`Suspended`) its subscriptions stay
-and are told nothing; with its return they are told what changed for them. Invariant: nobody is
-told of a state that is not the shard's, above all not that services are empty.
+A shard may leave the node and return. Meanwhile its subscriptions are suspended; on return they are
+caught up. Invariant: only the shard's real state is pushed, and in particular an absent shard's
+services are never reported as empty.
 """
 
 from __future__ import annotations
@@ -44,27 +43,27 @@ from ssgovern.wire.pb import native_pb2, raw_pb2
 
 
 class Suspended:
-    """What subscribers know of a shard that is away."""
+    """Subscribers' positions in a shard that has left this node."""
 
     __slots__ = ("known", "position")
 
     def __init__(self, position: LogPosition) -> None:
         self.position = position
-        """Up to where everybody was told, except of what is in `known`."""
+        """The position that all subscribers have, except for topics in `known`."""
         self.known: dict[ServiceKey, LogPosition] = {}
-        """Of services somebody follows: what the least informed subscriber has."""
+        """By followed topic, the oldest position that any subscriber has."""
 
 
 class PushService:
-    """Pending changes, and what subscribers lack."""
+    """Queues changes for pushing, and catches up lagging subscribers."""
 
     def __init__(self, registry: RegistryService) -> None:
         self._registry = registry
         self._pending: OrderedDict[Topic[Any], TopicChange] = OrderedDict()
-        self._half_told: dict[PushReceiver, list[bytes]] = {}
+        self._unsent_frames: dict[PushReceiver, list[bytes]] = {}
         self._snapshots = SnapshotCache()
-        self._telling: TopicChange | None = None
-        """Its audience is being told, and may not all have been told yet."""
+        self._in_flight: TopicChange | None = None
+        """The change being fanned out, which some subscribers may not have received yet."""
         self._suspended: dict[ShardId, Suspended] = {}
         registry.followers = self
         self.subscriptions: SubscriptionTable[PushReceiver] = SubscriptionTable()
@@ -74,20 +73,18 @@ class PushService:
     # --- changes ---------------------------------------------------------------------------
 
     def offer(self, changes: Iterable[TopicChange], now_s: float = 0.0) -> bool:
-        """Take in committed changes; return whether anybody is to be told.
+        """Queue committed changes; return whether anything is waiting to be pushed.
 
-        `now_s` stays with a change, for who measures how long telling it takes.
-
-        Changes of one service that wait here become one, so that what waits is bounded by the
-        number of services, however fast they change.
+        `now_s` is stored for the push latency metric. Queued changes of one topic are merged, so
+        the queue is bounded by the number of topics, however fast they change.
         """
         for change in changes:
             key = change.topic.key
             if not self.subscriptions.has_audience(key):
                 continue
-            if self._suspended and (away := self._suspended.get(shard_of(*key))) is not None:
-                # Told on return, from what was known when it left.
-                away.known.setdefault(key, away.position)
+            if self._suspended and (suspended := self._suspended.get(shard_of(*key))) is not None:
+                # `resume` catches up from the position at which the shard left.
+                suspended.known.setdefault(key, suspended.position)
                 continue
             waiting = self._pending.get(change.topic)
             if waiting is None:
@@ -98,21 +95,21 @@ class PushService:
         return bool(self._pending)
 
     def next_change(self) -> tuple[TopicChange, list[bytes], list[PushReceiver]] | None:
-        """Return the oldest change that waits, its frames, and whom to tell."""
+        """Dequeue the oldest change; return it with its frames and its subscribers."""
         while self._pending:
             service, change = self._pending.popitem(last=False)
             audience = self.subscriptions.audience(service.key)
             if audience:
-                self._telling = change
+                self._in_flight = change
                 position = position_at(self._registry.state_of(service.key), change.revision)
                 self.applied.on_telling(service.key, position, change.offered_s)
                 return change, self._encode_change(change), audience
-        self._telling = None
+        self._in_flight = None
         return None
 
     def tell(self, subscriber: PushReceiver, change: TopicChange, frames: list[bytes]) -> None:
-        """Give a change to a subscriber that is up to date, or note that this one is not."""
-        if subscriber.behind or subscriber in self._half_told or not subscriber.can_take:
+        """Send a change to an up-to-date subscriber, or else mark the subscriber as behind."""
+        if subscriber.behind or subscriber in self._unsent_frames or not subscriber.can_take:
             key = change.topic.key
             if key not in subscriber.behind:
                 state = self._registry.state_of(key)
@@ -123,18 +120,18 @@ class PushService:
             subscriber.take(frame)
 
     def is_untold(self, key: ServiceKey) -> bool:
-        """Whether a change of a service waits to be told, or is being told now."""
-        telling = self._telling
-        return (telling is not None and telling.topic.key == key) or any(
+        """Whether a change of a topic is queued or being fanned out."""
+        in_flight = self._in_flight
+        return (in_flight is not None and in_flight.topic.key == key) or any(
             service.key == key for service in self._pending
         )
 
     def lacks(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
-        """Whether a subscriber has yet to be told something of a service."""
-        return key in subscriber.behind or subscriber in self._half_told
+        """Whether a subscriber is behind on a topic, or has a partly sent message."""
+        return key in subscriber.behind or subscriber in self._unsent_frames
 
     def tell_again(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
-        """Tell a subscriber a service from a position on, all of it from the origin."""
+        """Resend a topic from a position; from ORIGIN, as a snapshot."""
         subscriber.behind.setdefault(key, known)
         subscriber.lacks()
 
@@ -143,8 +140,8 @@ class PushService:
         state = self._registry.state_of(key)
         epoch, _ = position_at(state, change.revision)
         if not epoch:
-            # Written before all epochs that are remembered. Without one it would seem to be older
-            # than what subscribers have, and they would pass it over.
+            # The change predates all remembered epochs. With epoch 0, subscribers would discard it
+            # as older than their own state.
             epoch = state.epoch_starts[0].epoch - 1
         if change.whole:
             return _snapshot_frames(key, epoch, change.revision, change.upserted.values())
@@ -160,7 +157,7 @@ class PushService:
 
     @property
     def waiting(self) -> int:
-        """Services whose change nobody was told of yet."""
+        """Number of topics with a queued change."""
         return len(self._pending)
 
     # --- subscribers -----------------------------------------------------------------------
@@ -170,15 +167,15 @@ class PushService:
     ) -> None:
         """Add a subscription. Call `catch_up` for the subscriber afterwards.
 
-        What it knew and is not within the target's reach is gone for it, as far as it is told.
+        Topics in `known` that are outside the target's reach are pushed as empty.
 
-        Raises ShardMovedError if this node does not hold all that it covers, LimitExceededError
-        if the pattern covers too many services, OverloadedError if the subscriber has not taken
-        enough of what it asked for before.
+        Raises ShardMovedError if this node lacks a shard that the target covers, LimitExceededError
+        if the pattern covers too many services, OverloadedError if the subscriber is too far behind
+        on its earlier subscriptions.
         """
         most = limits.SERVICES_PER_PATTERN_MAX
         if len(subscriber.behind) >= most:
-            raise OverloadedError("take what you subscribed to before you ask for more")
+            raise OverloadedError("too many pushes are pending: read them before subscribing again")
         wanted: list[ServiceKey] = []
         if isinstance(target, ServiceKey):
             check_holds(self._registry.placement, 1 << shard_of(*target))
@@ -191,7 +188,7 @@ class PushService:
                 )
             if isinstance(target, MaskedPattern) and target.reach is not None:
                 known = self._known_within(target.reach, subscriber, known)
-            # What it knew and is gone by now is asked for too, so that it hears of the end.
+            # Include known topics that no longer exist, so that their removal is pushed.
             wanted += known
         self.subscriptions.add(subscriber, target)
         for key in wanted:
@@ -209,9 +206,9 @@ class PushService:
     def _known_within(
         self, reach: Reach, subscriber: PushReceiver, known: dict[ServiceKey, LogPosition]
     ) -> dict[ServiceKey, LogPosition]:
-        """Return what a subscriber knows within a reach, and have it told that the rest is gone.
+        """Return the known topics within `reach`, and queue empty snapshots for the others.
 
-        As of the position that it has: what became of those services since is not for it.
+        Those snapshots carry the subscriber's own position, so they reveal no later changes.
         """
         readable: dict[ServiceKey, LogPosition] = {}
         frames: list[bytes] = []
@@ -221,8 +218,8 @@ class PushService:
             else:
                 frames += _snapshot_frames(key, *position, ())
         if frames:
-            # Taken from the end, so behind what it is half told.
-            self._half_told[subscriber] = frames[::-1] + self._half_told.get(subscriber, [])
+            # Frames are popped from the end, so these follow a partly sent message.
+            self._unsent_frames[subscriber] = frames[::-1] + self._unsent_frames.get(subscriber, [])
         return readable
 
     def unsubscribe(self, subscriber: PushReceiver, target: Target) -> None:
@@ -231,81 +228,84 @@ class PushService:
         self.applied.unsubscribed(subscriber, target)
 
     def forget(self, subscriber: PushReceiver, targets: Iterable[Target]) -> None:
-        """Drop everything of a subscriber that is gone."""
+        """Drop all state of a disconnected subscriber."""
         for target in targets:
             self.subscriptions.remove(subscriber, target)
-        self._half_told.pop(subscriber, None)
+        self._unsent_frames.pop(subscriber, None)
         subscriber.behind.clear()
 
     def catch_up(self, subscriber: PushReceiver) -> bool:
-        """Tell a subscriber some of what it lacks; return whether it could take more now."""
-        # Looked up once: the front of a dict that is emptied from the front gets slow to find.
+        """Send one slice of missed updates; return whether to call again immediately."""
+        # Sliced once: finding a dict's first key gets slow after many deletions at the front.
         lacking = list(islice(subscriber.behind, limits.CATCH_UP_SLICE))
         lacking.reverse()
         for _ in range(limits.CATCH_UP_SLICE):
             if not subscriber.can_take:
                 return False
-            frames = self._half_told.get(subscriber)
+            frames = self._unsent_frames.get(subscriber)
             if frames:
-                # A message of several frames: nothing else may come between them.
+                # The frames of one message must not be interleaved with other pushes.
                 subscriber.take(frames.pop())
                 if not frames:
-                    del self._half_told[subscriber]
+                    del self._unsent_frames[subscriber]
             elif lacking:
                 key = lacking.pop()
                 known = subscriber.behind.pop(key)
-                if self._suspended and (away := self._suspended.get(shard_of(*key))) is not None:
-                    # It may have nothing yet, and others more: on return all get it whole.
-                    away.known[key] = ORIGIN
+                if (
+                    self._suspended
+                    and (suspended := self._suspended.get(shard_of(*key))) is not None
+                ):
+                    # This subscriber may have nothing yet, so `resume` sends everyone a snapshot.
+                    suspended.known[key] = ORIGIN
                     continue
                 frames = self._encode_catch_up(key, known)
                 self.pushes += 1
                 if len(frames) == 1:
                     subscriber.take(frames[0])
                 else:
-                    self._half_told[subscriber] = frames[::-1]
+                    self._unsent_frames[subscriber] = frames[::-1]
             else:
                 return False
         return True
 
     # --- shards come and go ----------------------------------------------------------------
 
-    def suspend(self, state: ShardState, untold: list[TopicChange]) -> None:
-        """Tell nothing of a shard from now on, but remember what its followers know."""
+    def suspend(self, state: ShardState, unsent: list[TopicChange]) -> None:
+        """Stop pushing a shard, and record its subscribers' positions."""
         shard = state.shard
         has_audience = self.subscriptions.has_audience
         followed = [each.key for each in state.all_topics() if has_audience(each.key)]
-        away = self._suspended.get(shard)
-        if away is not None:
-            # Again, before anybody was told of this state: what they know is what they knew.
+        suspended = self._suspended.get(shard)
+        if suspended is not None:
+            # Already suspended and nothing was pushed since, so the recorded positions still hold.
             for key in followed:
-                away.known.setdefault(key, away.position)
+                suspended.known.setdefault(key, suspended.position)
             return
-        away = self._suspended[shard] = Suspended(state.position)
-        away.known.update(dict.fromkeys(followed, state.position))
-        telling = [] if self._telling is None else [self._telling]
+        suspended = self._suspended[shard] = Suspended(state.position)
+        suspended.known.update(dict.fromkeys(followed, state.position))
+        in_flight = [] if self._in_flight is None else [self._in_flight]
         waiting = [service for service in self._pending if shard_of(*service.key) == shard]
         oldest: dict[ServiceKey, LogPosition] = {}
-        for change in (*telling, *map(self._pending.pop, waiting), *untold):
+        for change in (*in_flight, *map(self._pending.pop, waiting), *unsent):
             key = change.topic.key
             if shard_of(*key) == shard and key not in oldest and has_audience(key):
-                # Of what is being told, some have heard and others not: all get it whole.
-                is_half_told = change is self._telling
-                oldest[key] = ORIGIN if is_half_told else position_at(state, change.since)
-        away.known.update(oldest)
+                # Only some subscribers have the change in flight, so all need a snapshot.
+                is_in_flight = change is self._in_flight
+                oldest[key] = ORIGIN if is_in_flight else position_at(state, change.since)
+        suspended.known.update(oldest)
         self._snapshots.drop(state)
 
     def resume(self, state: ShardState) -> None:
-        """Let everybody who follows something in a shard catch up with its state."""
-        away = self._suspended.pop(state.shard, None)
-        if away is None:
+        """Schedule a catch-up for every subscriber of a shard that has returned."""
+        suspended = self._suspended.pop(state.shard, None)
+        if suspended is None:
             return
         keys = dict.fromkeys(self.subscriptions.exact_in(state.shard))
-        keys.update(dict.fromkeys(away.known))
+        keys.update(dict.fromkeys(suspended.known))
         keys.update({each.key: None for each in state.all_topics() if each.documents})
         lacking: dict[PushReceiver, None] = {}
         for key in keys:
-            known = away.known.get(key, away.position)
+            known = suspended.known.get(key, suspended.position)
             for subscriber in self.subscriptions.audience(key):
                 subscriber.behind.setdefault(key, known)
                 lacking[subscriber] = None
@@ -341,10 +341,10 @@ class PushService:
 
 
 class SnapshotCache:
-    """Encoded snapshots of services that did not change since, so that a herd of returning
-    subscribers costs one encoding. Bounded by bytes; the oldest goes first.
+    """Caches encoded snapshots, so that many reconnecting subscribers cost one encoding.
 
-    Each is of one epoch: who was told of what an earlier one lost takes no list of that.
+    Bounded by bytes; the oldest is evicted first. An entry is valid for one epoch only, because a
+    subscriber that has seen a newer epoch discards snapshots of an older one.
     """
 
     def __init__(self) -> None:
@@ -352,17 +352,17 @@ class SnapshotCache:
         self._bytes = 0
 
     def get(self, service: Topic[Any], epoch: int) -> list[bytes] | None:
-        """Return the frames of a service's snapshot if it is still what the service is."""
+        """Return the frames of a topic's snapshot if its epoch and revision are still current."""
         kept = self._kept.get(service)
         return kept[1] if kept is not None and kept[0] == (epoch, service.revision) else None
 
     def drop(self, state: ShardState) -> None:
-        """Forget the snapshots of a state that goes: nobody asks for its services any more."""
+        """Evict the snapshots of a shard state that is leaving."""
         for service in state.all_topics():
             self._drop(service)
 
     def put(self, service: Topic[Any], epoch: int, frames: list[bytes]) -> None:
-        """Keep a snapshot."""
+        """Cache a snapshot."""
         self._drop(service)
         self._kept[service] = (LogPosition(epoch, service.revision), frames)
         self._bytes += sum(map(len, frames))

@@ -230,7 +230,7 @@ def test_a_subscriber_that_left_is_forgotten(rig: Rig, owner: Session) -> None:
     follower.catch_up()
     rig.push.forget(follower, [ORDERS])
     assert follower.behind == {}
-    assert rig.push._half_told == {}
+    assert rig.push._unsent_frames == {}
     assert rig.push.subscriptions.count == 0
 
 
