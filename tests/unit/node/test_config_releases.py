@@ -11,7 +11,7 @@ from waiting import until
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.capabilities.configuration.sdk.release import ReleasePublisher, ToRelease
+from ssgovern.capabilities.configuration.sdk.release_publisher import ReleasePublisher, ToRelease
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
 from ssgovern.sim.world.runtime import SimRuntime

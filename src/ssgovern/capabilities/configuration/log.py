@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.comparing import (
+from ssgovern.capabilities.configuration.conflicts import (
     counterpart_conflict,
     is_same_proposal,
     is_unchanged,

@@ -22,7 +22,7 @@ from referencing import Resource
 from referencing.exceptions import Unresolvable
 from referencing.jsonschema import specification_with
 
-from ssgovern.capabilities.configuration.places import place_of
+from ssgovern.capabilities.configuration.positions import place_of
 from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.errors import InvalidArgumentError
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import searching
-from ssgovern.capabilities.configuration.changes import changes_between
+from ssgovern.capabilities.configuration.audit_diff import changes_between
 from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, text_of
 from ssgovern.capabilities.configuration.item import (
     CONFIG,

@@ -14,7 +14,7 @@ from ssgovern.api.http.request import WHO, ApiRequest, note_changed
 from ssgovern.capabilities.configuration.http import asks, bodies
 from ssgovern.capabilities.configuration.http.items import item_of, seal_if_secret
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
-from ssgovern.capabilities.configuration.sdk.release import ToRelease
+from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
 from ssgovern.capabilities.configuration.sdk.releases import rolled_back
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError

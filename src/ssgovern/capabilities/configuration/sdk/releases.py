@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from ssgovern.capabilities.configuration.sdk.content import bytes_of, type_of
 from ssgovern.capabilities.configuration.sdk.documents import release_from_wire
-from ssgovern.capabilities.configuration.sdk.release import ReleasePublisher, ToRelease
+from ssgovern.capabilities.configuration.sdk.release_publisher import ReleasePublisher, ToRelease
 from ssgovern.capabilities.configuration.sdk.values import ConfigRelease
 from ssgovern.client import arguments
 from ssgovern.client.capability import CapabilityClient
