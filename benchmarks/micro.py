@@ -16,14 +16,24 @@ from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.elsewhere import Elsewhere
 from ssgovern.api.native.server import NativeServer
 from ssgovern.cli.bench.load import hello
-from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
+from ssgovern.controller.access import NOBODY_YET
+from ssgovern.model import ORIGIN, SHARDS, NodeId, ShardId
+from ssgovern.node.membership.identity import Identity
+from ssgovern.node.membership.metadata import Metadata
+from ssgovern.node.membership.sole import SoleMembership
 from ssgovern.node.push_driver import PushDriver
 from ssgovern.node.session_driver import SessionDriver
+from ssgovern.node.shards.applier import Applier
+from ssgovern.node.shards.host import ShardHost
+from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
+from ssgovern.node.shards.placement import ShardPlacement
+from ssgovern.node.shards.replica_driver import Snapshots
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.primary import PrimaryLog, Proposal
+from ssgovern.replication.shard_log import ShardLog
+from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -76,16 +86,13 @@ class Path:
     def __init__(self) -> None:
         states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
         node = NodeId(1)
-        logs = [PrimaryLog(ShardId(s), 1, LogPosition(0, 0), (node,)) for s in range(SHARDS)]
-        self.log = LogDriver(
-            cast("Wal", NoDiskWal()),
-            logs,
-            node,
-            on_committed=self._on_committed,
-            failpoint=_pass,
-        )
+        logs = [ShardLog(ShardId(shard), ORIGIN) for shard in range(SHARDS)]
+        shards = HostedShards(node, Metadata(), states, logs, {}, exclusive=True)
+        identity = Identity(bytes(16), node, bytes(16))
+        membership = SoleMembership("", identity, cast("Disk", None), shards, NOBODY_YET)
+        self.log = LogDriver(cast("Wal", NoDiskWal()), shards.primaries, node, failpoint=_pass)
         table = SessionTable(SessionTiming(), Protection(ProtectionPolicy()))
-        self.registry = RegistryService(states, table, self.log, lambda: 0)
+        self.registry = RegistryService(states, table, self.log, lambda: 0, ShardPlacement(shards))
         self.push = PushService(self.registry)
         driver = PushDriver(self.push)
         self.server = NativeServer(
@@ -97,24 +104,26 @@ class Path:
             wake_push=driver.wake,
             elsewhere=Elsewhere(RealRuntime()),
         )
+        self.host = ShardHost(
+            shards,
+            self.log,
+            Applier(shards, self.registry, lambda _changes: None),
+            cast("Snapshots", None),
+            links=membership.links,
+            ask_controller=membership.ask_controller,
+            flush_replies=self.server.flush,
+            wall_ms=lambda: 0,
+        )
         self.connection = NativeConnection(self.server)
         self.connection.connection_made(Sink())
         self.connection.data_received(hello())
-
-    def _on_committed(self, committed: list[Proposal]) -> None:
-        shards: dict[ShardId, None] = {}
-        for proposal in committed:
-            outcome = self.registry.apply(proposal)
-            proposal.waiter.on_outcome(proposal, outcome)
-            shards[proposal.shard] = None
-        self.registry.take_changes(shards)
-        self.server.flush()
 
 
 async def registrations_us(count: int, depth: int = 16) -> float:
     """Return microseconds of one registration, over `count` of them."""
     path = Path()
-    task = asyncio.create_task(path.log.run())
+    task = asyncio.create_task(path.host.run_log())
+    await path.host.lead_all(1)
     sink = Sink()
     load = Registering([1], Tally(), depth)
     load.transport = sink

@@ -28,15 +28,16 @@ from ssgovern.controller.state import Record as Decision
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.push_driver import PushDriver
+from ssgovern.node.shards.applier import Applier
 from ssgovern.node.shards.host import ShardHost
+from ssgovern.node.shards.hosted import HostedShards
+from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
 from ssgovern.node.shards.replica_driver import Snapshots
-from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import Proposal
-from ssgovern.replication.replicated import ReplicationSettings
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.push import PushService
@@ -79,50 +80,27 @@ class Member:
         self.inbox: list[tuple[NodeId, bytes]] = []
         self.metadata = Metadata()
         states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
-        self.host = ShardHost(
-            node,
-            self.metadata,
-            states,
-            [ShardLog(ShardId(shard), ORIGIN) for shard in range(SHARDS)],
-            {},
-            links=self,
-            ask_controller=self._ask,
-            settings=ReplicationSettings,
-            owner=self,
-            wall_ms=lambda: 0,
-        )
-        self.log = ReplicatedLogDriver(
-            cast("Wal", SlowWal()),
-            self.host.primaries,
-            node,
-            on_committed=self.host.on_committed,
-            on_batch=self.host.on_batch,
-            on_done=self.host.flush,
-            on_deposed=self.host.on_deposed,
-            failpoint=lambda _name: None,
+        logs = [ShardLog(ShardId(shard), ORIGIN) for shard in range(SHARDS)]
+        shards = HostedShards(node, self.metadata, states, logs, {})
+        self.log = LogDriver(
+            cast("Wal", SlowWal()), shards.primaries, node, failpoint=lambda _name: None
         )
         table = SessionTable(SessionTiming(), Protection(ProtectionPolicy()))
-        placement = ShardPlacement(node, self.metadata, self.host)
-        self.registry = RegistryService(states, table, self.host, lambda: 0, placement)
-        self._push_driver = PushDriver(PushService(self.registry))
-
-        # Nobody needs a snapshot.
-        self.host.start(self.log, self.registry, cast("Snapshots", None))
+        self.registry = RegistryService(states, table, self.log, lambda: 0, ShardPlacement(shards))
+        self.host = ShardHost(
+            shards,
+            self.log,
+            Applier(shards, self.registry, PushDriver(PushService(self.registry)).offer),
+            cast("Snapshots", None),  # No replica falls behind.
+            links=self,
+            ask_controller=self._ask,
+            flush_replies=lambda: None,
+            wall_ms=lambda: 0,
+        )
         self.metadata.listeners.append(lambda change: self.host.on_rows_changed(change.shards))
 
     async def _ask(self, _type: int, _body: bytes, _deadline: float) -> bytes:
         return b""
-
-    # --- node.hosted.Owner -----------------------------------------------------------------
-
-    def on_applied(self, shards: Iterable[ShardId]) -> None:
-        changes = self.registry.take_changes(shards)
-        if changes:
-            self._push_driver.offer(changes)
-
-    def on_serving(self, began: Sequence[ShardId], ended: Sequence[ShardId]) -> None: ...
-
-    def on_done(self) -> None: ...
 
     # --- node.replication_sender.Links -----------------------------------------------------
 
@@ -138,7 +116,7 @@ class Member:
         """Take what others sent, as one read of a socket each."""
         inbox, self.inbox = self.inbox, []
         for source, body in inbox:
-            self.host.receiver.on_replication(source, body)
+            self.host.on_replication(source, body)
             self.host.flush()
 
 
@@ -208,7 +186,7 @@ async def replicated_us(count: int, *, services: int, depth: int) -> float:
     for node in NODES:
         members[node] = Member(node, members)
     async with TaskGroup() as group:
-        tasks = [group.create_task(member.log.run()) for member in members.values()]
+        tasks = [group.create_task(member.host.run_log()) for member in members.values()]
         tasks += [group.create_task(member.host.run()) for member in members.values()]
         await asyncio.sleep(0)
         found(members)

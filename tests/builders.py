@@ -4,8 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
-from ssgovern.model import Outcome, ServiceKey, SessionId, ShardId, session_id_of
+from ssgovern.model import (
+    ORIGIN,
+    LogPosition,
+    NodeId,
+    Outcome,
+    ServiceKey,
+    SessionId,
+    ShardId,
+    session_id_of,
+)
 from ssgovern.registry.state import ShardState
+from ssgovern.replication.messages import Assigned, Member
+from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.replication.shard_log import ShardLog
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 
@@ -136,3 +148,14 @@ class Shard:
     @property
     def revision(self) -> int:
         return self.state.position.revision
+
+
+def sole_primary(shard: int, epoch: int = 1, tail: LogPosition = ORIGIN) -> ReplicatedPrimary:
+    """Return a primary without replicas on node 1, whose log is committed up to `tail`."""
+    me = Member(NodeId(1), 1)
+    row = Assigned(ShardId(shard), epoch, 1, me.node, (me,), ())
+    log = ShardLog(ShardId(shard), tail)
+    return ReplicatedPrimary(me, row, log, tail.revision, (), _NO_REPLICAS, 0)
+
+
+_NO_REPLICAS = ReplicationSettings(retains=False)

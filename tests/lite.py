@@ -19,6 +19,7 @@ from rig import Rig
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.native.elsewhere import Elsewhere
 from ssgovern.api.native.server import ClusterCommand, ClusterStatus, NativeServer
+from ssgovern.capability import with_entries
 from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import ShardMovedError, ShardUnavailableError
 from ssgovern.model import SHARDS, Outcome, ServiceKey, ShardId, shard_of
@@ -27,7 +28,6 @@ from ssgovern.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.runtime import Runtime
-from ssgovern.service.placement import Standalone
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import log_pb2, native_pb2
 from ssgovern.wire.records import RULES, Record
@@ -55,7 +55,7 @@ class LitePlacement:
         self._me = node_id
 
     rules = RULES
-    capabilities = Standalone.capabilities
+    capabilities = with_entries()
 
     @property
     def map_version(self) -> int:

@@ -6,9 +6,10 @@ subscriber that keeps the state it was told of, and fails on anything it must no
 
 from __future__ import annotations
 
-from builders import session_of
+from builders import session_of, sole_primary
 
 from ssgovern.capabilities.configuration.service import Configuration
+from ssgovern.capability import with_entries
 from ssgovern.errors import (
     DiskFullError,
     OverloadedError,
@@ -30,7 +31,7 @@ from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import Target
-from ssgovern.replication.primary import PrimaryLog, Proposal, Waiter
+from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service.push import PushService
 from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.service.registry import RegistryService
@@ -86,6 +87,7 @@ class Places:
     """A placement that a test sets shard by shard; at first everything is allowed."""
 
     rules = RULES
+    capabilities = with_entries()
 
     def __init__(self) -> None:
         self.elsewhere: dict[ShardId, None] = {}
@@ -148,9 +150,7 @@ class Rig:
         self.now_ms = 0.0
         self.wall_ms = 1000
         self.states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
-        self.logs = [
-            PrimaryLog(ShardId(shard), 1, LogPosition(0, 0), (ME,)) for shard in range(SHARDS)
-        ]
+        self.logs = [sole_primary(ShardId(shard)) for shard in range(SHARDS)]
         self.sessions = SessionTable(
             SessionTiming(ttl_ms=ttl_ms),
             Protection(ProtectionPolicy(share=share, sessions_min=sessions_min, hold_ms=hold_ms)),
@@ -212,7 +212,9 @@ class Rig:
             # As it will be read back from the log.
             copy = log_pb2.Record.FromString(proposal.body)
             self.records.append((proposal.shard, copy))
-            proposal.waiter.on_outcome(proposal, self.registry.apply(proposal))
+            state = self.states[proposal.shard]
+            outcome = state.apply(proposal.epoch, proposal.revision, proposal.record)
+            proposal.waiter.on_outcome(proposal, outcome)
         self.push.offer(self.registry.take_changes(shards))
 
     def tell(self) -> None:
@@ -234,7 +236,7 @@ class Rig:
         """Begin a new epoch with the same states, as a node does that comes up again."""
         recovered = [state.position for state in self.states]
         self.logs = [
-            PrimaryLog(ShardId(shard), position.epoch + 1, position, (ME,))
+            sole_primary(ShardId(shard), position.epoch + 1, position)
             for shard, position in enumerate(recovered)
         ]
         for shard in range(SHARDS):
@@ -245,7 +247,7 @@ class Rig:
     def begin_epoch(self, shard: ShardId) -> None:
         """Begin the next epoch on the state of a shard, as whoever becomes its primary."""
         position = self.states[shard].position
-        self.logs[shard] = PrimaryLog(shard, position.epoch + 1, position, (ME,))
+        self.logs[shard] = sole_primary(shard, position.epoch + 1, position)
         record = log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=ME))
         self.propose(shard, record, Answer())
 

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import httpx
 from builders import ORDERS, instance
 from google.protobuf.message import Message
-from rig import Answer, Rig, Wire
+from rig import Answer, Places, Rig, Wire
 
 import ssgovern
 from ssgovern import limits
@@ -30,7 +30,6 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service import checks
-from ssgovern.service.placement import Standalone
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
 from ssgovern.service.search import find
@@ -118,7 +117,7 @@ class FarNodes:
         if self.together is not None:
             await self.together.wait()
         registry = self._rig.registry
-        here, registry.placement = registry.placement, Standalone()
+        here, registry.placement = registry.placement, Places()
         try:
             return self._answer(MessageType(type_), request, answer)
         finally:
@@ -384,7 +383,7 @@ class Site:
         """Let an item of the configuration have this content."""
         version = configuration_pb2.ConfigVersion(type=type_, content=content.encode())
         request = configuration_pb2.PublishConfigRequest(item=key_to_wire(key), version=version)
-        here, self.rig.registry.placement = self.rig.registry.placement, Standalone()
+        here, self.rig.registry.placement = self.rig.registry.placement, Places()
         configuration = self.rig.configuration
         configuration.publish(request, configuration.draft(request, "", 0.0), Answer())
         self.rig.registry.placement = here

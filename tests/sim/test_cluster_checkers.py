@@ -6,16 +6,16 @@ from collections.abc import Iterator
 from types import SimpleNamespace
 
 import pytest
+from builders import sole_primary
 
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
-from ssgovern.node.cluster_node import ClusterNode
+from ssgovern.node.node import Node
 from ssgovern.raft.core import Raft
 from ssgovern.raft.membership import RaftConfig
 from ssgovern.raft.messages import HardState, Snapshot
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.primary import PrimaryLog
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.scenario import draw_cluster
 from ssgovern.sim.cluster.taps import ClusterTaps
@@ -274,11 +274,11 @@ def test_a_session_that_ends_in_time_after_a_promotion_is_right(cluster: Cluster
     assert not cluster.violation()
 
 
-class _Unheard(ClusterNode):
+class _Unheard(Node):
     """A node that has no lease."""
 
     def __init__(self) -> None:
-        self.member = SimpleNamespace(controller_heard=False)  # type: ignore[assignment]
+        self.membership = SimpleNamespace(has_lease=False)  # type: ignore[assignment]
 
 
 def test_an_expiry_without_a_lease_is_found(cluster: Cluster) -> None:
@@ -312,7 +312,7 @@ def test_the_ears_are_where_the_cores_are_asked() -> None:
         ClusterTaps(cluster.checker).listen(taps)
 
         async def main(runtime: SimRuntime) -> None:
-            log = PrimaryLog(SHARD, 1, LogPosition(0, 0), (NodeId(1),))
+            log = sole_primary(SHARD)
             assert log.epoch == 1
             state = ShardState(SHARD)
             record = log_pb2.Record()

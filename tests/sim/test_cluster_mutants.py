@@ -9,7 +9,7 @@ import pytest
 from ssgovern.sim.cluster.harness import simulate_cluster, simulate_plot
 from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS, HONEST, ClusterMutant
 from ssgovern.sim.cluster.plots import PLOTS
-from ssgovern.sim.single.harness import Result
+from ssgovern.sim.result import Result
 
 # By which invariant the plot of each finds it. What a cast did not show, the next one may.
 BY_PLOTS = {

@@ -7,7 +7,7 @@ import pytest
 from ssgovern.model import slots
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.cluster.harness import simulate_cluster
-from ssgovern.sim.single.harness import Result
+from ssgovern.sim.result import Result
 from ssgovern.sim.swarm import Totals
 
 # A seed takes another course whenever the simulator draws otherwise: what older ones found is kept

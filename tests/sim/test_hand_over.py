@@ -16,7 +16,7 @@ import pytest
 
 from ssgovern.client.registry import Registry, connect
 from ssgovern.model import NodeId, ServiceKey, shard_of
-from ssgovern.node.cluster_node import ClusterNode
+from ssgovern.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.cluster.scenario import cast_cluster
 from ssgovern.sim.world.process import Process
@@ -33,7 +33,7 @@ class Rig:
 
     def __init__(self, world: World) -> None:
         self.world = world
-        self.nodes: dict[int, ClusterNode] = {}
+        self.nodes: dict[int, Node] = {}
         self.processes: dict[int, Process] = {}
         self.gaps_s = dict.fromkeys(SERVICES, 0.0)
         self._operator: Registry
@@ -48,7 +48,7 @@ class Rig:
 
     def _node(self, number: int, plan: Any) -> Callable[[SimRuntime], Coroutine[Any, Any, None]]:
         async def main(runtime: SimRuntime) -> None:
-            node = self.nodes[number] = ClusterNode(plan.server, runtime)
+            node = self.nodes[number] = Node(plan.server, runtime)
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, node.stop)
             await node.run()
 
@@ -155,4 +155,4 @@ def test_a_node_that_has_left_is_dialled_no_more() -> None:
         rig.order(lambda operator: operator.cluster_leave(gone))
         left = rig.world.run_until(lambda: not rig.processes[gone].alive, rig.world.now + 20.0)
         assert left
-        assert "not one of" in rig.nodes[rig.controller].links.failure(NodeId(gone))
+        assert "not one of" in rig.nodes[rig.controller].cluster.links.failure(NodeId(gone))

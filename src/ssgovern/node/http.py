@@ -19,9 +19,8 @@ from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capability import with_piece
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
 from ssgovern.model.hosts import folded
-from ssgovern.node.cluster_node import ClusterNode
 from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.config.topology import Address, is_loopback, parse_address
+from ssgovern.node.config.topology import is_loopback, parse_address
 from ssgovern.node.metrics.cluster import ClusterMetrics
 from ssgovern.node.metrics.node import (
     Families,
@@ -83,8 +82,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
     )
     tls = node.tls
     parts: list[Part] = [NodeMetrics(node), lambda: _of_http(front, server)]
-    if isinstance(node, ClusterNode):
-        parts.append(ClusterMetrics(node))
+    parts.append(ClusterMetrics(node))
     if tls is not None:
         parts.append(TlsMetrics(tls))
     parts.append(ShardMetrics(node))
@@ -170,45 +168,8 @@ class NodeBackend:
         return self._serving().status(native_pb2.StatusRequest(lately_ms=lately_ms))
 
     def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
-        node = self._serving()
-        if isinstance(node, ClusterNode):
-            return node.cluster_status(native_pb2.ClusterStatusRequest(shards=shards))
-        return _alone(node, shards=shards)
+        request = native_pb2.ClusterStatusRequest(shards=shards)
+        return self._serving().membership.cluster_status(request)
 
     def metrics(self, accept: str) -> tuple[bytes, str]:
         return self._metrics.render(accept)
-
-
-def _alone(node: Node, *, shards: bool) -> native_pb2.ClusterStatusResponse:
-    """Describe a node by itself as the cluster that it is."""
-    update = node.registry.placement.map_update(0)
-    rows = len(update.rows)
-    status = native_pb2.ClusterStatusResponse(
-        cluster_id=update.cluster_id,
-        map_version=update.version,
-        copies=1,
-        min_in_sync=1,
-        shards_total=rows,
-    )
-    host, port = node.server.address
-    for known in update.nodes:
-        status.node_id = known.node_id
-        status.node_id_next = known.node_id + 1
-        status.nodes.add(
-            node_id=known.node_id,
-            name=known.name,
-            address=str(Address(host, port)),
-            live=True,
-            primaries=rows,
-            holds=rows,
-            in_sync=rows,
-        )
-    for row in update.rows if shards else ():
-        status.shards.add(
-            shard=row.shard,
-            epoch=row.epoch,
-            primary=row.primary,
-            holders=row.holders,
-            in_sync=row.in_sync,
-        )
-    return status

@@ -1,5 +1,7 @@
 """A node: puts cores and drivers together, and leads them from recovery to stop.
 
+A single node is a cluster of one: only its `Membership` differs (ADR 35).
+
 Everything of one node hangs on one `Node` object, nothing on the process, so that the simulator
 runs many of them in one. Any failure that is not a caller's, a peer's or a full disk's ends the
 node: what it held is on disk, and starting again is safe.
@@ -9,68 +11,76 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.elsewhere import Elsewhere
-from ssgovern.api.native.peer import PeerAcceptor
-from ssgovern.api.native.server import ClusterCommand, ClusterStatus, NativeServer
+from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import with_piece
-from ssgovern.controller.access_codec import command_from_wire
-from ssgovern.controller.standalone import decide_shard_map
-from ssgovern.errors import ConfigError, DiskFullError, SsGovernError
+from ssgovern.client.connecting.credentials import Answering
+from ssgovern.client.registry import Registry, connect
+from ssgovern.controller.access import AccessState
+from ssgovern.errors import (
+    ConfigError,
+    DiskFullError,
+    SsGovernError,
+    UnavailableError,
+)
 from ssgovern.model import (
     SHARDS,
-    LogPosition,
     NodeId,
-    ShardId,
-    ShardMap,
 )
-from ssgovern.node.access import store as access_store
+from ssgovern.node.access import cluster as access_cluster
 from ssgovern.node.access.audit_log import AuditLog
 from ssgovern.node.access.commands import AccessCommands, Asker
-from ssgovern.node.access.setup import check_set_up, open_access, warn_if_open
+from ssgovern.node.access.setup import open_access
 from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.topology import Address, is_any
 from ssgovern.node.config.values import parse_keeping
 from ssgovern.node.duties import run_duties
+from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.membership.cluster_secrets import ClusterSecrets
 from ssgovern.node.membership.identity import Identity, load_or_create
+from ssgovern.node.membership.metadata import Metadata
+from ssgovern.node.membership.sole import SoleMembership
 from ssgovern.node.metrics.recent import RecentMetrics, replica_lags
-from ssgovern.node.own_client import client_of
 from ssgovern.node.push_driver import PushDriver
 from ssgovern.node.session_driver import SessionDriver
-from ssgovern.node.shards.epochs import Epochs
+from ssgovern.node.shards.applier import Applier
+from ssgovern.node.shards.host import ShardHost
+from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
-from ssgovern.node.shards.recovery import Recovered, StartProgress, recover
+from ssgovern.node.shards.placement import ShardPlacement
+from ssgovern.node.shards.recovery import RecoveredShards, StartProgress, recover
+from ssgovern.node.shards.replication_sender import Links
 from ssgovern.node.shards.snapshot_driver import SnapshotDriver
-from ssgovern.node.space import when_it_fits
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.primary import PrimaryLog, Proposal
-from ssgovern.replication.replicated import ReplicatedPrimary
+from ssgovern.replication.messages import ACKS_ALL
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.audit import Audit
 from ssgovern.service.cluster_events import ClusterEvents
 from ssgovern.service.lost import LostInstances
-from ssgovern.service.placement import Placement, Standalone
 from ssgovern.service.push import PushService
-from ssgovern.service.registry import Proposer, RegistryService
+from ssgovern.service.registry import RegistryService
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.version import __version__
 from ssgovern.wire.pb import native_pb2
 
 if TYPE_CHECKING:
-    from ssgovern.node.http import HttpPort
     from ssgovern.node.tls.ports import NodeTls
 
 log = logging.getLogger("ssgovern.node")
 
 SESSION_TICK_MS = 250.0
+_JOIN_POLL_S = 0.5
+_ACKS = {"all": ACKS_ALL, "primary": 1}
 _BRIEFLY = native_pb2.StatusRequest()
 
 
@@ -96,6 +106,58 @@ class Drivers(NamedTuple):
     snapshots: SnapshotDriver
 
 
+class Membership(Protocol):
+    """The source of a node's metadata, session and lease."""
+
+    identity: Identity
+
+    @property
+    def links(self) -> Links:
+        """The connections to other nodes."""
+
+    @property
+    def has_lease(self) -> bool:
+        """Whether this node may act for its shards now."""
+
+    async def attach(self, group: TaskGroup, host: ShardHost, server: NativeServer) -> None:
+        """Prepare for connections. The host is running; the node does not listen yet."""
+
+    def start(self, address: Address) -> None:
+        """Join the cluster. The node now listens on `address`."""
+
+    async def leave(self) -> None:
+        """Hand the shards to other nodes, as far as possible."""
+
+    def close(self) -> None:
+        """Cancel all tasks."""
+
+    def waiting_for(self) -> str:
+        """Return what the node still needs in order to join; empty once it has joined."""
+
+    def not_ready(self) -> str:
+        """Return why clients should use another node; empty if they may use this one."""
+
+    async def ask_controller(self, type_: int, body: bytes, deadline: float) -> bytes:
+        """Send a primary's request to the controller, and return the response."""
+
+    async def decide_access(self, request: native_pb2.AccessRequest) -> str:
+        """Change users, tokens or roles; return a description once the change is durable."""
+
+    def cluster_status(
+        self, request: native_pb2.ClusterStatusRequest
+    ) -> native_pb2.ClusterStatusResponse:
+        """Describe the cluster as this node knows it."""
+
+
+class OpenPort(Protocol):
+    """The HTTP port while it is open."""
+
+    async def stop(self) -> None: ...
+
+
+OpenHttp = Callable[["Node", ServerConfig, Runtime], Awaitable[OpenPort]]
+
+
 class _StoppedEarlyError(Exception):
     """The node was told to stop before it had read its data directory."""
 
@@ -113,11 +175,15 @@ class Node:
         resident_bytes: Callable[[], int] | None = None,
         clock: Callable[[], float] | None = None,
         descriptors_max: int = 0,
+        open_http: OpenHttp | None = None,
     ) -> None:
         """`clock` measures what the loop's own, which may stand still within a turn, cannot.
 
         `descriptors_max`: file descriptors that the process may have; 0: not known.
+        `open_http`: `node.http.open_http`, required if the configuration has an HTTP port.
         """
+        assert open_http or not config.http.port, "an HTTP port needs `open_http`"
+        self._open_http = open_http if config.http.port else None
         self._clock = clock or asyncio.get_running_loop().time
         self._config = config
         self._runtime = runtime
@@ -134,27 +200,25 @@ class Node:
         self.access_commands = AccessCommands(self.decide_access, runtime, self._on_access_asked)
         self.audit = Audit(runtime.wall_ms)
         self._audit_log = AuditLog(self.audit)
-        self.gateway = Gateway(lambda: client_of(self, runtime))
+        self.gateway = Gateway(self._own_client)
         """The way to other nodes, for who asks this one."""
-        self._access_store: access_store.AccessStore
         self._stop = asyncio.Event()
         self._failure: BaseException | None = None
         self._disks: dict[str, Disk] = {}
         self.states: list[ShardState] = []
         self.cluster_events = ClusterEvents()
-        self.led: Callable[[], Iterable[ReplicatedPrimary]] = tuple
-        """The logs that this node leads and others follow."""
-        self.logs: list[PrimaryLog] = []
+        self.metadata = Metadata()
+        self.cluster: ClusterMembership | None = None
+        """The membership, if this node is configured with peers."""
+        self.membership: Membership
+        self.host: ShardHost
         self.registry: RegistryService
         self.push: PushService
         self.server: NativeServer
         self._log_driver: LogDriver
-        self._epochs: Epochs
         self._session_driver: SessionDriver
         self._push_driver: PushDriver
         self._snapshot_driver: SnapshotDriver
-        self._map: ShardMap
-        self._identity: Identity
         self._started_s = 0.0
 
     def __repr__(self) -> str:
@@ -170,9 +234,11 @@ class Node:
         self._started_s = loop.time()
         loop.set_exception_handler(self._on_loop_error)
         self._open_tls()
-        http = await self._open_http()
+        http = None
+        if self._open_http is not None:
+            http = await self._open_http(self, self._config, self._runtime)
         try:
-            await self._live()
+            await self._serve(await self._open())
         except _StoppedEarlyError:
             if self._failure is not None:
                 raise self._failure from None
@@ -197,18 +263,22 @@ class Node:
             self.tls = NodeTls(self._config.tls, self._runtime.wall_ms)
             self.tls.start()
 
-    async def _open_http(self) -> HttpPort | None:
-        if not self._config.http.port:
-            return None
-        # With libraries that nobody else needs, and that the simulator must not see.
-        from ssgovern.node.http import open_http
-
-        return await open_http(self, self._config, self._runtime)
-
-    async def _live(self) -> None:
-        recovered = await self._recover()
-        self._assemble(recovered)
-        await self._serve(recovered)
+    def _own_client(self) -> Registry:
+        """Return a client of the cluster that starts from this node. Raises UnavailableError."""
+        if not self.listening:
+            raise UnavailableError("this node is starting")
+        host, port = self.server.address
+        if is_any(host):
+            host = "::1" if ":" in host else "127.0.0.1"
+        nodes = self.access.nodes
+        assert nodes is not None, "`open_access` gives them to every node"
+        return connect(
+            str(Address(host, port)),
+            client_name="ss-govern node",
+            runtime=self._runtime,
+            tls=self.tls or False,
+            token=Answering(nodes.answer, nodes.older),
+        )
 
     # --- recovery --------------------------------------------------------------------------
 
@@ -237,88 +307,117 @@ class Node:
         self._disks[path] = disk
         return disk
 
-    async def _recover(self) -> Recovered:
-        data_dir = self._config.data_dir
-        root = self._open_disk(data_dir)
-        self._identity = await load_or_create(root, NodeId(self._config.node.id), self._runtime)
-        self._access_store = access_store.AccessStore(root, access_store.load(root))
-        self.access.replace(self._access_store.state)
-        check_set_up(self._config, self.access)
-        warn_if_open(self._config, self.access)
-        self._snapshot_disk = self._open_disk(f"{data_dir}/snapshots")
-        return await recover(
-            self._open_disk(f"{data_dir}/wal"),
-            self._snapshot_disk,
-            self._identity.node_uuid,
-            self._config.storage.segment_bytes,
-            self._on_recovered,
-        )
-
-    def _assemble(self, recovered: Recovered) -> None:
+    async def _open(self) -> int:
+        """Recover the data directory and assemble the node; return how many entries were found."""
         config = self._config
-        node_id = self._identity.node_id
-        self.states = recovered.states
-        tails = [state.position for state in self.states]
-        self._map = decide_shard_map(
-            node_id, tails, recovered.wal.promises, self._identity.first_epoch
+        root = self._open_disk(config.data_dir)
+        identity = await load_or_create(
+            root, NodeId(config.node.id), self._runtime, clustered=config.is_clustered
         )
-        self.logs = [
-            PrimaryLog(ShardId(shard), row.epoch, tails[shard], row.in_sync)
-            for shard, row in enumerate(self._map.shards)
-        ]
-        interval_ms = config.durability_interval_ms
+        brought = access_cluster.begin(config, self.access, root, identity)
+        snapshot_disk = self._open_disk(f"{config.data_dir}/snapshots")
+        recovered = await recover(
+            self._open_disk(f"{config.data_dir}/wal"),
+            snapshot_disk,
+            identity.node_uuid,
+            config.storage.segment_bytes,
+            self._on_recovered,
+            apply_all=not config.is_clustered,
+            is_member=identity.is_member,
+        )
+        shards = self._assemble_storage(identity, recovered, snapshot_disk)
+        self.membership = await self._open_membership(identity, shards, brought)
+        self.metadata.entry_listeners.append(self.cluster_events.note)
+        access_cluster.follow(self.access, self.metadata)
+        self._assemble_services(shards)
+        self._assemble_host(shards)
+        return recovered.entries_found
+
+    # --- assembly --------------------------------------------------------------------------
+
+    def _assemble_storage(
+        self, identity: Identity, recovered: RecoveredShards, snapshot_disk: Disk
+    ) -> HostedShards:
+        config = self._config
+        self.states = recovered.states
+        shards = HostedShards(
+            identity.node_id,
+            self.metadata,
+            self.states,
+            recovered.logs,
+            recovered.promises,
+            exclusive=not config.is_clustered,
+        )
         self._log_driver = LogDriver(
             recovered.wal,
-            self.logs,
-            node_id,
-            on_committed=self._on_committed,
+            shards.primaries,
+            identity.node_id,
             failpoint=self._runtime.failpoint,
-            sync_interval_s=interval_ms / 1000.0 if interval_ms else None,
-        )
-        self._epochs = Epochs(
-            self._log_driver,
-            node_id,
-            wall_ms=self._runtime.wall_ms,
-            on_refused=lambda: self.server.flush(),
-        )
-        self._assemble_services(
-            self._epochs,
-            Standalone(
-                self._map,
-                node_id=node_id,
-                node_name=config.node.name,
-                cluster_id=self._identity.cluster_id,
-            ),
-            self._map.version,
+            sync_interval_s=config.durability_interval_ms / 1000.0 or None,
+            exclusive=shards.exclusive,
         )
         self._snapshot_driver = SnapshotDriver(
-            self._snapshot_disk,
-            self._identity.node_uuid,
+            snapshot_disk,
+            identity.node_uuid,
             self.states,
             recovered.snapshotted,
             self._log_driver,
             wal_bytes=config.storage.wal_bytes_before_snapshot,
+            is_gone=shards.is_gone,
+            uncommitted=None if shards.exclusive else shards.uncommitted_of,
+        )
+        return shards
+
+    async def _open_membership(
+        self, identity: Identity, shards: HostedShards, brought: AccessState
+    ) -> Membership:
+        config = self._config
+        if not config.is_clustered:
+            root = self._open_disk(config.data_dir)
+            return SoleMembership(config.node.name, identity, root, shards, brought)
+        self.cluster = ClusterMembership(
+            config,
+            self._runtime,
+            identity,
+            shards,
+            self._log_driver,
+            access=self.access,
+            brought=brought,
+            secrets=self._secrets,
+            tls=self.tls,
+            open_disk=self._open_disk,
+            stop=self._stop,
+        )
+        await self.cluster.open()
+        return self.cluster
+
+    def _assemble_host(self, shards: HostedShards) -> None:
+        acks = self._config.cluster.acks
+        self.host = ShardHost(
+            shards,
+            self._log_driver,
+            Applier(shards, self.registry, self._push_driver.offer),
+            self._snapshot_driver,
+            links=self.membership.links,
+            ask_controller=self.membership.ask_controller,
+            flush_replies=self.server.flush,
+            wall_ms=self._runtime.wall_ms,
+            acks=_ACKS[acks] if acks in _ACKS else int(acks),
         )
 
-    def _assemble_services(
-        self,
-        proposer: Proposer,
-        placement: Placement,
-        map_version: int,
-        peers: PeerAcceptor | None = None,
-        cluster_status: ClusterStatus | None = None,
-        cluster_command: ClusterCommand | None = None,
-    ) -> None:
-        """Put together what serves clients, whoever the primaries are."""
-        config = self._config
-        self._audit_log.open(self._disks[config.data_dir], self._identity.node_id)
+    def _assemble_services(self, shards: HostedShards) -> None:
+        """Assemble the parts that serve clients."""
+        config, cluster = self._config, self.cluster
+        self._audit_log.open(self._disks[config.data_dir], shards.node)
+        placement = ShardPlacement(shards)
         self.registry = RegistryService(
-            self.states, self._session_table(), proposer, self._runtime.wall_ms, placement
+            self.states, self._session_table(), self._log_driver, self._runtime.wall_ms, placement
         )
         self.push = PushService(self.registry)
         self._push_driver = PushDriver(self.push)
         self._push_driver.clock = self._log_driver.clock = self._clock
         self._session_driver = SessionDriver(self.registry, SESSION_TICK_MS)
+        self._session_driver.has_lease = lambda: self.membership.has_lease
         wall_ms, states = self._runtime.wall_ms, self.states
         lost = LostInstances(
             self.registry, parse_keeping(config.persistent.remove_after), wall_ms()
@@ -330,12 +429,12 @@ class Node:
             self.registry,
             self.push,
             hello=native_pb2.HelloResponse(
-                cluster_id=self._identity.cluster_id,
-                node_id=self._identity.node_id,
+                cluster_id=self.membership.identity.cluster_id,
+                node_id=self.membership.identity.node_id,
                 node_name=config.node.name,
                 session_ttl_ms=config.session.ttl_ms,
                 heartbeat_interval_ms=config.session.heartbeat_interval_ms,
-                map_version=map_version,
+                map_version=placement.map_version,
                 wants_applied=True,
             ),
             status=self.status,
@@ -344,9 +443,9 @@ class Node:
             elsewhere=Elsewhere(self._runtime, self.gateway),
             connections_max=config.limits.connections_max,
             connections_per_address_max=config.limits.connections_per_address_max,
-            peers=peers,
-            cluster_status=cluster_status,
-            cluster_command=cluster_command,
+            peers=None if cluster is None else cluster.acceptor,
+            cluster_status=None if cluster is None else cluster.cluster_status,
+            cluster_command=None if cluster is None else cluster.command,
             life=self._runtime.wall_ms().to_bytes(8),
             access=self.access,
             audit=self.audit,
@@ -384,50 +483,61 @@ class Node:
         """
         now_ms = asyncio.get_running_loop().time() * 1000.0
         self.registry.sessions.start(now_ms)
-        self.registry.claim_shards([state.shard for state in self.states], now_ms)
+        self.registry.claim_shards(self.host.primaries, now_ms)
         if self._config.durability_interval_ms:
             # A power cut may have taken what they registered last.
             self.registry.sessions.doubt_all()
 
     # --- serving ---------------------------------------------------------------------------
 
-    async def _serve(self, recovered: Recovered) -> None:
-        async with TaskGroup() as drivers:
-            drivers.create_task(self._log_driver.run(), name="log")
-            later: asyncio.Task[None] | None = None
-            try:
-                await self._epochs.begin()
-            except DiskFullError:
-                # It serves what it has, and takes writes when there is space.
-                begin = when_it_fits(self._epochs.begin, self._stop)
-                later = drivers.create_task(begin, name="epochs")
+    async def _serve(self, entries_found: int) -> None:
+        async with TaskGroup() as group:
+            group.create_task(self.host.run_log(), name="log")
+            tasks = [group.create_task(self.host.run(), name="shards")]
+            await self.membership.attach(group, self.host, self.server)
+            tasks += [
+                group.create_task(self.server.run(), name="clients"),
+                group.create_task(self._push_driver.run(self.server), name="push"),
+                group.create_task(self._session_driver.run(self.server), name="sessions"),
+                group.create_task(self.run_access(), name="access"),
+                group.create_task(run_duties(self.server.services, self.gateway), name="duties"),
+            ]
+            snapshots = group.create_task(self._snapshot_driver.run(), name="snapshots")
+            # Let the tasks start before the first message can arrive.
+            await asyncio.sleep(0)
             self._restore_sessions()
-            host, port = await self._listen()
-            push = drivers.create_task(self._push_driver.run(self.server), name="push")
-            sessions = drivers.create_task(self._session_driver.run(self.server), name="sessions")
-            snapshots = drivers.create_task(self._snapshot_driver.run(), name="snapshots")
-            access = drivers.create_task(self.run_access(), name="access")
-            duties = drivers.create_task(
-                run_duties(self.server.services, self.gateway), name="duties"
-            )
-            self._say_ready(host, port, recovered.entries_replayed)
+            address = Address(*await self._listen())
+            self.membership.start(address)
+            if await self._wait_until_joined():
+                self._say_ready(*address, entries_found)
+
             await self._stop.wait()
             if self._failure is not None:
                 raise self._failure
-
+            await self.membership.leave()
             log.info("stopping: no new requests are taken")
             self.server.stop_accepting()
-            if later is not None:
-                await later
             await self._log_driver.drain()
             self.server.close_all()
-            push.cancel()
-            sessions.cancel()
-            access.cancel()
-            duties.cancel()
+            for task in tasks:
+                task.cancel()
+            self.membership.close()
             await self._take_last_snapshots()
             snapshots.cancel()
             log.info("stopped: all that was acknowledged is on disk")
+
+    async def _wait_until_joined(self) -> bool:
+        """Report progress until this node has joined its cluster. False: it was stopped first."""
+        reported = ""
+        while missing := self.membership.waiting_for():
+            if missing != reported:
+                reported = missing
+                self._on_progress(StartProgress(f"waiting for {missing}", 0, 0))
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_JOIN_POLL_S):
+                    await self._stop.wait()
+                return False
+        return True
 
     async def _take_last_snapshots(self) -> None:
         """Spare the next start the log. Raises what put this node's memory in doubt meanwhile."""
@@ -460,7 +570,7 @@ class Node:
             NodeReady(
                 host,
                 port,
-                self._identity,
+                self.membership.identity,
                 services,
                 instances,
                 len(self.registry.sessions),
@@ -468,19 +578,6 @@ class Node:
                 asyncio.get_running_loop().time() - self._started_s,
             )
         )
-
-    def _on_committed(self, committed: list[Proposal]) -> None:
-        """Apply, answer, tell: in that order, so that who is answered can read what it wrote."""
-        apply = self.registry.apply
-        shards: dict[ShardId, None] = {}
-        for proposal in committed:
-            outcome = apply(proposal)
-            proposal.answer(outcome)
-            shards[proposal.shard] = None
-        changes = self.registry.take_changes(shards)
-        if changes:
-            self._push_driver.offer(changes)
-        self.server.flush()
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
         """A callback raised: a fault of ours, after which this node's memory is in doubt."""
@@ -514,7 +611,7 @@ class Node:
         """Return why clients are not to be sent to this node; empty if they are."""
         if self.is_stopping:
             return "stopping"
-        return "" if self.listening else "starting"
+        return self.membership.not_ready() if self.listening else "starting"
 
     # --- questions -------------------------------------------------------------------------
 
@@ -525,8 +622,8 @@ class Node:
         now_s = asyncio.get_running_loop().time()
         return native_pb2.StatusResponse(
             node_name=self._config.node.name,
-            node_id=self._identity.node_id,
-            cluster_id=self._identity.cluster_id,
+            node_id=self.membership.identity.node_id,
+            cluster_id=self.membership.identity.cluster_id,
             version=__version__,
             uptime_ms=int((now_s - self._started_s) * 1000),
             shards=SHARDS,
@@ -556,7 +653,7 @@ class Node:
         details = self._lately.tell(now_s, lately_ms)
         snapshots = self._snapshot_driver
         details.snapshots = snapshots.kept
-        for node, entries in replica_lags(self.led()).items():
+        for node, entries in replica_lags(self.host.primaries.values()).items():
             details.lags.add(node_id=node, entries=entries)
         if snapshots.last_s is not None:
             details.snapshot_age_ms = int((now_s - snapshots.last_s) * 1000.0) or 1
@@ -576,22 +673,15 @@ class Node:
 
     async def decide_access(self, request: native_pb2.AccessRequest) -> str:
         """Change who may do what, and return a sentence when it holds."""
-        sentence = await self._access_store.change(command_from_wire(request))
-        self.access.replace(self._access_store.state)
-        return sentence
+        return await self.membership.decide_access(request)
 
     def validate(self) -> None:
         """Assert every invariant of every core. For the simulator and tests."""
         for state in self.states:
             state.validate()
-        for primary in self.logs:
-            primary.validate()
+        self.host.shards.validate()
         self.registry.sessions.validate()
         self.push.subscriptions.validate()
-
-    def positions(self) -> Iterable[LogPosition]:
-        """Return up to where each shard is applied."""
-        return [state.position for state in self.states]
 
 
 def _ignore(what: object) -> None:

@@ -16,10 +16,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from ssgovern import limits
-from ssgovern.node.cluster_node import ClusterNode
 from ssgovern.node.config.keys import ServerConfig
-from ssgovern.node.node import Node, NodeReady
+from ssgovern.node.node import Node, NodeReady, OpenPort
 from ssgovern.node.shards.recovery import StartProgress
+from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime, precise_s
 
 log = logging.getLogger("ssgovern.node")
@@ -58,7 +58,7 @@ async def _run_node(
         if on_ready is not None:
             on_ready(what)
 
-    node = (ClusterNode if config.is_clustered else Node)(
+    node = Node(
         config,
         RealRuntime(failpoints=failpoints),
         on_progress=on_progress,
@@ -66,6 +66,7 @@ async def _run_node(
         resident_bytes=resident_bytes,
         clock=precise_s,
         descriptors_max=descriptors_max,
+        open_http=open_http,
     )
     loop = asyncio.get_running_loop()
     signals = 0
@@ -85,6 +86,13 @@ async def _run_node(
         await node.run()
     except BaseExceptionGroup as failures:
         raise _first(failures) from failures
+
+
+async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenPort:
+    """Open a node's HTTP port. Only a node that has one loads the HTTP and metrics libraries."""
+    from ssgovern.node import http
+
+    return await http.open_http(node, config, runtime)
 
 
 def _allow_connections() -> int:

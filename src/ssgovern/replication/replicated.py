@@ -1,10 +1,11 @@
-"""The primary of a replicated shard.
+"""The primary of a shard, with any number of replicas.
 
-A pure `PrimaryLog` that replicates its proposals and commits over the in-sync set (PacificA,
-KIP-966). Entries are opaque, and the driver delivers messages. Time comes with the events and is
-used only for reads, the lease and lag detection; write safety does not depend on it.
+Pure. It gives proposals their log positions, replicates them, and commits them in order over the
+in-sync set (PacificA, KIP-966). Entries are opaque, and the driver delivers messages. Time comes
+with the events and is used only for reads, the lease and lag detection, never for write safety.
 
 Invariants:
+- `committed <= on_disk <= tail`; the waiting proposals are exactly those in `(committed, tail]`.
 - An entry commits when every member of the maximal in-sync set holds it. That is the assigned set
   plus every set proposed since, because the controller may already have accepted one.
 - Nothing commits while the assigned set is smaller than `min_in_sync`, so members that the
@@ -44,7 +45,7 @@ from ssgovern.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.replication.primary import PrimaryLog, Proposal, Waiter
+from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.replication.progress import ReplicaMode, ReplicaProgress
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.wire.records import Record
@@ -72,9 +73,11 @@ class ReplicationSettings(NamedTuple):
     snapshot_ticks_max: int = 20
     catch_up_ticks_max: int = 120
     """A replica that is silent for longer no longer extends log retention."""
+    retains: bool = True
+    """Keep entries in the `ShardLog`. False only if the shard can never get a replica."""
 
 
-class ReplicatedPrimary(PrimaryLog):
+class ReplicatedPrimary:
     """Positions, waiting proposals, replicas and in-sync set of one shard."""
 
     __slots__ = (
@@ -88,11 +91,17 @@ class ReplicatedPrimary(PrimaryLog):
         "_sent",
         "_settings",
         "_story",
+        "_waiting",
+        "committed",
         "deposed",
+        "epoch",
         "epoch_start",
         "in_sync",
         "lease_until_ms",
         "node",
+        "on_disk",
+        "shard",
+        "tail",
         "version",
     )
 
@@ -113,7 +122,13 @@ class ReplicatedPrimary(PrimaryLog):
         The first proposal must be the record that starts the epoch.
         """
         assert assigned.primary == me.node, f"{me} is not the primary: {assigned}"
-        super().__init__(log.shard, assigned.epoch, log.tail, (me.node,))
+        assert assigned.epoch > log.tail.epoch, f"{log!r}: epoch {assigned.epoch} was used before"
+        self.shard = log.shard
+        self.epoch = assigned.epoch
+        self.tail = log.tail_revision
+        """Revision of the last proposal."""
+        self.on_disk = self.tail
+        """The last revision that is durable on the local disk."""
         self.committed = committed
         self._waiting = deque(inherited)
         self.node = me.node
@@ -205,22 +220,22 @@ class ReplicatedPrimary(PrimaryLog):
     # --- the log ---------------------------------------------------------------------------
 
     def propose(self, body: bytes, record: Record, waiter: Waiter) -> Proposal:
+        """Give an entry the next position. The caller appends it to the node's WAL."""
         assert not self.deposed, f"{self!r}: {self.deposed}"
-        proposal = super().propose(body, record, waiter)
-        self._log.append(proposal)
+        self.tail += 1
+        proposal = Proposal(self.shard, self.epoch, self.tail, body, record, waiter)
+        self._waiting.append(proposal)
+        if self._settings.retains:
+            self._log.append(proposal)
         return proposal
 
     def on_persisted(self, member: NodeId, revision: int) -> list[Proposal]:
         """Record that the local disk has reached `revision`. Return newly committed proposals."""
         assert member == self.node, f"{self!r}: replicas acknowledge through `on_appended`"
         assert revision <= self.tail or self.deposed, f"{self!r}: {revision} was never proposed"
-        self._persisted[member] = max(self._persisted[member], revision)
+        if revision > self.on_disk:
+            self.on_disk = revision
         return self._advance()
-
-    @property
-    def on_disk(self) -> int:
-        """The last revision that is durable on the local disk."""
-        return self._persisted[self.node]
 
     def on_append_failed(self, member: NodeId) -> list[Proposal]:
         """Withdraw and return the unpersisted proposals after a failed local write.
@@ -228,7 +243,8 @@ class ReplicatedPrimary(PrimaryLog):
         If any were already sent, this primary is deposed: replicas may hold them, so their
         revisions cannot be reused and the outcome of every waiting proposal is unknown.
         """
-        held = self._persisted[member]
+        assert member == self.node, f"{self!r}: only a local write can fail here"
+        held = self.on_disk
         if self._sent > held:
             self._depose("it failed to write entries that replicas may have")
         lowest = held if not self.deposed else self.committed
@@ -503,7 +519,9 @@ class ReplicatedPrimary(PrimaryLog):
         """Return the highest revision that can commit over the maximal in-sync set."""
         if self.deposed or not self._has_minimum():
             return self.committed
-        own = self._persisted[self.node]
+        own = self.on_disk
+        if not self._progress:
+            return own
         held = self._held()
         acks = self._settings.acks
         if acks == ACKS_ALL:
@@ -600,9 +618,14 @@ class ReplicatedPrimary(PrimaryLog):
         assert self.committed <= self.tail, self
         if self.deposed:
             return
-        super().validate()
+        assert self.committed <= self.on_disk <= self.tail, self
+        revisions = [proposal.revision for proposal in self._waiting]
+        assert revisions == list(range(self.committed + 1, self.tail + 1)), self
         self._log.validate()
-        assert self._log.tail_revision == self.tail, self
+        if self._settings.retains:
+            assert self._log.tail_revision == self.tail, self
+        else:
+            assert not self._progress, self
         for progress in self._progress.values():
             assert progress.matched < progress.next_revision, (self, progress)
             assert progress.matched <= self.tail, (self, progress)

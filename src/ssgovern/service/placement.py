@@ -13,17 +13,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Protocol
 
-from ssgovern.capability import with_entries
 from ssgovern.errors import InvalidArgumentError, ShardMovedError
-from ssgovern.model import SHARDS, NodeId, ShardId, ShardMap
+from ssgovern.model import SHARDS, ShardId
 from ssgovern.wire.pb import native_pb2
-from ssgovern.wire.records import RULES
 
 ALL_SHARDS = (1 << SHARDS) - 1
 """The mask of every shard."""
 
 _MASK_BYTES = SHARDS // 8
-_ONLY = NodeId(1)
 
 
 class Placement(Protocol):
@@ -59,65 +56,6 @@ class Placement(Protocol):
     @property
     def capabilities(self) -> Collection[str]:
         """Those whose entries every node can apply."""
-
-
-class Standalone:
-    """The placement of a node that is all there is: everything is allowed."""
-
-    rules = RULES
-    capabilities = with_entries()
-
-    def __init__(
-        self,
-        shard_map: ShardMap | None = None,
-        *,
-        node_id: NodeId = _ONLY,
-        node_name: str = "",
-        cluster_id: bytes = b"",
-    ) -> None:
-        self._map = shard_map
-        self._node_id = node_id
-        self._node_name = node_name
-        self._cluster_id = cluster_id
-
-    def check_write(self, shard: ShardId) -> None:
-        """Allow."""
-
-    def check_read(self, shard: ShardId, *, replica_too: bool) -> None:
-        """Allow."""
-
-    def holds(self, shard: ShardId) -> bool:
-        """Say yes."""
-        return True
-
-    @property
-    def map_version(self) -> int:
-        """Version of the map; 0 if this node was given none."""
-        return 0 if self._map is None else self._map.version
-
-    def map_update(self, since: int) -> native_pb2.ShardMapUpdate:
-        """Return the whole map, or nothing if the client has it already.
-
-        An empty address stands for the one at which the client reached this node.
-        """
-        version = self.map_version
-        known = since == version and since > 0
-        update = native_pb2.ShardMapUpdate(
-            cluster_id=self._cluster_id, since=version if known else 0, version=version
-        )
-        if known or self._map is None:
-            return update
-        node_id = self._node_id
-        update.nodes.add(node_id=node_id, name=self._node_name, live=True)
-        for shard, row in enumerate(self._map.shards):
-            update.rows.add(
-                shard=shard,
-                epoch=row.epoch,
-                primary=node_id,
-                holders=(node_id,),
-                in_sync=(node_id,),
-            )
-        return update
 
 
 # --- masks --------------------------------------------------------------------------------

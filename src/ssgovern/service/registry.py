@@ -45,7 +45,6 @@ from ssgovern.service.pending_ends import PendingEnds
 from ssgovern.service.placement import (
     ALL_SHARDS,
     Placement,
-    Standalone,
     check_holds,
     mask_from_wire,
     mask_of,
@@ -114,7 +113,7 @@ class RegistryService:
         sessions: SessionTable,
         proposer: Proposer,
         wall_ms: Callable[[], int],
-        placement: Placement | None = None,
+        placement: Placement,
     ) -> None:
         self._states = states
         self._proposer = proposer
@@ -124,7 +123,7 @@ class RegistryService:
         self._hosts.warn_of_stored(states)
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
         """Session ends that are proposed but not applied: their instances still exist."""
-        self.placement: Placement = placement or Standalone()
+        self.placement = placement
         self.followers: Followers | None = None
         self.sessions = sessions
         self.leases = Leases(self)
@@ -570,12 +569,6 @@ class RegistryService:
     def state_at(self, shard: ShardId) -> ShardState:
         """Return a shard's current state. The object may be replaced later."""
         return self._states[shard]
-
-    def apply(self, proposal: Proposal) -> Outcome:
-        """Apply a committed entry."""
-        return self._states[proposal.shard].apply(
-            proposal.epoch, proposal.revision, proposal.record
-        )
 
     def take_changes(self, shards: Iterable[ShardId]) -> list[TopicChange]:
         """Return and clear the pending changes of these shards, and update the directories."""

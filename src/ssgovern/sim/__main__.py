@@ -6,9 +6,9 @@ import argparse
 import sys
 
 from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS
+from ssgovern.sim.cluster.node_mutants import NODE_MUTANTS
 from ssgovern.sim.cluster.scenario import FAULTS
-from ssgovern.sim.single.harness import Result
-from ssgovern.sim.single.mutants import MUTANTS
+from ssgovern.sim.result import Result
 from ssgovern.sim.swarm import Mode, Task, Totals, run_seed, run_swarm, wall_s
 
 # What a long run has to have seen, or it proves less than it says.
@@ -38,7 +38,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser = _parser()
     options = parser.parse_args(arguments)
     mode = Mode.LIVENESS if options.liveness else Mode.CLUSTER if options.cluster else Mode.NODE
-    known = MUTANTS if mode is Mode.NODE else CLUSTER_MUTANTS
+    known = NODE_MUTANTS if mode is Mode.NODE else CLUSTER_MUTANTS
     if options.mutant and options.mutant not in known:
         parser.error(f"--mutant: one of {', '.join(known)}")
     if options.faults and mode is not Mode.CLUSTER:

@@ -12,9 +12,9 @@ from enum import Enum
 from typing import NamedTuple
 
 from ssgovern.sim.cluster import mutants as cluster_mutants
-from ssgovern.sim.cluster.harness import simulate_cluster
-from ssgovern.sim.single.harness import Result, simulate
-from ssgovern.sim.single.mutants import HONEST, MUTANTS
+from ssgovern.sim.cluster.harness import simulate_cluster, simulate_node
+from ssgovern.sim.cluster.node_mutants import NODE_MUTANTS
+from ssgovern.sim.result import Result
 
 
 class Mode(Enum):
@@ -76,8 +76,8 @@ class Totals:
 def run_seed(seed: int, task: Task, *, trace: bool = False) -> Result:
     """Run one seed, in whatever process this is."""
     if task.mode is Mode.NODE:
-        node_mutant = MUTANTS[task.mutant] if task.mutant else HONEST
-        return simulate(seed, mutant=node_mutant, minutes=task.minutes, trace=trace)
+        node_mutant = NODE_MUTANTS[task.mutant] if task.mutant else cluster_mutants.HONEST
+        return simulate_node(seed, mutant=node_mutant, minutes=task.minutes, trace=trace)
     planted = cluster_mutants.HONEST
     if task.mutant:
         planted = cluster_mutants.CLUSTER_MUTANTS[task.mutant]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.node.cluster_node import ClusterNode
 from ssgovern.node.config.keys import (
     AccessConfig,
     ClusterConfig,
@@ -12,6 +11,7 @@ from ssgovern.node.config.keys import (
     NodeConfig,
     ServerConfig,
 )
+from ssgovern.node.node import Node
 from ssgovern.node.shards.recovery import StartProgress
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
@@ -24,7 +24,7 @@ HASH = "0123456789:" + "ab" * 32
 def test_a_cluster_is_founded_only_if_somebody_can_use_it(hash_: str) -> None:
     """Nodes that other machines reach, with nobody set up, wait and all say what to run."""
     said: dict[int, str] = {}
-    nodes: dict[int, ClusterNode] = {}
+    nodes: dict[int, Node] = {}
 
     def start(world: World, number: int) -> None:
         config = ServerConfig(
@@ -38,7 +38,7 @@ def test_a_cluster_is_founded_only_if_somebody_can_use_it(hash_: str) -> None:
             said[number] = progress.what
 
         async def run(runtime: SimRuntime) -> None:
-            nodes[number] = ClusterNode(config, runtime, on_progress=on_progress)
+            nodes[number] = Node(config, runtime, on_progress=on_progress)
             await nodes[number].run()
 
         world.process(f"n{number}", run).start()

@@ -28,10 +28,11 @@ from ssgovern.controller.state import (
 from ssgovern.errors import DiskFullError, SsGovernError
 from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
 from ssgovern.node.membership.metadata import Metadata, MetadataChange
+from ssgovern.node.shards.applier import Applier
 from ssgovern.node.shards.host import ShardHost
-from ssgovern.node.shards.hosted import HostedShard
+from ssgovern.node.shards.hosted import HostedShard, HostedShards
+from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
-from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver
 from ssgovern.registry.snapshot import capture, encode_chunks
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.codec import (
@@ -48,7 +49,6 @@ from ssgovern.replication.messages import (
     ShardEntry,
 )
 from ssgovern.replication.primary import Proposal
-from ssgovern.replication.replicated import ReplicationSettings
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.storage.format import COMMITTED, LogEntry
 from ssgovern.storage.wal import Wal
@@ -123,6 +123,19 @@ class FakeRegistry:
     def __init__(self, states: list[ShardState]) -> None:
         self._states = states
         self.story: list[str] = []
+        self.began: list[ShardId] = []
+        self.ended: list[ShardId] = []
+        self.applied: list[ShardId] = []
+
+    def take_changes(self, shards: Iterable[ShardId]) -> list[Any]:
+        self.applied += shards
+        return []
+
+    def claim_shards(self, shards: Iterable[ShardId], now_ms: float) -> None:
+        self.began += shards
+
+    def unclaim_shards(self, shards: Iterable[ShardId]) -> None:
+        self.ended += shards
 
     def adopt_shard(self, shard: ShardId, state: ShardState) -> None:
         self._states[shard] = state
@@ -166,36 +179,25 @@ class Hosting:
         self.snapshots_full = False
         self.asked: list[tuple[int, bytes]] = []
         self.answer: Callable[[int, bytes], Coroutine[Any, Any, bytes]] = self._granted
-        self.began: list[ShardId] = []
-        self.ended: list[ShardId] = []
-        self.applied: list[ShardId] = []
+        self.began = self.registry.began
+        self.ended = self.registry.ended
+        self.applied = self.registry.applied
         self._assembler = SnapshotAssembler(ME)
+        shards = HostedShards(ME, self.metadata, self.states, self.logs, promises)
+        self.driver = LogDriver(
+            cast("Wal", self.wal), shards.primaries, ME, failpoint=lambda _name: None
+        )
+        self.placement = ShardPlacement(shards)
         self.host = ShardHost(
-            ME,
-            self.metadata,
-            self.states,
-            self.logs,
-            promises,
+            shards,
+            self.driver,
+            Applier(shards, self.registry, lambda _changes: None),
+            self,
             links=self.links,
             ask_controller=self._ask,
-            settings=lambda: ReplicationSettings(
-                min_in_sync=self.metadata.state.settings.min_in_sync
-            ),
-            owner=self,
+            flush_replies=lambda: None,
             wall_ms=lambda: 1000,
         )
-        self.driver = ReplicatedLogDriver(
-            cast("Wal", self.wal),
-            self.host.primaries,
-            ME,
-            on_committed=self.host.on_committed,
-            on_batch=self.host.on_batch,
-            on_done=self.host.flush,
-            on_deposed=self.host.on_deposed,
-            failpoint=lambda _name: None,
-        )
-        self.placement = ShardPlacement(ME, self.metadata, self.host)
-        self.host.start(self.driver, self.registry, self)
         self.metadata.listeners.append(self._on_metadata)
 
     def __getitem__(self, shard: ShardId) -> HostedShard:
@@ -222,16 +224,6 @@ class Hosting:
     def _on_metadata(self, change: MetadataChange) -> None:
         self.host.on_rows_changed(change.shards)
 
-    def on_applied(self, shards: Iterable[ShardId]) -> None:
-        self.applied += shards
-
-    def on_serving(self, began: Sequence[ShardId], ended: Sequence[ShardId]) -> None:
-        self.began += began
-        self.ended += ended
-
-    def on_done(self) -> None:
-        """Nobody's answers wait here."""
-
     # --- what the controller does ----------------------------------------------------------
 
     def agree(self, change: Change | None = None, **rows: ShardRow) -> None:
@@ -256,7 +248,7 @@ class Hosting:
     def tell(self, *messages: Message) -> None:
         """Let a peer send messages, as one read of a socket."""
         source = cast("NodeId", getattr(messages[0], "source"))  # noqa: B009
-        self.host.receiver.on_replication(source, encode_batch(1, messages))
+        self.host.on_replication(source, encode_batch(1, messages))
         self.host.flush()
 
     def append(
@@ -281,7 +273,7 @@ class Hosting:
         for piece in encode_snapshot_pieces(
             state.shard, epoch, captured.position, replaces, encode_chunks(captured), transfer=1
         ):
-            self.host.receiver.on_snapshot_piece(source, piece)
+            self.host.on_snapshot_piece(source, piece)
         self.host.flush()
 
     def held(self, revision: int, *, epoch: int = 1, shard: ShardId = SHARD) -> None:
@@ -371,14 +363,14 @@ async def hosting(
     """Run the host and its log; what ends one of them fails the test."""
     node = Hosting(logs, promises or {})
     loop = asyncio.get_running_loop()
-    tasks = [loop.create_task(node.driver.run()), loop.create_task(node.host.run())]
+    tasks = [loop.create_task(node.host.run_log()), loop.create_task(node.host.run())]
     await asyncio.sleep(0)
     try:
         yield node
         for task in tasks:
             if task.done():
                 task.result()
-        node.host.validate()
+        node.host.shards.validate()
     finally:
         for task in tasks:
             task.cancel()

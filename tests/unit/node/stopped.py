@@ -12,7 +12,7 @@ from builders import epoch_started, registered
 from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.identity import Identity
-from ssgovern.node.shards.recovery import Recovered, recover
+from ssgovern.node.shards.recovery import RecoveredShards, recover
 from ssgovern.registry.snapshot import capture, digest_chunks, encode_chunks
 from ssgovern.registry.state import ShardState
 from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
@@ -163,7 +163,7 @@ async def make_node(
     return identity
 
 
-async def recovered(machine: StoppedMachine, path: str = DATA) -> Recovered:
+async def recovered(machine: StoppedMachine, path: str = DATA) -> RecoveredShards:
     """Return what a single node finds in the directory when it starts."""
     identity = identities.read(machine.open_disk(path))
     return await recover(
@@ -172,6 +172,7 @@ async def recovered(machine: StoppedMachine, path: str = DATA) -> Recovered:
         identity.node_uuid,
         1 << 20,
         lambda progress: None,
+        apply_all=True,
     )
 
 

@@ -21,7 +21,7 @@ RULES = ROOT / "deploy/prometheus/ss-govern.rules.yml"
 UNIT = ROOT / "deploy/systemd/ss-govern.service"
 DASHBOARD = ROOT / "deploy/grafana/ss-govern.json"
 SOURCES = [
-    *sorted((ROOT / "src/ssgovern/node").glob("metrics*.py")),
+    *sorted((ROOT / "src/ssgovern/node/metrics").glob("*.py")),
     ROOT / "src/ssgovern/node/http.py",
 ]
 

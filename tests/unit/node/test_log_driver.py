@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from typing import Any, cast
 
 import pytest
-from builders import epoch_started, registered
+from builders import epoch_started, registered, sole_primary
 
 from ssgovern import limits
 from ssgovern.errors import (
@@ -18,9 +18,9 @@ from ssgovern.errors import (
     SsGovernError,
     StorageFailedError,
 )
-from ssgovern.model import LogPosition, NodeId, Outcome, ShardId
+from ssgovern.model import NodeId, Outcome, ShardId
 from ssgovern.node.shards.log_driver import LogDriver
-from ssgovern.replication.primary import PrimaryLog, Proposal
+from ssgovern.replication.primary import Proposal
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 from ssgovern.storage.format import LogEntry
@@ -96,14 +96,11 @@ class Rig:
         self.wal = FakeWal()
         self.story: list[str] = []
         self.committed: list[list[tuple[int, int]]] = []
-        self.logs = [
-            PrimaryLog(ShardId(shard), 1, LogPosition(0, 0), (ME,)) for shard in range(SHARDS)
-        ]
+        self.logs = [sole_primary(ShardId(shard)) for shard in range(SHARDS)]
         self.driver = LogDriver(
             cast("Wal", self.wal),
-            self.logs,
+            {log.shard: log for log in self.logs},
             ME,
-            on_committed=self._on_committed,
             failpoint=self._failpoint,
             sync_interval_s=interval_s,
         )
@@ -111,10 +108,14 @@ class Rig:
     def _failpoint(self, name: str) -> None:
         self.story.append(name)
 
-    def _on_committed(self, committed: list[Proposal]) -> None:
-        self.committed.append([(p.shard, p.revision) for p in committed])
-        for proposal in committed:
-            proposal.waiter.on_outcome(proposal, Outcome())
+    async def run(self) -> None:
+        """The write loop, as the shard host runs it."""
+        while await self.driver.wait():
+            batch = self.driver.next_batch()
+            await self.driver.persist(batch)
+            self.committed.append([(p.shard, p.revision) for p in batch.committed])
+            for proposal in batch.committed:
+                proposal.waiter.on_outcome(proposal, Outcome())
 
     def propose(self, name: str, shard: int = 0, *, host: str = "h") -> Asker:
         asker = Asker(name, self.story)
@@ -125,7 +126,7 @@ class Rig:
 @asynccontextmanager
 async def running(interval_s: float | None = None) -> AsyncIterator[Rig]:
     rig = Rig(interval_s)
-    task = asyncio.get_running_loop().create_task(rig.driver.run())
+    task = asyncio.get_running_loop().create_task(rig.run())
     try:
         yield rig
         await rig.driver.drain()
@@ -267,7 +268,7 @@ def test_a_failed_disk_ends_the_driver_unanswered() -> None:
         rig.wal.failure = StorageFailedError("sync failed")
         asker = rig.propose("a")
         with pytest.raises(StorageFailedError):
-            await rig.driver.run()
+            await rig.run()
         assert asker.outcome is None
         assert rig.committed == []
 
@@ -296,7 +297,7 @@ def test_drain_finishes_what_was_taken_and_takes_no_more() -> None:
 
     async def body() -> None:
         rig = Rig(None)
-        task = asyncio.get_running_loop().create_task(rig.driver.run())
+        task = asyncio.get_running_loop().create_task(rig.run())
         askers = [rig.propose(str(n)) for n in range(5)]
         await rig.driver.drain()
         assert all(asker.outcome is not None for asker in askers)
@@ -395,5 +396,22 @@ def test_an_epoch_is_proposed_like_anything() -> None:
             await asyncio.sleep(0.1)
             assert rig.committed == [[(3, 1)]]
             assert asker.outcome is not None
+
+    simulated(body)
+
+
+def test_a_rejected_epoch_start_is_synced_with_the_next_proposal() -> None:
+    """Even with a sync interval, nothing commits in an epoch that a power cut could undo."""
+
+    async def body() -> None:
+        async with running(interval_s=60.0) as rig:
+            rig.wal.failure, rig.wal.fails_once = DiskFullError("no space"), True
+            rig.driver.begin_epoch(ShardId(0), epoch_started())
+            for name in "ab":
+                await asyncio.sleep(0.1)
+                rig.propose(name)
+            await asyncio.sleep(0.1)
+            assert rig.wal.batches == [[(0, 1), (0, 2)], [(0, 3)]]
+            assert rig.wal.synced == 1
 
     simulated(body)

@@ -34,7 +34,7 @@ from ssgovern.transport.handshake import PeerSaid
 from ssgovern.wire.pb import native_pb2, peer_pb2
 
 if TYPE_CHECKING:
-    from ssgovern.node.cluster_node import ClusterNode
+    from ssgovern.node.node import Node
 
 CLUSTER = b"a cluster's id.."
 SHARDS = 4
@@ -376,7 +376,7 @@ def test_shards_that_take_no_writes_are_counted_apart() -> None:
     metadata.apply(9, entry(RowsChanged(), s0=few, s1=nobody, s3=enough))
 
     async def samples() -> dict[str, float]:
-        node = cast("ClusterNode", SimpleNamespace(metadata=metadata))
+        node = cast("Node", SimpleNamespace(metadata=metadata))
         families = ClusterMetrics(node)._cluster()
         return {one.name: one.value for each in families for one in each.samples}
 

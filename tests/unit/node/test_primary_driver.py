@@ -91,12 +91,12 @@ def test_no_snapshot_of_an_older_epoch_is_sent() -> None:
 
     async def body(node: Hosting) -> None:
         await forgetful(node)
-        node.host._primary_driver._sending = asyncio.Semaphore(0)
+        node.host._outgoing._sending = asyncio.Semaphore(0)
         wants_snapshot(node)
         await settle()
         node.agree(s0=row(1, 2, primary=2, epoch=2, version=2))
         await settle()
-        node.host._primary_driver._sending.release()
+        node.host._outgoing._sending.release()
         node.links.gate.set()
         await settle()
         assert not node.links.paced
@@ -125,7 +125,7 @@ def test_who_is_to_hold_a_shard_no_more_is_sent_no_more_of_it() -> None:
         node.held(9)
         await settle()
         node[SHARD].log.release(9)
-        node.host._primary_driver._links = links = SlowLinks()
+        node.host._outgoing._links = links = SlowLinks()
         node.host.on_link(PEER)
         wants_snapshot(node)
         await asyncio.sleep(1.5)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ from builders import registered
 
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
-from ssgovern.node.shards.recovery import RecoveredShards, recover, recover_replicated
+from ssgovern.node.shards.recovery import RecoveredShards, recover
 from ssgovern.registry.snapshot import capture, encode_chunks
 from ssgovern.registry.state import ShardState
 from ssgovern.sim.world.disk import DiskImage, SimDisk
@@ -21,6 +22,8 @@ from ssgovern.storage.wal import Wal
 from ssgovern.wire.pb import log_pb2
 
 IDENTITY = bytes(16)
+
+recover_all = partial(recover, apply_all=True)
 
 
 async def at_once(operation: str) -> None:
@@ -42,7 +45,7 @@ def test_a_gap_between_entries_is_damage() -> None:
         with pytest.raises(
             CorruptionError, match="begins with 3, its snapshot ends at 0/0"
         ) as caught:
-            await recover(
+            await recover_all(
                 wal_disk, SimDisk(DiskImage(), at_once), IDENTITY, 1 << 20, lambda progress: None
             )
         assert caught.value.shard == 7
@@ -59,7 +62,7 @@ def test_an_entry_of_a_newer_version_is_refused() -> None:
         unknown = b"\xfa\x01\x00"  # field 31, empty
         await wal.append([LogEntry(7, 1, 1, unknown)])
         with pytest.raises(ConfigError, match="a newer version"):
-            await recover(
+            await recover_all(
                 wal_disk, SimDisk(DiskImage(), at_once), IDENTITY, 1 << 20, lambda progress: None
             )
 
@@ -95,7 +98,7 @@ async def directory(records: list[LogEntry], state: ShardState | None) -> tuple[
 
 async def read_back(records: list[LogEntry], state: ShardState | None = None) -> RecoveredShards:
     disks = await directory(records, state)
-    return await recover_replicated(*disks, IDENTITY, 1 << 20, lambda progress: None)
+    return await recover(*disks, IDENTITY, 1 << 20, lambda progress: None)
 
 
 def instances_of(state: ShardState) -> list[str]:
@@ -175,7 +178,7 @@ def test_what_follows_a_snapshot_from_elsewhere_follows_no_hole() -> None:
         state = snapshot_of(FIRST, SECOND, named(2, 3, "third"))
         disks = await directory([FIRST], state)
         for revision in (4, 5, 6):
-            found = await recover_replicated(*disks, IDENTITY, 1 << 20, lambda progress: None)
+            found = await recover(*disks, IDENTITY, 1 << 20, lambda progress: None)
             assert found.logs[SHARD].tail == LogPosition(2, revision - 1)
             await found.wal.append([named(2, revision, "more")])
 
@@ -208,9 +211,9 @@ def test_a_single_node_does_not_misread_the_log_of_a_replica(
 
     async def program() -> None:
         disks = await directory([FIRST, SECOND, *more], None)
-        found = await recover(*disks, IDENTITY, 1 << 20, lambda progress: None)
+        found = await recover_all(*disks, IDENTITY, 1 << 20, lambda progress: None)
         assert instances_of(found.states[SHARD]) == names
-        assert found.entries_replayed == len(names)
+        assert found.entries_found == len(names)
 
     asyncio.run(program())
 
@@ -220,14 +223,14 @@ def test_snapshots_without_a_log_are_damage() -> None:
 
     async def program() -> None:
         _, snapshot_disk = await directory([FIRST], snapshot_of(FIRST))
-        for read in (recover, recover_replicated):
+        for read in (recover_all, recover):
             with pytest.raises(CorruptionError, match="snapshots and no log"):
                 await read(SimDisk(DiskImage(), at_once), snapshot_disk, IDENTITY, 1 << 20, print)
 
     asyncio.run(program())
 
 
-@pytest.mark.parametrize("read", [recover, recover_replicated])
+@pytest.mark.parametrize("read", [recover_all, recover])
 def test_a_log_that_was_let_go_of_needs_its_snapshots(read: Callable[..., Any]) -> None:
     """Without their directory the node would start empty: the rest of the log has no entries."""
 

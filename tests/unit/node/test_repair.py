@@ -27,7 +27,7 @@ from ssgovern.node.offline import marks
 from ssgovern.node.offline.fsck import Report, check
 from ssgovern.node.offline.marks import Damaged, read_damaged
 from ssgovern.node.offline.repair import Repaired, finish_repair, forget_votes, repair
-from ssgovern.node.shards.recovery import RecoveredShards, recover_replicated
+from ssgovern.node.shards.recovery import RecoveredShards, recover
 from ssgovern.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.registry.state import ShardState
 from ssgovern.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYTES, epoch_promise
@@ -136,7 +136,7 @@ def check_clustered(machine: StoppedMachine) -> None:
         run(mend(machine))
     assert not look(machine).is_damaged
     found = run(
-        recover_replicated(
+        recover(
             machine.open_disk(f"{DATA}/wal"),
             machine.open_disk(f"{DATA}/snapshots"),
             b"\1" * 16,
@@ -331,7 +331,7 @@ def test_a_member_whose_log_is_gone_does_not_take_nothing_for_everything() -> No
 
     async def start() -> RecoveredShards:
         disks = (machine.open_disk(f"{DATA}/{name}") for name in ("wal", "snapshots"))
-        return await recover_replicated(*disks, b"\1" * 16, 1 << 20, nobody, is_member=True)
+        return await recover(*disks, b"\1" * 16, 1 << 20, nobody, is_member=True)
 
     with pytest.raises(CorruptionError, match="is gone"):
         run(start())

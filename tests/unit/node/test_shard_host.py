@@ -81,7 +81,7 @@ def test_a_promise_outlives_the_shard() -> None:
         await settle()
         node.agree(s0=row(2, 3, primary=2, version=2))
         await settle()
-        assert node.host.is_gone(SHARD)
+        assert node.host.shards.is_gone(SHARD)
         node.agree(s0=row(1, 2, 3, primary=2, version=3, in_sync=(2, 3)))
         await settle()
         node.said(Appended)
@@ -105,10 +105,10 @@ def test_a_shard_that_left_while_the_node_was_away_is_not_kept() -> None:
         node.agree(s0=row(2, 3, primary=2, version=2))
         node.host.on_session(2)
         await settle()
-        assert not node.host.is_gone(SHARD), "it may be of a time before the shard was here"
+        assert not node.host.shards.is_gone(SHARD), "it may be of a time before the shard was here"
         node.agree(NodeRegistered(member(1, session=2)))
         await settle()
-        assert node.host.is_gone(SHARD)
+        assert node.host.shards.is_gone(SHARD)
 
     simulate(body)
 
@@ -235,7 +235,7 @@ def test_the_log_ends_although_peers_go_on() -> None:
 
         loading = asyncio.get_running_loop().create_task(load())
         await settle()
-        node.host.receiver.hears = False
+        node.host.receiving = False
         async with asyncio.timeout(1):
             await node.driver.drain()
         loading.cancel()
@@ -464,7 +464,7 @@ def test_a_shard_that_leaves_during_an_installation_is_dropped_behind_it() -> No
         await asyncio.sleep(3)
         assert node.registry.story == ["adopt 0 at 6", "drop 0"]
         assert node.wal.of(SHARD)[-2:] == [(CUT, 1, 6), (CUT, 0, 0)]
-        assert node.host.is_gone(SHARD)
+        assert node.host.shards.is_gone(SHARD)
         assert not node.placement.holds(SHARD)
         node.agree(s0=row(1, 2, 3, primary=2, version=3, in_sync=(2, 3)))
         node.append(1, ORIGIN, "", "a", committed=2)
@@ -486,7 +486,7 @@ def test_a_shard_that_cannot_be_dropped_yet_stays_in_the_way() -> None:
         node.wal.full = True
         node.agree(s0=row(2, 3, primary=2, version=2))
         await asyncio.sleep(3)
-        assert not node.host.is_gone(SHARD)
+        assert not node.host.shards.is_gone(SHARD)
         node.agree(s0=row(1, 2, 3, primary=2, version=3, in_sync=(2, 3)))
         node.append(1, ORIGIN, "", "a", committed=2)
         node.wal.full = False

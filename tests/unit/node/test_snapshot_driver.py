@@ -8,15 +8,15 @@ from typing import cast
 
 import pytest
 from builders import epoch_started, registered
+from hosting import ME, THIRD, Hosting, row, settle, simulate, state_with
 from hosting import SHARD as FIRST
-from hosting import THIRD, Hosting, row, settle, simulate, state_with
 from stopped import DATA, OTHER, SHARD, StoppedMachine, entries, run, start_of
 
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, SHARDS, LogPosition, ShardId
-from ssgovern.node.shards.recovery import recover_replicated
+from ssgovern.node.shards.log_driver import LogDriver
+from ssgovern.node.shards.recovery import recover
 from ssgovern.node.shards.snapshot_driver import SnapshotDriver
-from ssgovern.node.shards.wal_driver import WalDriver
 from ssgovern.registry.snapshot import capture, encode_chunks
 from ssgovern.registry.state import ShardState
 from ssgovern.sim.world.disk import UNLIMITED, DiskImage, SimDisk
@@ -44,7 +44,7 @@ def test_a_shard_that_came_from_elsewhere_and_left_leaves_nothing_behind() -> No
     """Its snapshot goes although it never stood for a part of this node's log."""
     machine = StoppedMachine()
     disk = machine.open_disk(DATA)
-    log = cast("WalDriver", FakeLog())
+    log = cast("LogDriver", FakeLog())
     states = [ShardState(SHARD)]
     driver = SnapshotDriver(
         disk, IDENTITY, states, {}, log, wal_bytes=1, is_gone=lambda _shard: True
@@ -70,7 +70,7 @@ def test_a_shard_that_comes_does_not_wait_for_the_snapshots_of_all_others() -> N
         await asyncio.sleep(0)
 
     disk = SimDisk(DiskImage(), slowly)
-    log = cast("WalDriver", FakeLog())
+    log = cast("LogDriver", FakeLog())
     states = [ShardState(ShardId(shard)) for shard in range(8)]
     for state in states:
         state.apply(1, 1, epoch_started(1))
@@ -100,9 +100,9 @@ def test_what_an_unclean_promotion_gave_up_does_not_come_back_with_a_restart() -
     async def body(node: Hosting) -> None:
         disk = StoppedMachine().open_disk(DATA)
         driver = SnapshotDriver(
-            disk, IDENTITY, node.states, {}, cast("WalDriver", FakeLog()), wal_bytes=1
+            disk, IDENTITY, node.states, {}, cast("LogDriver", FakeLog()), wal_bytes=1
         )
-        node.host.start(node.driver, node.registry, driver)
+        node.host._replicas._snapshots = driver
         node.found(min_in_sync=2)
         node.agree(s0=row(1, 2, 3, primary=2))
         node.append(1, ORIGIN, "", "a", "b", "c", "d", "e", committed=6)
@@ -141,7 +141,7 @@ def test_a_shard_that_cannot_commit_does_not_keep_the_log_of_all_others() -> Non
         wal = await Wal.recover(
             log_disk, identity=IDENTITY, on_record=lambda record: None, segment_bytes=1_000
         )
-        log = WalDriver(wal, failpoint=machine.failpoint)
+        log = LogDriver(wal, {}, ME, failpoint=machine.failpoint)
         driver = SnapshotDriver(
             *(disk, IDENTITY, states, {}, log),
             wal_bytes=1,
@@ -158,7 +158,7 @@ def test_a_shard_that_cannot_commit_does_not_keep_the_log_of_all_others() -> Non
                 assert len(wal.segments) <= 3
 
     asyncio.run(fill())
-    found = run(recover_replicated(log_disk, disk, IDENTITY, 1_000, lambda progress: None))
+    found = run(recover(log_disk, disk, IDENTITY, 1_000, lambda progress: None))
     assert found.states[SHARD].position == LogPosition(1, 1)
     assert found.logs[SHARD].tail == LogPosition(1, 3)
     assert [entry.body for entry in found.logs[SHARD].between(1, 3)] == [e.body for e in waiting]
@@ -178,7 +178,7 @@ def test_what_is_written_again_is_what_the_disk_has() -> None:
         node.append(1, LogPosition(1, 3), "c", committed=1)
         node.propose("y", ShardId(1))
         for shard, revisions in ((0, [2, 3]), (1, [1, 2])):
-            behind = node.host.uncommitted_of(shard)
+            behind = node.host.shards.uncommitted_of(shard)
             assert behind is not None
             assert [entry.revision for entry in behind] == revisions
 
@@ -202,7 +202,7 @@ def test_a_shard_that_does_not_fit_does_not_keep_the_log_of_all_others() -> None
     for number in range(100):
         states[1].apply(1, 2 + number, registered("s", f"i{number}"))
     disk = SimDisk(image, StoppedMachine()._step)
-    driver = SnapshotDriver(disk, IDENTITY, states, {}, cast("WalDriver", Log()), wal_bytes=1)
+    driver = SnapshotDriver(disk, IDENTITY, states, {}, cast("LogDriver", Log()), wal_bytes=1)
     with pytest.raises(DiskFullError):
         asyncio.run(driver.snapshot_all())
     assert [sorted(snapshotted) for snapshotted in released] == [[0, 2]]
@@ -215,7 +215,7 @@ def test_what_a_shard_that_left_a_full_disk_took_there_is_free_at_last() -> None
     state = ShardState(ShardId(0))
     state.apply(1, 1, epoch_started(1))
     gone: list[int] = []
-    log = cast("WalDriver", FakeLog())
+    log = cast("LogDriver", FakeLog())
     driver = SnapshotDriver(
         disk, IDENTITY, [state], {}, log, wal_bytes=1, is_gone=gone.__contains__
     )
@@ -244,9 +244,9 @@ def test_nothing_is_written_again_while_a_cut_is_on_its_way() -> None:
         await settle()
         node.append(1, LogPosition(1, 3), "c")
         node.append(2, LogPosition(1, 2), "", source=THIRD)
-        assert node.host.uncommitted_of(FIRST) is None
+        assert node.host.shards.uncommitted_of(FIRST) is None
         await settle()
-        behind = node.host.uncommitted_of(FIRST)
+        behind = node.host.shards.uncommitted_of(FIRST)
         assert behind is not None
         assert [(entry.epoch, entry.revision) for entry in behind] == [(1, 2), (2, 3)]
 

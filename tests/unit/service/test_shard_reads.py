@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 from builders import registered
+from rig import Places
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import LogPosition, ShardId
 from ssgovern.registry.snapshot import restore
 from ssgovern.registry.state import ShardState
-from ssgovern.service.placement import Standalone
 from ssgovern.service.shard_reads import ShardReads
 from ssgovern.wire.pb import native_pb2
 
@@ -22,7 +22,7 @@ class Registry:
     """What of `RegistryService` is used: one shard."""
 
     def __init__(self) -> None:
-        self.placement = Standalone()
+        self.placement = Places()
         self.state = ShardState(SHARD)
 
     def state_at(self, shard: ShardId) -> ShardState:

@@ -1,4 +1,4 @@
-"""Access control of a node of a cluster: it follows the metadata log, and asks the controller.
+"""Access control follows the metadata; with peers, the controller decides its changes.
 
 What was set up while the node was alone is in its directory still (`access_store`): it holds
 until the cluster is founded, and comes along if this node founds it.
@@ -37,8 +37,9 @@ def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) 
     """
     brought = NOBODY_YET if identity.clustered else load(root)
     access.replace(brought)
-    check_strength(config, founds=config.is_candidate and not identity.is_member)
-    if config.is_candidate and not identity.clustered:
+    if config.is_clustered:
+        check_strength(config, founds=config.is_candidate and not identity.is_member)
+    if not config.is_clustered or (config.is_candidate and not identity.clustered):
         check_set_up(config, access)
     warn_if_open(config, access)
     return brought

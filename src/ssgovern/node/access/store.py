@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import binascii
 
-from ssgovern.controller.access import NOBODY_YET, AccessState, ChangeAccess, decide_access
+from ssgovern.controller.access import NOBODY_YET, AccessState
 from ssgovern.controller.access_codec import change_from_wire, change_to_wire
 from ssgovern.errors import (
     CorruptionError,
@@ -67,23 +67,6 @@ async def save(disk: Disk, state: AccessState) -> None:
         if is_disk_full(error):
             raise DiskFullError(f"no space for the file {FILE}: nothing was changed") from error
         raise StorageFailedError(f"cannot write the file {FILE}: {error.strerror}") from error
-
-
-class AccessStore:
-    """Decides and keeps changes, one at a time; its caller sees to that."""
-
-    def __init__(self, disk: Disk, state: AccessState) -> None:
-        self._disk = disk
-        self.state = state
-
-    async def change(self, wanted: ChangeAccess) -> str:
-        """Decide a command, and return a sentence when it is on disk."""
-        change, sentence = decide_access(self.state, wanted.command, wanted.time_ms)
-        if change is not None:
-            changed = self.state.changed(change)
-            await save(self._disk, changed)
-            self.state = changed
-        return sentence
 
 
 def _checksum(body: bytes) -> bytes:

@@ -128,7 +128,13 @@ class Metadata:
         state, index = decode_snapshot(snapshot)
         if index <= self.index:
             return False
-        before, self.state, self.index = self.state, state, index
+        self.index = index
+        self.install(state)
+        return True
+
+    def install(self, state: ClusterState) -> None:
+        """Replace the whole state, and notify the listeners."""
+        before, self.state = self.state, state
         state.nodes_version = before.nodes_version + 1
         if len(before.rows) != len(state.rows):
             self._rows_changed_at = [0] * len(state.rows)
@@ -140,7 +146,6 @@ class Metadata:
             if old != new
         )
         self._tell(MetadataChange(tuple(changed), nodes_changed=True))
-        return True
 
     def _tell(self, change: MetadataChange) -> None:
         for shard in change.shards:

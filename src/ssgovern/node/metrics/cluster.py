@@ -9,26 +9,28 @@ from __future__ import annotations
 import asyncio
 
 from ssgovern.controller.rules import refusing_writes, unavailable
-from ssgovern.node.cluster_node import ClusterNode
+from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.metrics.node import Families, counter, gauge, labelled
 from ssgovern.node.metrics.recent import replica_lags
+from ssgovern.node.node import Node
 
 
 class ClusterMetrics:
     """The part that only nodes of a cluster have."""
 
-    def __init__(self, node: ClusterNode) -> None:
+    def __init__(self, node: Node) -> None:
         self._node = node
         self._loop = asyncio.get_running_loop()
 
     def __call__(self) -> Families:
         """Yield it."""
-        if not self._node.listening:
+        cluster = self._node.cluster
+        if cluster is None or not self._node.listening:
             return
         yield from self._shards()
-        yield from self._replication()
-        yield from self._membership()
-        yield from self._deciding()
+        yield from self._replication(cluster)
+        yield from self._membership(cluster)
+        yield from self._deciding(cluster)
         yield from self._cluster()
 
     def _shards(self) -> Families:
@@ -52,9 +54,9 @@ class ClusterMetrics:
             max(epochs, default=0),
         )
 
-    def _replication(self) -> Families:
+    def _replication(self, cluster: ClusterMembership) -> Families:
         node = self._node
-        peers = [peer for peer in node.metadata.state.nodes if peer != node.me]
+        peers = [peer for peer in node.metadata.state.nodes if peer != cluster.identity.node_id]
         lags = replica_lags(node.host.primaries.values())
         yield labelled(
             "replication_lag_entries",
@@ -66,26 +68,26 @@ class ClusterMetrics:
             "peer_link_open",
             "1 if this node reaches the peer",
             "peer",
-            {str(peer): node.links.is_open(peer) for peer in peers},
+            {str(peer): cluster.links.is_open(peer) for peer in peers},
         )
         yield counter(
             "peer_pushes_dropped",
             "Messages to peers that found no link, or too much waiting",
-            node.links.pushes_dropped,
+            cluster.links.pushes_dropped,
         )
         sent, installed = node.host.snapshots()
         yield counter("shard_snapshots_sent", "Shards sent whole to replicas", sent)
         yield counter("shard_snapshots_installed", "Shards taken whole from primaries", installed)
 
-    def _membership(self) -> Families:
-        member = self._node.member
+    def _membership(self, cluster: ClusterMembership) -> Families:
+        member = cluster.member
         left_s = max(0.0, member.lease_until_ms / 1000.0 - self._loop.time())
         yield gauge("lease_left_seconds", "How long this node may act without being heard", left_s)
         yield gauge("has_session", "1 if the controller granted a session", member.session > 0)
 
-    def _deciding(self) -> Families:
+    def _deciding(self, cluster: ClusterMembership) -> Families:
         node = self._node
-        candidate = node.candidate
+        candidate = cluster.candidate
         yield gauge("candidate", "1 if this node votes", candidate is not None)
         yield gauge(
             "controller",

@@ -10,7 +10,6 @@ from __future__ import annotations
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
 from ssgovern.model import LogPosition
-from ssgovern.node.cluster_node import ClusterNode
 from ssgovern.node.metrics.node import Families
 from ssgovern.node.node import Node
 
@@ -48,12 +47,9 @@ class ShardMetrics:
 
     def _led(self) -> list[tuple[int, int]]:
         """Return the shards led here, each with the lag of its furthest replica."""
-        node = self._node
-        if not isinstance(node, ClusterNode):
-            return [(shard, 0) for shard in range(len(node.states))]
         return [
             (shard, max((lag for _, lag in primary.lags()), default=0))
-            for shard, primary in sorted(node.host.primaries.items())
+            for shard, primary in sorted(self._node.host.primaries.items())
         ]
 
 

@@ -53,7 +53,12 @@ async def read_directory(
     marks.check_finished(root, has_identity=True)
     lost = marks.read_damaged(root).shards
     found = await recover(
-        OverlayDisk(wal), OverlayDisk(snapshots), identity.node_uuid, _SEGMENT_BYTES, on_progress
+        OverlayDisk(wal),
+        OverlayDisk(snapshots),
+        identity.node_uuid,
+        _SEGMENT_BYTES,
+        on_progress,
+        apply_all=True,
     )
     epochs = [*found.wal.promises.values(), *(state.position.epoch for state in found.states)]
     # What is only the beginning of something lost is no copy of it.

@@ -167,6 +167,7 @@ async def _check_shards(
             identity.node_uuid,
             _SEGMENT_BYTES,
             on_progress,
+            apply_all=True,
         )
     except CorruptionError as error:
         refusal = error
@@ -180,7 +181,7 @@ async def _check_shards(
         report.findings += [
             Finding("wal", _describe_log(wal, left)),
             Finding("snapshots", f"{len(found.snapshotted)} shards, all readable"),
-            Finding("shards", f"{instances:,} instances after {found.entries_replayed:,} entries"),
+            Finding("shards", f"{instances:,} instances after {found.entries_found:,} entries"),
         ]
         return
     report.left = left

@@ -1,44 +1,68 @@
-"""All shards of a node of a cluster: roles, what reaches their cores, and what follows from it.
+"""The shard host: gives each shard its role, feeds events to its core, performs the effects.
 
-One object owns every replication core. It gives each shard the role that the shard map says,
-feeds row changes to its core, and does the effects in their order: what rests on the disk waits
-for the log's driver, everything else is done at once. What other nodes say comes by way of its
-`receiver`. What use cases may do is asked of it too (`Proposer`; `shard_placement` answers
-whether).
+Events come from the shard map, from other nodes, from the disk and from the clock. The host calls
+its parts, and no part knows the host:
 
-It refuses to know how nodes are reached, who decides, and what entries mean. Invariants: the
-ones of `docs/adr/0009-replication.md`; an epoch is led at most once in a life of the node.
+    log_driver          queues and writes batches; the host runs its loop
+    replica_driver      performs a replica's effects once their writes are on disk
+    applier             applies committed entries and updates the registry
+    replication_sender  batches messages to peers and requests to the controller
+    snapshot_transfer   sends and reassembles whole shards
+    hosted              the state that all of them share
+
+It does not know how nodes are reached, how the map is decided, or what entries mean.
+
+Invariants: those of ADR 9; a process leads an epoch at most once; a core receives no event while
+its role changes (messages wait in a bounded backlog).
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from ssgovern import limits
+from ssgovern.controller.codec import in_sync_to_wire, resigned_to_wire
+from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.rows import NOBODY, ShardRow
-from ssgovern.errors import OutcomeUnknownError
-from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
-from ssgovern.node.membership.metadata import Metadata
-from ssgovern.node.shards.hosted import HostedShard, Owner, Registry, assigned_of
-from ssgovern.node.shards.primary_driver import PrimaryDriver
+from ssgovern.errors import FencedError, InvalidArgumentError, OutcomeUnknownError, SsGovernError
+from ssgovern.model import ORIGIN, NodeId, Outcome, ShardId
+from ssgovern.node.shards.applier import Applier
+from ssgovern.node.shards.hosted import HostedShard, HostedShards
+from ssgovern.node.shards.log_driver import LogDriver, Write
 from ssgovern.node.shards.replica_driver import ReplicaDriver, Snapshots
-from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver, Write
-from ssgovern.node.shards.replication_receiver import ReplicationReceiver
 from ssgovern.node.shards.replication_sender import AskController, Asker, Links, Outbox
-from ssgovern.node.shards.serving import Serving
-from ssgovern.registry.snapshot import Captured, capture
-from ssgovern.registry.state import ShardState
-from ssgovern.replication.messages import Assigned, LogItem, Member
-from ssgovern.replication.primary import NOBODY_WAITS, Proposal, Waiter
+from ssgovern.node.shards.snapshot_transfer import SnapshotReceiver, SnapshotSender
+from ssgovern.replication.codec import (
+    decode_batch,
+)
+from ssgovern.replication.messages import (
+    ACKS_ALL,
+    Appended,
+    AppendEntries,
+    Commit,
+    Effect,
+    Fenced,
+    InstallSnapshot,
+    InSyncRefused,
+    Member,
+    Message,
+    Mismatch,
+    ProposeInSync,
+    Send,
+    SendSnapshot,
+    StepDown,
+)
+from ssgovern.replication.primary import NOBODY_WAITS, Proposal
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
-from ssgovern.replication.shard_log import ShardLog
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.storage.format import LogEntry, cut_record
+from ssgovern.storage.format import cut_record
+from ssgovern.wire.codec import encode
+from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import log_pb2
-from ssgovern.wire.records import Record, decode_record
+from ssgovern.wire.records import decode_record
 
 log = logging.getLogger("ssgovern.shards")
 
@@ -48,115 +72,78 @@ _TICK_S = limits.NODE_HEARTBEAT_MS / 1000.0
 
 
 class ShardHost:
-    """See the module. `start` before anything else, `run` as a task."""
+    """See the module. `run` and `run_log` are its tasks."""
 
     def __init__(
         self,
-        node: NodeId,
-        metadata: Metadata,
-        states: Sequence[ShardState],
-        logs: Sequence[ShardLog],
-        promises: Mapping[int, int],
+        shards: HostedShards,
+        driver: LogDriver,
+        applier: Applier,
+        snapshots: Snapshots,
         *,
         links: Links,
         ask_controller: AskController,
-        settings: Callable[[], ReplicationSettings],
-        owner: Owner,
+        flush_replies: Callable[[], None],
         wall_ms: Callable[[], int],
+        acks: int = ACKS_ALL,
     ) -> None:
-        self._node = node
-        self._metadata = metadata
-        self._states = states
-        self._settings = settings
-        self._in_force = settings()
-        self._owner = owner
+        self.shards = shards
+        self.hosted = shards.hosted
+        self.primaries = shards.primaries
+        self._node = shards.node
+        self._states = shards.states
+        self._flush_replies = flush_replies
         self._wall_ms = wall_ms
+        self._acks = acks
+        self._in_force = self._settings()
         self._loop = asyncio.get_running_loop()
-        self.hosted = [
-            HostedShard(ShardId(shard), shard_log, promises.get(shard, 0))
-            for shard, shard_log in enumerate(logs)
-        ]
-        self.primaries: dict[ShardId, ReplicatedPrimary] = {}
-        self._outbox = Outbox(links, lambda: self.session)
-        self._primary_driver = PrimaryDriver(
-            node, self, links, Asker(ask_controller, _ASK_TIMEOUT_S), self._outbox.add
-        )
-        self.receiver = ReplicationReceiver(
-            node,
-            self.hosted,
-            self._outbox.add,
-            do_primary=lambda hosted, effects: self._primary_driver.do(
-                self._group, hosted, effects
-            ),
-            do_replica=lambda hosted, effects: self._replicas.do(self._group, hosted, effects),
-        )
-        self._group: TaskGroup
-        self._driver: ReplicatedLogDriver
-        self._replicas: ReplicaDriver
-        self._registry: Registry
-        self._serving = Serving(self.hosted, states, owner)
+        self._group = TaskGroup()
+
+        self._driver = driver
+        self._applier = applier
+        self._outbox = Outbox(links, lambda: shards.session)
+        self._asker = Asker(ask_controller, _ASK_TIMEOUT_S)
+        self._replicas = ReplicaDriver(driver, self._outbox, applier, snapshots)
+        self._outgoing = SnapshotSender(links, shards.states)
+        self._incoming = SnapshotReceiver()
+
         self._unannounced: dict[ShardId, None] = {}
         """Shards of which replicas may not know yet how far they are committed."""
         self._announcing = False
         self._lease_until_ms = 0.0
-        self.stopping = False
-        """No new write is taken: what was taken is finished."""
         self.lease_given_up = False
-        self.session: int = 0
-        """The session that the controller granted to this life of the node; 0: none yet."""
+        self.receiving = True
+        """False while the log drains: messages from peers would keep it busy for ever."""
         self._is_shown = False
-        """The metadata here knows of that session."""
+        """All rows were revisited after the metadata caught up with this node's session."""
         self.promotions = 0
 
-    def start(self, driver: ReplicatedLogDriver, registry: Registry, snapshots: Snapshots) -> None:
-        """Take what the host needs and what needs the host."""
-        self._driver = driver
-        self._registry = registry
-        self._replicas = ReplicaDriver(
-            driver,
-            send=self._outbox.add,
-            apply=self._apply_entries,
-            snapshots=snapshots,
-            adopt=registry.adopt_shard,
-        )
-
     async def run(self) -> None:
-        """Tick, and own what takes longer than a turn of the loop. For ever."""
-        async with TaskGroup() as group:
-            self._group = group
+        """Tick, and own the tasks of transfers and controller requests. Runs until cancelled."""
+        async with self._group:
             while True:
                 await asyncio.sleep(_TICK_S)
-                self._tick()
+                if not self.shards.exclusive:
+                    self._tick()
+                self._driver.retry_epochs()
 
-    # --- service.registry.Proposer ---------------------------------------------------------
-
-    def check_room(self, entries: int, size_bytes: int) -> None:
-        self._driver.check_room(entries, size_bytes)
-
-    def propose(self, shard: ShardId, record: Record, waiter: Waiter) -> Proposal:
-        return self._driver.propose(shard, record, waiter)
-
-    # --- what the log's driver says --------------------------------------------------------
-
-    def on_batch(self, shards: Iterable[ShardId]) -> None:
-        """Send what these shards were given; their entries are about to be written here."""
-        for shard in shards:
-            primary = self.primaries.get(shard)
-            if primary is not None:
-                self._primary_driver.do(self._group, self.hosted[shard], primary.replicate())
-        self._outbox.flush()
-
-    def on_committed(self, committed: Sequence[Proposal]) -> None:
-        """Apply and answer what this node's own disk was the last to hold."""
-        self._apply_proposals(committed)
-
-    def on_deposed(self, shard: ShardId) -> None:
-        """The disk refused what replicas may have: this node leads the epoch no more."""
-        hosted = self.hosted[shard]
-        primary = hosted.primary
-        assert primary is not None, f"{hosted!r} was deposed"
-        log.warning("shard %d: %s", shard, primary.deposed)
-        self.demote(hosted, ())
+    async def run_log(self) -> None:
+        """Write batches until the log is drained. Raises StorageFailedError."""
+        driver = self._driver
+        while await driver.wait():
+            batch = driver.next_batch()
+            if batch.tails and not self.shards.exclusive:
+                # Before the local write, so that all disks of the in-sync set work in parallel.
+                self._replicate(batch.tails)
+            await driver.persist(batch)
+            if batch.committed:
+                self._commit(batch.committed)
+            for shard in batch.deposed:
+                log.warning("shard %d: %s", shard, self.primaries[shard].deposed)
+                self._demote(self.hosted[shard], ())
+            for complete in driver.completions(batch):
+                complete()
+            self.flush()
 
     # --- what leaves for other nodes -------------------------------------------------------
 
@@ -164,14 +151,14 @@ class ShardHost:
         """The link to a node was made anew: what was on its way is lost."""
         self._replicas.on_link(node, self.hosted)
         for shard, primary in list(self.primaries.items()):
-            self._primary_driver.do(self._group, self.hosted[shard], primary.on_link(node))
+            self._perform(self.hosted[shard], primary.on_link(node))
         self.flush()
 
     def flush(self) -> None:
         """Send what collected: messages of cores, then answers to clients."""
-        self._serving.tell()
+        self._applier.flush()
         self._outbox.flush()
-        self._owner.on_done()
+        self._flush_replies()
         if self._unannounced and not self._announcing:
             self._announcing = True
             self._loop.call_later(limits.COMMIT_ANNOUNCED_MS / 1000.0, self._announce)
@@ -180,13 +167,86 @@ class ShardHost:
         """Tell replicas how far shards are committed that had nothing else to send since."""
         self._announcing = False
         shards, self._unannounced = self._unannounced, {}
-        self.on_batch(shards)
+        self._replicate(shards)
+
+    def _replicate(self, shards: Iterable[ShardId]) -> None:
+        for shard in shards:
+            primary = self.primaries.get(shard)
+            if primary is not None:
+                self._perform(self.hosted[shard], primary.replicate())
+        self._outbox.flush()
+
+    # --- messages from other nodes ---------------------------------------------------------
+
+    def on_replication(self, source: NodeId, body: bytes) -> None:
+        """Handle a batch of messages. Raises RemoteProtocolError."""
+        if self.receiving:
+            for message in decode_batch(source, body):
+                self._on_message(self.hosted[message.shard], message)
+
+    def on_snapshot_piece(self, source: NodeId, body: bytes) -> None:
+        """Handle a piece of a shard's state. Raises RemoteProtocolError."""
+        if self.receiving and (snapshot := self._incoming.add(source, body)) is not None:
+            self._on_message(self.hosted[snapshot.shard], snapshot)
+
+    def on_peer_lost(self, source: NodeId) -> None:
+        """Handle the loss of the connection on which a node sends to this one."""
+        self._incoming.discard(source)
+
+    def _replay_backlog(self, hosted: HostedShard) -> None:
+        """Handle the messages that arrived while the shard had no role."""
+        backlog, hosted.backlog = hosted.backlog, type(hosted.backlog)(maxlen=hosted.backlog.maxlen)
+        for message in backlog:
+            self._on_message(hosted, message)
+
+    def _on_message(self, hosted: HostedShard, message: Message) -> None:
+        if hosted.switching or (hosted.primary is None and hosted.replica is None):
+            # The map that gives this node its role may be a moment behind.
+            hosted.remember(message)
+            return
+        primary = hosted.primary
+        match message:
+            case AppendEntries() | InstallSnapshot():
+                self._on_primary_message(hosted, message)
+                return
+            case _ if primary is None:
+                return
+            case Appended():
+                effects = primary.on_appended(message)
+            case Mismatch():
+                effects = primary.on_mismatch(message)
+            case Fenced():
+                effects = primary.on_fenced(message)
+        self._perform(hosted, effects)
+
+    def _on_primary_message(
+        self, hosted: HostedShard, message: AppendEntries | InstallSnapshot
+    ) -> None:
+        primary, replica = hosted.primary, hosted.replica
+        if replica is not None:
+            if hosted.installing or hosted.writes >= limits.REPLICATION_BACKLOG_MAX:
+                # It is sent again, each second, for as long as the disk may hang.
+                return
+            if isinstance(message, AppendEntries):
+                effects = replica.on_append(message)
+            else:
+                effects = replica.on_snapshot(message)
+            self._replicas.do(self._group, hosted, effects)
+        elif primary is not None:
+            if message.epoch > primary.epoch:
+                fenced = Fenced(hosted.shard, message.source, message.epoch)
+                self._perform(hosted, primary.on_fenced(fenced))
+                # It would be sent again, but not before it is missed, and writes wait for that.
+                hosted.remember(message)
+            else:
+                fenced = Fenced(hosted.shard, self._node, primary.epoch)
+                self._outbox.add(message.source, fenced)
 
     # --- what the controller says ----------------------------------------------------------
 
     def on_session(self, session: int) -> None:
         """The controller granted this node a session, or (0) its session has ended."""
-        self.session = session
+        self.shards.session = session
         self._is_shown = False
         if not session:
             # Others may be promoted already; the map will say who follows its primaries.
@@ -199,6 +259,22 @@ class ShardHost:
             hosted.settled = False
         self.on_rows_changed([hosted.shard for hosted in self.hosted])
 
+    async def lead_all(self, session: int) -> None:
+        """Become the primary of every shard, on a node that holds them exclusively.
+
+        Returns when the new epochs are on disk, or the disk is full. The shards are readable either
+        way, because recovery has applied the whole log.
+        """
+        assert self.shards.exclusive, "with peers, only the controller promotes"
+        self.shards.session = session
+        for hosted in self.hosted:
+            self._finish_promotion(hosted)
+            assert hosted.primary is not None, f"the map does not promote {hosted!r}"
+            hosted.settled = hosted.serving = True
+        written = asyncio.Event()
+        self._driver.after_all(written.set)
+        await written.wait()
+
     def on_lease(self, until_ms: float) -> None:
         """Nobody is promoted past this node before `until_ms` of its own clock."""
         if self.lease_given_up:
@@ -206,7 +282,7 @@ class ShardHost:
         self._lease_until_ms = max(self._lease_until_ms, until_ms)
         for primary in self.primaries.values():
             # What was led in an earlier session is another's; the map may be late to say so.
-            if Member(self._node, self.session) in primary.in_sync:
+            if Member(self._node, self.shards.session) in primary.in_sync:
                 primary.on_lease(int(until_ms))
 
     def give_up_lease(self) -> None:
@@ -222,9 +298,9 @@ class ShardHost:
     def on_rows_changed(self, shards: Iterable[ShardId]) -> None:
         """The metadata changed, and the rows of these shards: take the roles that they give."""
         self._follow_settings()
-        if not self.session:
+        if not self.shards.session:
             return
-        if not self._is_shown and self._session_of(self._node) == self.session:
+        if not self._is_shown and self.shards.metadata_is_current:
             # Only now is it sure of rows that changed before: they may have been of long ago.
             self._is_shown = True
             shards = [hosted.shard for hosted in self.hosted]
@@ -232,71 +308,51 @@ class ShardHost:
             self._follow(self.hosted[shard])
         self.flush()
 
+    def _settings(self) -> ReplicationSettings:
+        return ReplicationSettings(
+            acks=self._acks,
+            min_in_sync=self.shards.metadata.state.settings.min_in_sync,
+            retains=not self.shards.exclusive,
+        )
+
     def _follow_settings(self) -> None:
         # Before the rows: who left a set that is too small by then is taken to have it all.
         settings = self._settings()
         if settings != self._in_force:
             self._in_force = settings
             for shard, primary in list(self.primaries.items()):
-                if self._row(shard).epoch != primary.epoch:
+                if self.shards.row(shard).epoch != primary.epoch:
                     # It is about to hear that another leads, who may lack what it would commit.
                     continue
                 effects = primary.on_settings(settings)
-                self._primary_driver.do(self._group, self.hosted[shard], effects)
-
-    def _row(self, shard: ShardId) -> ShardRow:
-        return self._metadata.state.rows[shard]
-
-    def _session_of(self, node: NodeId) -> int:
-        found = self._metadata.state.nodes.get(node)
-        return 0 if found is None else found.session
-
-    def _assigned(self, shard: ShardId, row: ShardRow) -> Assigned:
-        return assigned_of(shard, row, self._session_of)
+                self._perform(self.hosted[shard], effects)
 
     def _follow(self, hosted: HostedShard) -> None:
         """Give a shard the role that its row says, as soon as that may be."""
         if hosted.switching:
             return
         shard = hosted.shard
-        row = self._row(shard)
-        mine = self._session_of(self._node) == self.session
-        self._maybe_settle(hosted)
+        row = self.shards.row(shard)
+        mine = self.shards.metadata_is_current
+        self._applier.maybe_settle(hosted)
         if self._node not in row.holders:
             # Before the metadata knows of this life it may be of a time when the shard was not
             # here yet: what is on disk must not be given up for that.
             if mine or hosted.primary is not None:
                 self._leave(hosted)
         elif hosted.primary is not None:
-            self._primary_driver.do(
-                self._group,
-                hosted,
-                hosted.primary.on_assigned(self._assigned(shard, row), self._now_ms()),
+            self._perform(
+                hosted, hosted.primary.on_assigned(self.shards.assigned(shard), self._now_ms())
             )
-            self._primary_driver.maybe_resign(self._group, hosted, row)
+            self._maybe_resign(hosted, row)
         elif row.primary == self._node and mine and hosted.may_lead(row.epoch):
             self._begin_switch(hosted, self._finish_promotion)
         elif hosted.replica is None:
             self._become_replica(hosted)
-            self.receiver.drain(hosted)
+            self._replay_backlog(hosted)
         else:
-            effects = hosted.replica.on_assigned(self._assigned(shard, row))
+            effects = hosted.replica.on_assigned(self.shards.assigned(shard))
             self._replicas.do(self._group, hosted, effects)
-
-    def _maybe_settle(self, hosted: HostedShard) -> None:
-        """Take what is here for the shard, once it shows all that was committed before its epoch.
-
-        Who is in sync has it in its log, and may not know yet that it is committed.
-        """
-        shard, row = hosted.shard, self._row(hosted.shard)
-        if (
-            not hosted.settled
-            and self._node in row.in_sync
-            and self._session_of(self._node) == self.session
-            and self._states[shard].position.epoch >= row.epoch
-        ):
-            hosted.settled = True
-            self._registry.resume_shard(shard)
 
     # --- changes of role -------------------------------------------------------------------
 
@@ -314,24 +370,23 @@ class ShardHost:
         finish(hosted)
         # The map may have moved on meanwhile.
         self._follow(hosted)
-        self.receiver.drain(hosted)
+        self._replay_backlog(hosted)
         self.flush()
 
     def _become_replica(self, hosted: HostedShard) -> None:
         shard_log = hosted.log
         epoch = max(hosted.promised, shard_log.tail.epoch)
         committed = self._states[hosted.shard].position.revision
-        hosted.replica = ReplicaLog(self._node, self.session, epoch, shard_log, committed)
-        row = self._row(hosted.shard)
+        hosted.replica = ReplicaLog(self._node, self.shards.session, epoch, shard_log, committed)
         self._replicas.do(
-            self._group, hosted, hosted.replica.on_assigned(self._assigned(hosted.shard, row))
+            self._group, hosted, hosted.replica.on_assigned(self.shards.assigned(hosted.shard))
         )
 
     def _finish_promotion(self, hosted: HostedShard) -> None:
-        shard, row = hosted.shard, self._row(hosted.shard)
-        if row.primary != self._node or not hosted.may_lead(row.epoch) or not self.session:
+        shard, row = hosted.shard, self.shards.row(hosted.shard)
+        if row.primary != self._node or not hosted.may_lead(row.epoch) or not self.shards.session:
             return
-        if self._session_of(self._node) != self.session:
+        if not self.shards.metadata_is_current:
             return
         hosted.led = row.epoch
         replica, hosted.replica = hosted.replica, None
@@ -351,27 +406,24 @@ class ShardHost:
             for entry in hosted.log.between(committed, hosted.log.tail_revision)
         ]
         primary = ReplicatedPrimary(
-            Member(self._node, self.session),
-            self._assigned(shard, row),
+            Member(self._node, self.shards.session),
+            self.shards.assigned(shard),
             hosted.log,
             committed,
             inherited,
             self._settings(),
             self._now_ms(),
-            lambda member: self._metadata.state.is_session(*member),
+            lambda member: self.shards.metadata.state.is_session(*member),
         )
         primary.on_lease(int(self._lease_until_ms))
         hosted.primary = self.primaries[shard] = primary
         self._driver.inherit(inherited)
         self.promotions += 1
-        self._begin_epoch(shard)
-
-    def _begin_epoch(self, shard: ShardId) -> None:
         record = log_pb2.Record(time_ms=self._wall_ms())
         record.epoch_started.node_id = self._node
-        self._driver.propose(shard, record, NOBODY_WAITS)
+        self._driver.begin_epoch(shard, record)
 
-    def demote(self, hosted: HostedShard, unknown: Sequence[Proposal]) -> None:
+    def _demote(self, hosted: HostedShard, unknown: Sequence[Proposal]) -> None:
         """Stop acting as primary now; become a replica when the disk has what was asked of it."""
         self._driver.forget(unknown)
         error = OutcomeUnknownError(
@@ -381,7 +433,7 @@ class ShardHost:
         for proposal in unknown:
             proposal.answer(Outcome(error=error))
         # Also if it did not serve yet: sessions may have registered with it since it led.
-        self._serving.ended(hosted)
+        self._applier.end_serving(hosted)
         if not hosted.switching:
             self._begin_switch(hosted, self._finish_demotion)
 
@@ -391,30 +443,28 @@ class ShardHost:
         assert primary.deposed, f"{primary!r} was not deposed"
         hosted.primary = None
         del self.primaries[hosted.shard]
-        if self._node in self._row(hosted.shard).holders:
+        if self._node in self.shards.row(hosted.shard).holders:
             self._become_replica(hosted)
 
     def _leave(self, hosted: HostedShard) -> None:
         """This node is to hold the shard no more."""
         if hosted.primary is not None:
-            row = self._row(hosted.shard)
-            self._primary_driver.do(
-                self._group,
+            self._perform(
                 hosted,
-                hosted.primary.on_assigned(self._assigned(hosted.shard, row), self._now_ms()),
+                hosted.primary.on_assigned(self.shards.assigned(hosted.shard), self._now_ms()),
             )
         elif hosted.replica is not None or hosted.log.tail != ORIGIN:
             self._begin_switch(hosted, self._finish_leaving)
 
     def _finish_leaving(self, hosted: HostedShard) -> None:
-        if self._node in self._row(hosted.shard).holders:
+        if self._node in self.shards.row(hosted.shard).holders:
             return
         shard = hosted.shard
         hosted.promised = hosted.obeys
         hosted.replica = None
         hosted.settled = False
         hosted.log.reset(ORIGIN)
-        self._registry.drop_shard(shard)
+        self._applier.registry.drop_shard(shard)
         self._drop_from_disk(hosted)
 
     def _drop_from_disk(self, hosted: HostedShard) -> None:
@@ -431,47 +481,93 @@ class ShardHost:
 
         self._driver.write(Write([cut_record(hosted.shard, 0, 0)], gone, again))
 
-    # --- node.primary_driver.Deeds ---------------------------------------------------------
+    # --- effects of primaries --------------------------------------------------------------
 
-    def commit(self, proposals: Sequence[Proposal]) -> None:
-        self._driver.committed(proposals)
-        self._apply_proposals(proposals)
+    def _perform(self, hosted: HostedShard, effects: Sequence[Effect]) -> None:
+        """Perform a primary's effects, in order. None of them has to wait for the disk."""
+        for effect in effects:
+            match effect:
+                case Send():
+                    self._outbox.add(effect.target, effect.message)
+                case Commit():
+                    self._driver.committed(effect.proposals)
+                    self._commit(effect.proposals)
+                case SendSnapshot():
+                    self._outgoing.send(self._group, hosted, effect)
+                case StepDown():
+                    log.debug("shard %d: no longer primary: %s", hosted.shard, effect.reason)
+                    self._demote(hosted, effect.unknown)
+                case ProposeInSync():
+                    self._ask_in_sync(hosted, effect)
+                case _:
+                    raise AssertionError(f"{hosted!r}: {effect} is a replica's")
 
-    def capture(self, shard: ShardId) -> Captured:
-        return capture(self._states[shard])
-
-    # --- what is committed -----------------------------------------------------------------
-
-    def _apply_proposals(self, proposals: Sequence[Proposal]) -> None:
-        """Apply, answer, tell: in that order, so that who is answered can read what it wrote."""
-        states = self._states
-        shards: dict[ShardId, None] = {}
-        for proposal in proposals:
-            shard = proposal.shard
-            outcome = states[shard].apply(proposal.epoch, proposal.revision, proposal.record)
-            proposal.answer(outcome)
-            shards[shard] = None
-        self._owner.on_applied(shards)
+    def _commit(self, proposals: Sequence[Proposal]) -> None:
+        shards = self._applier.apply_proposals(proposals)
+        if self.shards.exclusive:
+            return
         for shard in shards:
             hosted = self.hosted[shard]
-            self._maybe_settle(hosted)
+            self._applier.maybe_settle(hosted)
             primary = hosted.primary
             if primary is None:
                 continue
             self._unannounced[shard] = None
             if not hosted.serving and primary.serving:
-                self._serving.began(hosted)
-            row = self._row(shard)
+                self._applier.begin_serving(hosted)
+            row = self.shards.row(shard)
             if row.successor != NOBODY:
-                self._primary_driver.maybe_resign(self._group, hosted, row)
+                self._maybe_resign(hosted, row)
 
-    def _apply_entries(self, shard: ShardId, entries: Sequence[LogItem]) -> None:
-        state = self._states[shard]
-        for entry in entries:
-            record = entry.record if isinstance(entry, Proposal) else decode_record(entry.body)
-            state.apply(entry.epoch, entry.revision, record)
-        self._owner.on_applied((shard,))
-        self._maybe_settle(self.hosted[shard])
+    def _ask_in_sync(self, hosted: HostedShard, effect: ProposeInSync) -> None:
+        asked = InSyncRequest(
+            effect.shard,
+            self._node,
+            self.shards.session,
+            effect.epoch,
+            effect.version,
+            tuple((member.node, member.node_epoch) for member in effect.in_sync),
+        )
+
+        def refused(error: SsGovernError) -> None:
+            if isinstance(error, FencedError | InvalidArgumentError) and hosted.primary is not None:
+                hosted.primary.on_in_sync_refused(
+                    InSyncRefused(effect.shard, effect.epoch, effect.version)
+                )
+
+        self._asker.ask(
+            self._group,
+            MessageType.IN_SYNC_CHANGE,
+            effect.shard,
+            encode(in_sync_to_wire(asked)),
+            refused,
+        )
+
+    def _maybe_resign(self, hosted: HostedShard, row: ShardRow) -> None:
+        """Say that the primary whom the row names has stopped, if that is so.
+
+        It stops for its successor when all that it was given is committed, or nothing can be. It
+        also says so when it led the row's epoch and does no more, or obeys a later one: then the
+        epoch needs another.
+        """
+        primary = hosted.primary
+        if row.primary != self._node or not self.shards.session:
+            return
+        if primary is not None and not primary.deposed:
+            handing_over = row.successor != NOBODY and row.epoch == primary.epoch
+            if not handing_over or not primary.may_stop:
+                return
+            hosted.resigned = primary.version
+        elif hosted.switching or hosted.may_lead(row.epoch):
+            return
+        said = Resigned(hosted.shard, self._node, self.shards.session, row.epoch, row.version)
+        self._asker.ask(
+            self._group,
+            MessageType.SHARD_RESIGNED,
+            hosted.shard,
+            encode(resigned_to_wire(said)),
+            lambda error: log.debug("shard %d is not handed over: %s", said.shard, error),
+        )
 
     # --- time ------------------------------------------------------------------------------
 
@@ -481,51 +577,19 @@ class ShardHost:
     def _tick(self) -> None:
         now_ms = self._now_ms()
         for shard, primary in list(self.primaries.items()):
-            self._primary_driver.do(self._group, self.hosted[shard], primary.on_tick(now_ms))
-            if not primary.deposed and not primary.has_begun:
-                # There was no space for the first entry, and nobody else was sent it.
-                self._begin_epoch(shard)
+            self._perform(self.hosted[shard], primary.on_tick(now_ms))
         for hosted in self.hosted:
             core = hosted.primary or hosted.replica
             if core is not None and not hosted.switching:
                 core.release(limits.REPLICATION_ENTRIES_RETAINED)
-                self._maybe_settle(hosted)
-            row = self._row(hosted.shard)
+                self._applier.maybe_settle(hosted)
+            row = self.shards.row(hosted.shard)
             if row.primary == self._node:
-                self._primary_driver.maybe_resign(self._group, hosted, row)
+                self._maybe_resign(hosted, row)
         self._driver.note_committed(self._states)
         self.flush()
 
     # --- questions -------------------------------------------------------------------------
-
-    def positions(self) -> dict[ShardId, LogPosition]:
-        """Return the ends of the logs that are here."""
-        return {
-            hosted.shard: hosted.log.tail
-            for hosted in self.hosted
-            if hosted.replica is not None or hosted.primary is not None
-        }
-
-    def is_gone(self, shard: int) -> bool:
-        """Tell whether nothing of a shard is here, and the log on disk says so."""
-        return self.hosted[shard].is_gone
-
-    def uncommitted_of(self, shard: int) -> list[LogEntry] | None:
-        """Return all that the disk has of a shard behind its state; None while that is in motion.
-
-        To be asked when the disk is at nothing.
-        """
-        hosted, after = self.hosted[shard], self._states[shard].position.revision
-        if hosted.switching or hosted.installing or hosted.log.base.revision > after:
-            return None
-        core = hosted.primary or hosted.replica
-        up_to = hosted.log.tail_revision if core is None else core.on_disk
-        if up_to is None:
-            return None
-        return [
-            LogEntry(shard, entry.epoch, entry.revision, entry.body)
-            for entry in hosted.log.between(after, up_to)
-        ]
 
     def uncommitted(self) -> int:
         """Return how many entries of this node's primaries wait for somebody's disk."""
@@ -533,17 +597,4 @@ class ShardHost:
 
     def snapshots(self) -> tuple[int, int]:
         """Return how many shards were sent whole, and how many were taken so."""
-        return self._primary_driver.snapshots_sent, self._replicas.installed
-
-    def validate(self) -> None:
-        """Assert every invariant of every core. For the simulator and tests."""
-        for hosted in self.hosted:
-            assert hosted.primary is None or hosted.replica is None, hosted
-            if hosted.switching or hosted.installing:
-                continue
-            if hosted.primary is not None:
-                hosted.primary.validate()
-            if hosted.replica is not None:
-                hosted.replica.validate()
-                applied = self._states[hosted.shard].position.revision
-                assert hosted.replica.committed >= applied, hosted
+        return self._outgoing.sent, self._replicas.installed

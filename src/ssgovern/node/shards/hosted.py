@@ -1,6 +1,8 @@
-"""What this node keeps of one shard, in which role, and who is to know of it.
+"""The shards of this node and their roles.
 
-Records and seams without behaviour; `ShardHost` is their only owner. Invariants: a shard is
+State and queries only; `ShardHost` and its parts change it.
+
+Invariants: a shard is
 primary or replica or between the two (`switching`), never both; the log goes with it from role
 to role; nothing is fed to a core while its role is being switched or a snapshot is being put in
 place of its state.
@@ -9,18 +11,20 @@ place of its state.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from typing import Protocol
+from collections.abc import Mapping, Sequence
 
 from ssgovern import limits
 from ssgovern.controller.rows import NOBODY, ShardRow
-from ssgovern.model import ORIGIN, NodeId, ShardId
+from ssgovern.controller.standalone import decide_shard_map
+from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId, ShardMap
+from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.shards.replication_sender import size_of
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.messages import Assigned, Effect, Member, Message, Send
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.replication.shard_log import ShardLog
+from ssgovern.storage.format import LogEntry
 
 
 class HostedShard:
@@ -116,36 +120,104 @@ class HostedShard:
         return f"<HostedShard {self.shard} {role!r}{marks}>"
 
 
-def assigned_of(shard: ShardId, row: ShardRow, session_of: Callable[[NodeId], int]) -> Assigned:
-    """Return a row as replication cores take it, each member in the life that it has now."""
-    return Assigned(
-        shard,
-        row.epoch,
-        row.version,
-        None if row.primary == NOBODY else row.primary,
-        tuple(Member(node, session_of(node)) for node in row.in_sync),
-        tuple(node for node in row.holders if node != row.primary),
-    )
+class HostedShards:
+    """All shards of this node: the state that the host and its parts share."""
 
+    def __init__(
+        self,
+        node: NodeId,
+        metadata: Metadata,
+        states: Sequence[ShardState],
+        logs: Sequence[ShardLog],
+        promises: Mapping[int, int],
+        *,
+        exclusive: bool = False,
+    ) -> None:
+        self.node = node
+        self.metadata = metadata
+        self.states = states
+        self.exclusive = exclusive
+        """No other node can hold a shard while this process runs (ADR 35). Then every entry on
+        disk is committed, no role changes, no lease is needed and nothing is kept for replicas."""
+        self.hosted = [
+            HostedShard(ShardId(shard), log, promises.get(shard, 0))
+            for shard, log in enumerate(logs)
+        ]
+        self.primaries: dict[ShardId, ReplicatedPrimary] = {}
+        self.session = 0
+        """The node session that the controller granted to this process; 0: none."""
+        self.stopping = False
+        """The shards are being handed over: new writes are rejected."""
 
-class Registry(Protocol):
-    """What the registry's use cases have to know of shards that come, change and go."""
+    def row(self, shard: ShardId) -> ShardRow:
+        """Return a shard's row of the shard map."""
+        return self.metadata.state.rows[shard]
 
-    def adopt_shard(self, shard: ShardId, state: ShardState) -> None: ...
+    @property
+    def metadata_is_current(self) -> bool:
+        """Whether the metadata has been replayed up to this node's current session."""
+        return self._session_of(self.node) == self.session
 
-    def resume_shard(self, shard: ShardId) -> None: ...
+    def assigned(self, shard: ShardId) -> Assigned:
+        """Return a shard's row as an event for its core, with each member's current session."""
+        row = self.row(shard)
+        return Assigned(
+            shard,
+            row.epoch,
+            row.version,
+            None if row.primary == NOBODY else row.primary,
+            tuple(Member(node, self._session_of(node)) for node in row.in_sync),
+            tuple(node for node in row.holders if node != row.primary),
+        )
 
-    def drop_shard(self, shard: ShardId) -> None: ...
+    def next_exclusive_map(self, first_epoch: int) -> ShardMap:
+        """Return a map in which this node alone leads every shard, each at an unused epoch."""
+        tails = [hosted.log.tail for hosted in self.hosted]
+        promises: dict[int, int] = {hosted.shard: hosted.promised for hosted in self.hosted}
+        return decide_shard_map(self.node, tails, promises, first_epoch)
 
+    def _session_of(self, node: NodeId) -> int:
+        found = self.metadata.state.nodes.get(node)
+        return 0 if found is None else found.session
 
-class Owner(Protocol):
-    """What the node does about what the shards say."""
+    def positions(self) -> dict[ShardId, LogPosition]:
+        """Return the ends of the logs that are here."""
+        return {
+            hosted.shard: hosted.log.tail
+            for hosted in self.hosted
+            if hosted.replica is not None or hosted.primary is not None
+        }
 
-    def on_applied(self, shards: Iterable[ShardId]) -> None:
-        """These shards' states have moved: tell subscribers."""
+    def is_gone(self, shard: int) -> bool:
+        """Tell whether nothing of a shard is here, and the log on disk says so."""
+        return self.hosted[shard].is_gone
 
-    def on_serving(self, began: Sequence[ShardId], ended: Sequence[ShardId]) -> None:
-        """This node began to act as primary of some shards, and ended to for others."""
+    def uncommitted_of(self, shard: int) -> list[LogEntry] | None:
+        """Return all that the disk has of a shard behind its state; None while that is in motion.
 
-    def on_done(self) -> None:
-        """A good moment to send answers that collected."""
+        To be asked when the disk is at nothing.
+        """
+        hosted, after = self.hosted[shard], self.states[shard].position.revision
+        if hosted.switching or hosted.installing or hosted.log.base.revision > after:
+            return None
+        core = hosted.primary or hosted.replica
+        up_to = hosted.log.tail_revision if core is None else core.on_disk
+        if up_to is None:
+            return None
+        return [
+            LogEntry(shard, entry.epoch, entry.revision, entry.body)
+            for entry in hosted.log.between(after, up_to)
+        ]
+
+    def validate(self) -> None:
+        """Assert every invariant of every core. For the simulator and tests."""
+        for hosted in self.hosted:
+            assert hosted.primary is None or hosted.replica is None, hosted
+            if hosted.switching or hosted.installing:
+                continue
+            if hosted.primary is not None:
+                hosted.primary.validate()
+            if hosted.replica is not None:
+                hosted.replica.validate()
+                applied = self.states[hosted.shard].position.revision
+                assert hosted.replica.committed >= applied, hosted

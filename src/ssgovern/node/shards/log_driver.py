@@ -1,73 +1,179 @@
-"""The one task that owns the log of a node by itself.
+"""The node's write-ahead log: the queue in front of it, batches, syncs and marks.
 
-Takes proposals in batches, writes and syncs each batch once, and only then commits it: applies
-the entries, answers who proposed them, and hands the changes to the push driver. While a batch
-is being synced the next one collects, so that the disk is never idle under load and a single
-request waits for one sync only.
+One batch holds this node's proposals as a primary and its other writes (a replica's entries,
+promises, cuts), so they share one sync. The next batch collects while one is being written. The
+shard host runs the loop (`wait`, `next_batch`, `persist`) and acts on the results.
 
-Two failures are told apart. A full disk refuses the batch and everything queued behind it, as
-if never asked; the next proposal tries again. Anything else from the disk ends the node:
-nothing is known any more (fsyncgate).
+A full disk rejects the batch and everything queued behind it; the next proposal tries again. Any
+other disk error stops the node, because the file's content is then unknown (fsyncgate).
+
+Invariants:
+- One call on the `Wal` at a time, except for the release of old segments.
+- The records of a shard are written in the order in which they were queued, also across a change
+  of role: that waits for everything queued before it (`after_all`).
+- The first entry of an epoch is synced before any entry of that epoch commits (ADR 4).
 """
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections import deque
-from collections.abc import Callable
-from typing import Protocol
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from ssgovern import limits
-from ssgovern.errors import DiskFullError, OverloadedError, ShuttingDownError
-from ssgovern.model import NodeId, Outcome, ShardId
-from ssgovern.node.shards.wal_driver import WalDriver
-from ssgovern.replication.primary import PrimaryLog, Proposal, Waiter
-from ssgovern.storage.format import LogEntry
+from ssgovern.errors import (
+    DiskFullError,
+    OutcomeUnknownError,
+    OverloadedError,
+    ShuttingDownError,
+    SsGovernError,
+)
+from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
+from ssgovern.node.metrics.histogram import Histogram
+from ssgovern.registry.state import ShardState
+from ssgovern.replication.primary import NOBODY_WAITS, Proposal, Waiter
+from ssgovern.replication.replicated import ReplicatedPrimary
+from ssgovern.storage.format import LogEntry, committed_record
 from ssgovern.storage.wal import Wal
 from ssgovern.wire.records import Record, encode_record
 
+log = logging.getLogger("ssgovern.log")
 
-class PrimaryLogs(Protocol):
-    """The logs that may be written to, by shard."""
+_MARK_AFTER_S = 1.0
+_BATCHES = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0)
+_WRITES_S = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2.5)
 
-    def __getitem__(self, shard: ShardId, /) -> PrimaryLog: ...
+
+class Write:
+    """Records for the log, and what to do when they are on disk, or when it is full."""
+
+    __slots__ = ("entries", "on_refused", "on_written", "size_bytes")
+
+    def __init__(
+        self,
+        entries: Sequence[LogEntry],
+        on_written: Callable[[], None],
+        on_refused: Callable[[], None],
+    ) -> None:
+        self.entries: list[LogEntry] = []
+        self.on_written = on_written
+        self.on_refused = on_refused
+        self.size_bytes = 0
+        self.add(entries)
+
+    def add(self, entries: Sequence[LogEntry]) -> None:
+        """Add records, which is possible as long as the write is the last in the queue."""
+        self.entries += entries
+        for entry in entries:
+            self.size_bytes += len(entry.body)
 
 
-class LogDriver(WalDriver):
-    """Owner of the `Wal` and of every `PrimaryLog`; the `Proposer` of the services.
+class LogBatch:
+    """The content of one write to the log and, after `LogDriver.persist`, its result."""
 
-    With `sync_interval_s` a batch is committed at once; a power cut may then lose what was
-    acknowledged since the last sync.
+    __slots__ = ("committed", "deposed", "proposals", "refused", "tails", "writes")
+
+    def __init__(self, proposals: list[Proposal], writes: list[Write]) -> None:
+        self.proposals = proposals
+        self.writes = writes
+        self.tails = {proposal.shard: proposal.revision for proposal in proposals}
+        """The last revision proposed in this batch, by shard."""
+        self.refused = False
+        self.committed: list[Proposal] = []
+        """Proposals that were waiting only for this node's disk."""
+        self.deposed: list[ShardId] = []
+        """Shards whose primary must step down: the disk rejected entries sent to replicas."""
+
+
+class LogDriver:
+    """Owner of the `Wal`; the `Proposer` of the services.
+
+    With `sync_interval_s`, batches commit without a sync and the log is synced at that interval.
+    A power cut may then lose the writes acknowledged since the last sync.
     """
 
     def __init__(
         self,
         wal: Wal,
-        logs: PrimaryLogs,
+        primaries: Mapping[ShardId, ReplicatedPrimary],
         node_id: NodeId,
         *,
-        on_committed: Callable[[list[Proposal]], None],
         failpoint: Callable[[str], None],
         sync_interval_s: float | None = None,
+        exclusive: bool = False,
     ) -> None:
-        super().__init__(wal, failpoint=failpoint, sync_interval_s=sync_interval_s)
-        self._logs = logs
+        """`exclusive`: see `HostedShards`."""
+        self._exclusive = exclusive
+        self._primaries = primaries
         self._node_id = node_id
-        self._on_committed = on_committed
         self._queue: deque[Proposal] = deque()
         self._uncommitted = 0
         self._uncommitted_bytes = 0
+        self._epoch_starts: dict[ShardId, Record] = {}
+        """First entries of epochs that are not on disk yet."""
+        self._epochs_refused = False
+        """The disk rejected some of them: they must be queued again before any proposal."""
+        self._writes: deque[Write] = deque()
+        self._after: deque[tuple[int, int, Callable[[], None]]] = deque()
+        self._in_hand = 0
+        """Proposals in the batch that is being written."""
+        self._proposals_done = 0
+        self._writes_asked = self._writes_done = 0
+        self._noted: dict[ShardId, LogPosition] = {}
+        """Up to where the log was last asked to say that shards are committed."""
+        self._wal = wal
+        self._wal_turn = asyncio.Lock()
+        self._failpoint = failpoint
+        self._sync_interval_s = sync_interval_s
+        self._loop = asyncio.get_running_loop()
+        self._waiting: asyncio.Future[None] | None = None
+        self._closing = False
+        self._drained = asyncio.Event()
+        self.busy_since: float | None = None
+        """When the write began that the disk is at; None: it is at none."""
+        self._unsynced_since: float | None = None
+        self._unmarked_since: float | None = None
+        self.writes_refused = ""
+        """Why the last write was refused; empty while writes work."""
+        self.entries = 0
+        self.batches = 0
+        self.last_write_s = 0.0
+        self.clock: Callable[[], float] = self._loop.time
+        self.batch_sizes = Histogram(_BATCHES)
+        self.write_times = Histogram(_WRITES_S)
+        """Of a batch, with its sync if it has one."""
+
+    @property
+    def wal_size(self) -> tuple[int, int]:
+        """Bytes and segments of the log on disk."""
+        return self._wal.size_bytes, len(self._wal.segments)
+
+    @property
+    def free_bytes(self) -> int:
+        """What the log may grow by before its disk is full, roughly."""
+        return self._wal.free_bytes
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether the disk has been at one write for too long."""
+        since = self.busy_since
+        return since is not None and self._loop.time() - since > limits.DISK_STUCK_MS / 1000.0
 
     @property
     def uncommitted(self) -> tuple[int, int]:
         """Entries that wait to be committed, and their bytes."""
         return self._uncommitted, self._uncommitted_bytes
 
-    # --- Proposer --------------------------------------------------------------------------
+    # --- queueing --------------------------------------------------------------------------
 
     def check_room(self, entries: int, size_bytes: int) -> None:
         """Raise unless so much may be proposed now."""
         if self._closing:
             raise ShuttingDownError("this node is stopping")
+        if self._epoch_starts and self._exclusive and self.writes_refused:
+            # Started on a full disk. With peers, the placement makes the client retry instead.
+            raise DiskFullError(self.writes_refused)
         if (
             self._uncommitted + entries > limits.UNCOMMITTED_ENTRIES_MAX
             or self._uncommitted_bytes + size_bytes > limits.UNCOMMITTED_BYTES_MAX
@@ -77,30 +183,147 @@ class LogDriver(WalDriver):
             )
 
     def propose(self, shard: ShardId, record: Record, waiter: Waiter) -> Proposal:
-        """Queue a record; the waiter hears of it from this driver's task, never from here."""
+        """Queue a record; its waiter is answered later, never from this call."""
+        if self._epochs_refused:
+            self.retry_epochs()
         body = encode_record(record)
-        proposal = self._logs[shard].propose(body, record, waiter)
+        proposal = self._primaries[shard].propose(body, record, waiter)
         self._queue.append(proposal)
         self._uncommitted += 1
         self._uncommitted_bytes += len(body)
         self._wake()
         return proposal
 
-    # --- WalDriver -------------------------------------------------------------------------
+    def begin_epoch(self, shard: ShardId, record: Record) -> None:
+        """Queue the first entry of a new primary's epoch."""
+        self._epoch_starts.pop(shard, None)
+        self.propose(shard, record, NOBODY_WAITS)
+        self._epoch_starts[shard] = record
 
-    def _has_work(self) -> bool:
-        return bool(self._queue)
+    def retry_epochs(self) -> None:
+        """Queue again the first entries of epochs that a full disk rejected."""
+        self._epochs_refused = False
+        for shard, record in list(self._epoch_starts.items()):
+            primary = self._primaries.get(shard)
+            if primary is None or primary.deposed:
+                del self._epoch_starts[shard]
+            elif not primary.has_begun:
+                self.propose(shard, record, NOBODY_WAITS)
 
-    async def _write_next(self) -> None:
-        batch = self._next_batch()
+    def write(self, write: Write) -> None:
+        """Queue records; `completions` later yields one of the write's two continuations."""
+        self._writes.append(write)
+        self._writes_asked += 1
+        self._wake()
+
+    def is_last(self, write: Write) -> bool:
+        """Tell whether a write waits still and nothing was queued behind it."""
+        return bool(self._writes) and self._writes[-1] is write
+
+    def after_all(self, done: Callable[[], None]) -> None:
+        """Let `completions` yield `done` once everything queued so far is written or rejected."""
+        self._after.append(
+            (self._proposals_done + len(self._queue) + self._in_hand, self._writes_asked, done)
+        )
+        self._wake()
+
+    def note_committed(self, states: Iterable[ShardState]) -> None:
+        """Write down how far shards are committed, if that has changed since it was asked last.
+
+        A start applies so much before anybody waits for this node. Where there is no space for it
+        the start leaves more for later.
+        """
+        moved = {
+            state.shard: state.position
+            for state in states
+            if state.position != self._noted.get(state.shard, ORIGIN)
+        }
+        if moved:
+            self._noted.update(moved)
+            records = [committed_record(shard, position) for shard, position in moved.items()]
+            self.write(Write(records, _ignore, _ignore))
+
+    def inherit(self, proposals: Sequence[Proposal]) -> None:
+        """Count what an earlier primary left, on disk and not yet known to be committed."""
+        self._uncommitted += len(proposals)
+        self._uncommitted_bytes += sum(len(proposal.body) for proposal in proposals)
+
+    def forget(self, proposals: Sequence[Proposal]) -> None:
+        """Stop counting proposals of which nobody can tell any more whether they commit."""
+        self._uncommitted -= len(proposals)
+        for proposal in proposals:
+            self._uncommitted_bytes -= len(proposal.body)
+
+    def committed(self, proposals: Sequence[Proposal]) -> None:
+        """Count proposals as committed."""
+        self.forget(proposals)
+        self.entries += len(proposals)
+
+    # --- the write loop --------------------------------------------------------------------
+
+    async def wait(self) -> bool:
+        """Wait for something to write, and sync when that is due. False: the log is drained.
+
+        Raises StorageFailedError.
+        """
+        while True:
+            # Also between two batches: under load the queue is never empty.
+            await self._maybe_sync()
+            if self._has_work():
+                return True
+            if self._closing:
+                self._drained.set()
+                return False
+            # A bare future and a timer: an event with a timeout adds 10 % to a lone request.
+            self._waiting = self._loop.create_future()
+            due = self._next_due()
+            timer = None if due is None else self._loop.call_at(due, self._wake)
+            await self._waiting
+            if timer is not None:
+                timer.cancel()
+            if self._has_work():
+                return True
+
+    def next_batch(self) -> LogBatch:
+        """Remove the next batch from the queue. The caller must `persist` it."""
+        batch = LogBatch(self._next_proposals(), self._next_writes())
+        self._in_hand = len(batch.proposals)
+        return batch
+
+    async def persist(self, batch: LogBatch) -> None:
+        """Write a batch and record the result in it. Raises StorageFailedError.
+
+        Proposals that a full disk rejects are answered here.
+        """
+        entries = [LogEntry(p.shard, p.epoch, p.revision, p.body) for p in batch.proposals]
+        for write in batch.writes:
+            entries += write.entries
         try:
-            await self._append([LogEntry(p.shard, p.epoch, p.revision, p.body) for p in batch])
+            if entries:
+                await self._append(entries)
         except DiskFullError as error:
             self._refuse(batch, error)
-            return
-        self._commit(batch)
+        else:
+            self._commit(batch)
 
-    def _next_batch(self) -> list[Proposal]:
+    def completions(self, batch: LogBatch) -> Iterator[Callable[[], None]]:
+        """Yield the continuations that are due after a batch, in the order in which to run them."""
+        for write in batch.writes:
+            yield write.on_refused if batch.refused else write.on_written
+        after = self._after
+        while after and after[0][0] <= self._proposals_done and after[0][1] <= self._writes_done:
+            yield after.popleft()[2]
+
+    async def drain(self) -> None:
+        """Accept no new requests, write the queue, sync, and end the write loop."""
+        self._closing = True
+        self._wake()
+        await self._drained.wait()
+
+    def _has_work(self) -> bool:
+        return bool(self._queue or self._writes or self._after)
+
+    def _next_proposals(self) -> list[Proposal]:
         queue = self._queue
         batch: list[Proposal] = []
         size_bytes = 0
@@ -111,29 +334,165 @@ class LogDriver(WalDriver):
             batch.append(queue.popleft())
         return batch
 
-    def _commit(self, batch: list[Proposal]) -> None:
-        persisted: dict[ShardId, int] = {}
-        for proposal in batch:
-            persisted[proposal.shard] = proposal.revision
-            self._uncommitted_bytes -= len(proposal.body)
-        self._uncommitted -= len(batch)
-        self.entries += len(batch)
-        self.batches += 1
-        committed: list[Proposal] = []
-        for shard, revision in persisted.items():
-            committed += self._logs[shard].on_persisted(self._node_id, revision)
-        self._on_committed(committed)
+    def _next_writes(self) -> list[Write]:
+        writes: list[Write] = []
+        size_bytes = 0
+        while self._writes:
+            size_bytes += self._writes[0].size_bytes
+            if writes and size_bytes > limits.BATCH_BYTES_MAX:
+                break
+            writes.append(self._writes.popleft())
+        return writes
 
-    def _refuse(self, batch: list[Proposal], error: DiskFullError) -> None:
-        self._note_refused(error)
-        queued = [*batch, *self._queue]
+    async def _append(self, entries: Sequence[LogEntry]) -> None:
+        """Write one batch. Raises DiskFullError (as if never asked), StorageFailedError."""
+        # If a power cut could lose the start of an epoch, its positions would be assigned twice.
+        sync = self._sync_interval_s is None or bool(self._epoch_starts)
+        started = self.clock()
+        self._failpoint("log.before_write")
+        self.busy_since = self._loop.time()
+        try:
+            async with self._wal_turn:
+                await self._wal.append(entries, sync=sync)
+        finally:
+            self.busy_since = None
+        self._failpoint("log.after_write")
+        now = self._loop.time()
+        self.last_write_s = self.clock() - started
+        self.write_times.observe(self.last_write_s)
+        self.batch_sizes.observe(len(entries))
+        if sync:
+            self._unsynced_since, self._unmarked_since = None, now
+        else:
+            # These records say themselves what was synced before them.
+            self._unmarked_since = None
+            if self._unsynced_since is None:
+                self._unsynced_since = now
+        self.writes_refused = ""
+
+    def _count_done(self, batch: LogBatch) -> None:
+        self._in_hand = 0
+        self._proposals_done += len(batch.proposals)
+        self._writes_done += len(batch.writes)
+
+    def _commit(self, batch: LogBatch) -> None:
+        self._count_done(batch)
+        if not batch.proposals:
+            return
+        self.batches += 1
+        committed = batch.committed
+        for shard, revision in batch.tails.items():
+            committed += self._primaries[shard].on_persisted(self._node_id, revision)
+        self.committed(committed)
+        if self._epoch_starts:
+            for shard in batch.tails:
+                self._epoch_starts.pop(shard, None)
+
+    def _refuse(self, batch: LogBatch, error: DiskFullError) -> None:
+        if not self.writes_refused:
+            log.error("writes are refused until there is space again: %s", error)
+        self.writes_refused = str(error)
+        # Everything queued behind the batch depends on it.
+        batch.refused = True
+        batch.proposals += self._queue
+        batch.writes += self._writes
         self._queue.clear()
-        for shard in dict.fromkeys(proposal.shard for proposal in queued):
-            self._logs[shard].on_append_failed(self._node_id)
-        self._uncommitted -= len(queued)
-        self._uncommitted_bytes -= sum(len(proposal.body) for proposal in queued)
-        outcome = Outcome(error=error)
-        for proposal in queued:
-            proposal.answer(outcome)
-        # Answers of refused proposals leave like those of committed ones.
-        self._on_committed([])
+        self._writes.clear()
+        self._count_done(batch)
+        self._epochs_refused = bool(self._epoch_starts)
+
+        rejected: list[tuple[Proposal, SsGovernError]] = []
+        for shard in dict.fromkeys(proposal.shard for proposal in batch.proposals):
+            primary = self._primaries[shard]
+            was_deposed = bool(primary.deposed)
+            withdrawn = primary.on_append_failed(self._node_id)
+            reason: SsGovernError = error
+            if primary.deposed:
+                # Replicas may hold it, and then another primary commits it.
+                reason = OutcomeUnknownError(
+                    f"the disk of shard {shard}'s primary is full and the entry was on its way "
+                    "to replicas: it may or may not be committed"
+                )
+            self.forget(withdrawn)
+            rejected += [(proposal, reason) for proposal in withdrawn]
+            if primary.deposed and not was_deposed:
+                batch.deposed.append(shard)
+        # Only after every shard is rolled back: a waiter may propose again right away.
+        for proposal, reason in rejected:
+            proposal.answer(Outcome(error=reason))
+
+    def _wake(self) -> None:
+        waiting = self._waiting
+        if waiting is not None and not waiting.done():
+            waiting.set_result(None)
+
+    def _next_due(self) -> float | None:
+        due = [
+            since + delay
+            for since, delay in (
+                (self._unsynced_since, self._sync_interval_s),
+                (self._unmarked_since, _MARK_AFTER_S),
+            )
+            if since is not None and delay is not None
+        ]
+        return min(due, default=None)
+
+    async def _maybe_sync(self) -> None:
+        now = self._loop.time()
+        interval = self._sync_interval_s
+        if self._unsynced_since is not None and interval is not None:
+            if now >= self._unsynced_since + interval or self._closing:
+                await self.sync()
+                self._unmarked_since = now
+        elif self._unmarked_since is not None and now >= self._unmarked_since + _MARK_AFTER_S:
+            self._unmarked_since = None
+            self.busy_since = now
+            try:
+                async with self._wal_turn:
+                    await self._wal.mark()
+            except DiskFullError:
+                # The mark only narrows what a later recovery can prove; the next batch
+                # proves the same.
+                log.warning("no space for a mark in the log")
+            finally:
+                self.busy_since = None
+
+    # --- for snapshots ---------------------------------------------------------------------
+
+    async def sync(self) -> None:
+        """Make durable what was written without a sync; nothing to do where each batch is."""
+        if self._sync_interval_s is None:
+            return
+        async with self._wal_turn:
+            # Looked at when it is our turn: a sync under way is one to wait for.
+            if self._unsynced_since is not None:
+                self._unsynced_since = None
+                await self._wal.sync()
+
+    async def begin_segment(self) -> None:
+        """Let a later `release` remove all that is written by now. Raises DiskFullError."""
+        async with self._wal_turn:
+            await self._wal.roll()
+
+    def holding(self, snapshotted: Mapping[int, LogPosition]) -> set[int]:
+        """Return the shards for which old segments are kept."""
+        return self._wal.holding(snapshotted)
+
+    async def write_again(self, entries: Callable[[], Sequence[LogEntry]]) -> int:
+        """Write entries that the log has; return the segment before which they are not needed.
+
+        `entries` is called when nothing is on its way to the disk. What it returns has to be all
+        that a shard's log has behind its snapshot. Raises DiskFullError, StorageFailedError.
+        """
+        async with self._wal_turn:
+            return await self._wal.write_again(entries())
+
+    async def release(
+        self, snapshotted: Mapping[int, LogPosition], *, before: int | None = None
+    ) -> int:
+        """Remove segments that snapshots have made superfluous; return the bytes freed."""
+        return await self._wal.release(snapshotted, before=before)
+
+
+def _ignore() -> None:
+    """Nothing follows from it."""

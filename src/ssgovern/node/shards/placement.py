@@ -1,39 +1,29 @@
-"""What a node of a cluster may do for each shard now: by its role, its lease and the map.
+"""Which shards this node may read and write now, given its roles, its lease and the map.
 
 Refuses to change anything. Invariant: a write or a read at the primary is allowed only while this
-node's lease keeps everybody else from being promoted past it.
+node's lease keeps everybody else from being promoted past it, or no other node can exist.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
-from typing import Protocol
+from collections.abc import Collection
 
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY
 from ssgovern.errors import ShardMovedError, ShardUnavailableError, SsGovernError
-from ssgovern.model import NodeId, ShardId
-from ssgovern.node.membership.metadata import Metadata
-from ssgovern.node.shards.hosted import HostedShard
+from ssgovern.model import ShardId
+from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.wire.pb import native_pb2
 
 
-class Host(Protocol):
-    """Who has the shards."""
-
-    @property
-    def hosted(self) -> Sequence[HostedShard]: ...
-
-    stopping: bool
-
-
 class ShardPlacement:
-    """The `service.placement.Placement` of a node of a cluster."""
+    """The node's `service.placement.Placement`."""
 
-    def __init__(self, node: NodeId, metadata: Metadata, host: Host) -> None:
-        self._node = node
-        self._metadata = metadata
-        self._host = host
+    def __init__(self, shards: HostedShards) -> None:
+        self._node = shards.node
+        self._metadata = shards.metadata
+        self._shards = shards
+        self._exclusive = shards.exclusive
         self._loop = asyncio.get_running_loop()
 
     @property
@@ -52,7 +42,9 @@ class ShardPlacement:
         return self._metadata.map_update(since, self._node)
 
     def check_write(self, shard: ShardId) -> None:
-        primary = self._host.hosted[shard].primary
+        if self._exclusive:
+            return
+        primary = self._shards.hosted[shard].primary
         if primary is None:
             raise self._not_here(shard)
         refusal = primary.refusal(self._now_ms())
@@ -62,13 +54,15 @@ class ShardPlacement:
             raise ShardUnavailableError(
                 f"the primary of shard {shard} found no space yet to begin its epoch", shard=shard
             )
-        if self._host.stopping or self._row(shard).successor != NOBODY:
+        if self._shards.stopping or self._shards.row(shard).successor != NOBODY:
             raise ShardUnavailableError(
                 f"shard {shard} is being handed over: ask again in a moment", shard=shard
             )
 
     def check_read(self, shard: ShardId, *, replica_too: bool) -> None:
-        hosted = self._host.hosted[shard]
+        if self._exclusive:
+            return
+        hosted = self._shards.hosted[shard]
         if hosted.may_read(self._now_ms()) or (replica_too and self.holds(shard)):
             return
         if hosted.primary is None:
@@ -82,10 +76,10 @@ class ShardPlacement:
     def holds(self, shard: ShardId) -> bool:
         # What was in sync and applied once in this life is the shard as it was a moment ago, even
         # if it is behind now; what never was may be of last week.
-        return self._host.hosted[shard].settled
+        return self._shards.hosted[shard].settled
 
     def _not_here(self, shard: ShardId) -> SsGovernError:
-        primary = self._row(shard).primary
+        primary = self._shards.row(shard).primary
         if primary in (NOBODY, self._node):
             return ShardUnavailableError(
                 f"shard {shard} has no primary at present: ask again in a moment", shard=shard
@@ -96,9 +90,6 @@ class ShardPlacement:
             node=primary,
             map_version=self.map_version,
         )
-
-    def _row(self, shard: ShardId) -> ShardRow:
-        return self._metadata.state.rows[shard]
 
     def _now_ms(self) -> int:
         return int(self._loop.time() * 1000.0)

@@ -1,8 +1,8 @@
 """From a data directory to the state of all shards: snapshots first, then the log after them.
 
-On a single node all that is in the log is committed and is applied as it is read (`recover`). On
-a node of a cluster the log says how much of it is; that is applied, and what is behind it is
-handed over with the logs (`recover_replicated`).
+Entries that are known to be committed are applied; the rest stay in the shards' logs, where a
+later primary may still cut them. A node without peers has committed everything on its disk, so
+its entries are applied while they are read and never held in memory together.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ssgovern.registry.state import ShardState
 from ssgovern.replication.messages import ShardEntry
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.runtime import Disk
-from ssgovern.storage.format import CUT, ENTRY, WalRecord
+from ssgovern.storage.format import CUT, ENTRY, LogEntry, WalRecord
 from ssgovern.storage.reader import find_segments
 from ssgovern.storage.recovery import OnRecord, RecoveryProgress
 from ssgovern.storage.replay import ShardReplay
@@ -42,17 +42,8 @@ def _decode(epoch: int, revision: int, shard: int, body: bytes) -> Record:
 _ENTRIES_AT_ONCE = 1_000
 
 
-class Recovered(NamedTuple):
-    """What a data directory held."""
-
-    wal: Wal
-    states: list[ShardState]
-    snapshotted: dict[int, LogPosition]
-    entries_replayed: int
-
-
 class RecoveredShards(NamedTuple):
-    """What the data directory of a node of a cluster held; all of it is durable."""
+    """The content of a data directory; all of it is durable."""
 
     wal: Wal
     states: list[ShardState]
@@ -86,18 +77,69 @@ async def recover(
     identity: bytes,
     segment_bytes: int,
     on_progress: OnRecovered,
-) -> Recovered:
-    """Rebuild every shard of a single node.
+    *,
+    apply_all: bool = False,
+    is_member: bool = False,
+) -> RecoveredShards:
+    """Rebuild every shard, yielding to the event loop between chunks.
 
-    Raises CorruptionError, ConfigError, StorageFailedError. Gives the loop a turn between
-    chunks; nothing is served before it returns.
+    `apply_all`: treat every entry as committed. `is_member`: the node belongs to a cluster, so it
+    must have a log. Entries that were replaced or cut, or contradict the snapshot, are left out.
+    Raises CorruptionError (also for a gap between a snapshot and its log), ConfigError,
+    DiskFullError, StorageFailedError.
     """
-    states, snapshotted = await _load_states(snapshot_disk, identity, on_progress)
-    replayed = 0
+    if is_member and not find_segments(wal_disk):
+        # A new one would pass for all that there is, and this node may be asked to lead with it.
+        raise CorruptionError(
+            "the log of a node that belongs to a cluster is gone: is its disk mounted?",
+            segment="wal",
+            offset=0,
+            shard=None,
+        )
+    streaming = apply_all
+    while True:
+        states, snapshotted = await _load_states(snapshot_disk, identity, on_progress)
+        replay = _LogReplay(states)
+        try:
+            wal = await _recover_wal(
+                wal_disk,
+                identity,
+                segment_bytes,
+                replay.apply if streaming else replay.collect,
+                states,
+                on_progress,
+                has_snapshots=has_snapshots(snapshot_disk),
+            )
+            break
+        except _RewrittenError:
+            streaming = False
 
-    def on_record(record: WalRecord) -> None:
-        nonlocal replayed
-        state = states[record.shard]
+    logs: list[ShardLog] = []
+    promises = dict(wal.promises)
+    for state in states:
+        log = await replay.finish(state, apply_all=apply_all)
+        logs.append(log)
+        if log.tail.epoch > promises.get(state.shard, 0):
+            promises[state.shard] = log.tail.epoch
+        if not streaming:
+            on_progress(StartProgress("shards", state.shard + 1, SHARDS))
+            await asyncio.sleep(0)
+    await wal.append_first(replay.missing_cuts())
+    return RecoveredShards(wal, states, logs, promises, snapshotted, replay.found)
+
+
+class _LogReplay:
+    """Receives the records of the WAL, in order: all through `apply`, or all through `collect`."""
+
+    def __init__(self, states: list[ShardState]) -> None:
+        self._states = states
+        self._shards = [ShardReplay(state.shard, state.position) for state in states]
+        self.found = 0
+        """Number of entries after the snapshots."""
+
+    def apply(self, record: WalRecord) -> None:
+        """Apply an entry right away. Raises _RewrittenError unless the log only ever grew."""
+        state = self._states[record.shard]
         epoch, revision = state.position
         if record.kind == ENTRY and record.revision > revision:
             if record.revision != revision + 1 or record.epoch < epoch:
@@ -107,41 +149,30 @@ async def recover(
                 record.revision,
                 _decode(record.epoch, record.revision, record.shard, record.body),
             )
-            replayed += 1
+            self.found += 1
         elif record.kind == CUT or (
-            record.kind == ENTRY and revision > snapshotted.get(state.shard, ORIGIN).revision
+            record.kind == ENTRY and revision > self._shards[record.shard].snapshot.revision
         ):
             raise _RewrittenError
 
-    try:
-        wal = await _recover_wal(
-            wal_disk,
-            identity,
-            segment_bytes,
-            on_record,
-            states,
-            on_progress,
-            has_snapshots=has_snapshots(snapshot_disk),
-        )
-    except _RewrittenError:
-        return await _recover_rewritten(
-            wal_disk, snapshot_disk, identity, segment_bytes, on_progress
-        )
-    return Recovered(wal, states, snapshotted, replayed)
+    def collect(self, record: WalRecord) -> None:
+        """Keep a record until `finish`: a later one may replace it."""
+        self._shards[record.shard].on_record(record)
 
+    async def finish(self, state: ShardState, *, apply_all: bool) -> ShardLog:
+        """Apply the committed ones of a shard's collected entries, and return its log."""
+        replay = self._shards[state.shard]
+        entries = [ShardEntry(each.epoch, each.revision, each.body) for each in replay.entries()]
+        self.found += len(entries)
+        log = ShardLog(state.shard, state.position, entries)
+        committed = log.tail_revision if apply_all else replay.committed()
+        await _apply(state, log, committed)
+        log.release(committed - limits.REPLICATION_ENTRIES_RETAINED)
+        return log
 
-async def _recover_rewritten(
-    wal_disk: Disk,
-    snapshot_disk: Disk,
-    identity: bytes,
-    segment_bytes: int,
-    on_progress: OnRecovered,
-) -> Recovered:
-    """Rebuild every shard from a log that was once a replica's, or is damaged."""
-    found = await recover_replicated(wal_disk, snapshot_disk, identity, segment_bytes, on_progress)
-    for state, log in zip(found.states, found.logs, strict=True):
-        await _apply(state, log, log.tail_revision)
-    return Recovered(found.wal, found.states, found.snapshotted, found.entries_found)
+    def missing_cuts(self) -> list[LogEntry]:
+        """Return the cuts that a crash kept from following an installed snapshot."""
+        return [cut for replay in self._shards if (cut := replay.missing_cut()) is not None]
 
 
 async def _apply(state: ShardState, log: ShardLog, up_to: int) -> None:
@@ -152,69 +183,6 @@ async def _apply(state: ShardState, log: ShardLog, up_to: int) -> None:
             state.apply(entry.epoch, entry.revision, record)
         state.take_changes()
         await asyncio.sleep(0)
-
-
-async def recover_replicated(
-    wal_disk: Disk,
-    snapshot_disk: Disk,
-    identity: bytes,
-    segment_bytes: int,
-    on_progress: OnRecovered,
-    *,
-    is_member: bool = False,
-) -> RecoveredShards:
-    """Read back every shard of a node of a cluster. `is_member`: it has been one before.
-
-    Entries that were replaced or cut are not among what is found, nor are those that contradict
-    the snapshot. Raises CorruptionError (also if entries between a snapshot and its log are
-    missing), ConfigError, DiskFullError, StorageFailedError. Gives the loop a turn between
-    chunks.
-    """
-    if is_member and not find_segments(wal_disk):
-        # A new one would pass for all that there is, and this node may be asked to lead with it.
-        raise CorruptionError(
-            "the log of a node that belongs to a cluster is gone: is its disk mounted?",
-            segment="wal",
-            offset=0,
-            shard=None,
-        )
-    states, snapshotted = await _load_states(snapshot_disk, identity, on_progress)
-    replays = [ShardReplay(state.shard, state.position) for state in states]
-
-    def on_record(record: WalRecord) -> None:
-        replays[record.shard].on_record(record)
-
-    wal = await _recover_wal(
-        wal_disk,
-        identity,
-        segment_bytes,
-        on_record,
-        states,
-        on_progress,
-        has_snapshots=has_snapshots(snapshot_disk),
-    )
-    logs: list[ShardLog] = []
-    promises = dict(wal.promises)
-    found = 0
-    for state, replay in zip(states, replays, strict=True):
-        shard = state.shard
-        entries = [
-            ShardEntry(record.epoch, record.revision, record.body) for record in replay.entries()
-        ]
-        log = ShardLog(shard, state.position, entries)
-        logs.append(log)
-        found += len(entries)
-        if log.tail.epoch > promises.get(shard, 0):
-            promises[shard] = log.tail.epoch
-        committed = replay.committed()
-        await _apply(state, log, committed)
-        log.release(committed - limits.REPLICATION_ENTRIES_RETAINED)
-        on_progress(StartProgress("shards", shard + 1, SHARDS))
-        await asyncio.sleep(0)
-    # A crash came between a snapshot from elsewhere and the record that it begins the log anew.
-    cuts = [cut for replay in replays if (cut := replay.missing_cut()) is not None]
-    await wal.append_first(cuts)
-    return RecoveredShards(wal, states, logs, promises, snapshotted, found)
 
 
 async def _load_states(

@@ -15,15 +15,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol, assert_never
 
 from ssgovern import limits
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, NodeId, ShardId
+from ssgovern.node.shards.applier import Applier
 from ssgovern.node.shards.hosted import HostedShard
-from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver, Write
+from ssgovern.node.shards.log_driver import LogDriver, Write
+from ssgovern.node.shards.replication_sender import Outbox
 from ssgovern.registry.snapshot import restore_chunk
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.codec import chunks_of
@@ -33,8 +35,6 @@ from ssgovern.replication.messages import (
     Effect,
     Install,
     InstallSnapshot,
-    LogItem,
-    Message,
     Persist,
     ProposeInSync,
     Send,
@@ -71,22 +71,15 @@ class _Work(NamedTuple):
 
 
 class ReplicaDriver:
-    """The deeds of all replicas of a node."""
+    """Performs the effects of all replicas of a node."""
 
     def __init__(
-        self,
-        driver: ReplicatedLogDriver,
-        *,
-        send: Callable[[NodeId, Message], None],
-        apply: Callable[[ShardId, Sequence[LogItem]], None],
-        snapshots: Snapshots,
-        adopt: Callable[[ShardId, ShardState], None],
+        self, driver: LogDriver, outbox: Outbox, applier: Applier, snapshots: Snapshots
     ) -> None:
         self._driver = driver
-        self._send = send
-        self._apply = apply
+        self._outbox = outbox
+        self._applier = applier
         self._snapshots = snapshots
-        self._adopt = adopt
         self._collecting: tuple[Write | None, list[_Work]] = (None, [])
         """What is taken by the next batch, and the effects that wait for it."""
         self.installed = 0
@@ -116,7 +109,7 @@ class ReplicaDriver:
         for hosted in shards:
             replica, said = hosted.said or (None, None)
             if said is not None and said.target == node and replica is hosted.replica:
-                self._send(node, said.message)
+                self._outbox.add(node, said.message)
 
     def _queue(self, work: _Work) -> None:
         write, works = self._collecting
@@ -165,9 +158,9 @@ class ReplicaDriver:
                     pass
                 case Send():
                     hosted.said = hosted.replica, effect
-                    self._send(effect.target, effect.message)
+                    self._outbox.add(effect.target, effect.message)
                 case Apply():
-                    self._apply(effect.shard, effect.entries)
+                    self._applier.apply_entries(effect.shard, effect.entries)
                 case Install():
                     hosted.held.extendleft(reversed(effects[number + 1 :]))
                     group.create_task(
@@ -205,7 +198,7 @@ class ReplicaDriver:
             hosted.held.clear()
             return
         self.installed += 1
-        self._adopt(shard, state)
+        self._applier.registry.adopt_shard(shard, state)
         held, hosted.held = list(hosted.held), type(hosted.held)()
         self.do(group, hosted, held)
 

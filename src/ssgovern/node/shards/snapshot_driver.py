@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Sequence
 from ssgovern import limits
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, ShardId
-from ssgovern.node.shards.wal_driver import WalDriver
+from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.registry.snapshot import capture, encode_chunks
 from ssgovern.registry.state import ShardState
 from ssgovern.runtime import Disk
@@ -44,7 +44,7 @@ class SnapshotDriver:
         identity: bytes,
         states: Sequence[ShardState],
         snapshotted: dict[int, LogPosition],
-        log_driver: WalDriver,
+        log_driver: LogDriver,
         *,
         wal_bytes: int,
         is_gone: Callable[[int], bool] | None = None,

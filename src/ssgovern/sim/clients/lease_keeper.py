@@ -21,7 +21,7 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import EXCUSES, Stage, key_of
 from ssgovern.sim.judges.claims import Claims
-from ssgovern.sim.single.scenario import ClientPlan
+from ssgovern.sim.plans import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import model_pb2, native_pb2
 

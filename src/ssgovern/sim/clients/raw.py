@@ -13,7 +13,7 @@ from ssgovern.errors import RemoteProtocolError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance, ServiceKey, session_id_of
 from ssgovern.sim.clients.workload import Stage, key_of
 from ssgovern.sim.judges.followers import check_list
-from ssgovern.sim.single.scenario import ClientPlan
+from ssgovern.sim.plans import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.wire.codec import decode, encode, instance_from_wire, key_from_wire, key_to_wire

@@ -14,7 +14,7 @@ from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import Stage, key_of
 from ssgovern.sim.judges.followers import check_list
 from ssgovern.sim.judges.histories import Answer, Histories, RecordedCall, Request
-from ssgovern.sim.single.scenario import ClientPlan
+from ssgovern.sim.plans import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.channel import Channel
 from ssgovern.wire.codec import decode, encode, instance_from_wire, key_to_wire

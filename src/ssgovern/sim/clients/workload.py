@@ -30,7 +30,7 @@ from ssgovern.sim.judges.followers import (
     check_read,
     views_of,
 )
-from ssgovern.sim.single.scenario import ClientPlan
+from ssgovern.sim.plans import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 
 T = TypeVar("T")

@@ -12,13 +12,14 @@ together.
 from __future__ import annotations
 
 import math
+import random
 from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from ssgovern import limits
-from ssgovern.model import ServiceKey, ShardId
-from ssgovern.node.cluster_node import ClusterNode
+from ssgovern.model import LogPosition, ServiceKey, ShardId
+from ssgovern.node.node import Node
 from ssgovern.registry.sessions import Session, shards_of
 from ssgovern.sim.judges.claims import Claims, difference
 from ssgovern.sim.judges.ledger import LedgerEntry, ShardLedger
@@ -29,13 +30,11 @@ from ssgovern.wire.records import Record, encode_record
 
 if TYPE_CHECKING:
     from ssgovern.node.membership.metadata import Metadata
-    from ssgovern.node.node import Node
     from ssgovern.registry.state import ShardState
     from ssgovern.sim.cluster.scenario import ClusterScenario, NodePlan
     from ssgovern.sim.world.process import Process
     from ssgovern.sim.world.world import World
 
-_EVENTS_PER_S_MAX = 300_000
 _OUTBOUND_BYTES_MAX = limits.OUTBOUND_HARD_BYTES + (1 << 20)
 _CLOCK_TOLERANCE_MS = 600.0
 """A promotion is seen here when its first entry is applied, a tick or so before sessions are."""
@@ -54,6 +53,16 @@ class NodeWatch:
         """What the present life has replayed of the metadata log."""
         self.disk_failed = False
         """Its disks give errors, or did not long ago: it may stop by itself."""
+        self.disk_full = False
+        """A disk is full, or was recently: writes may be rejected."""
+        self.lost_cache = False
+        """The page cache was lost since the last recovery."""
+        self.sync_delay_s = 0.0
+        """Upper bound on how long faults have delayed a periodic sync."""
+        self.recovered = False
+        """The running process has finished its recovery."""
+        self.down_at = 0.0
+        """When the last process ended that had finished its recovery."""
         self.wrong_disk = False
         """An empty disk was mounted in place of its own."""
         self.lives = 0
@@ -72,13 +81,13 @@ class NodeWatch:
     def has_lease(self) -> bool:
         """Whether its present life heard the controller not long ago."""
         node = self.node
-        return not isinstance(node, ClusterNode) or node.member.controller_heard
+        return node is None or node.membership.has_lease
 
     @property
     def may_lead(self) -> bool:
         """Whether what it leads counts: not if it is stopping and has said so."""
         node = self.node
-        return self.has_lease and not (isinstance(node, ClusterNode) and node.host.lease_given_up)
+        return self.has_lease and not (node is not None and node.host.lease_given_up)
 
     @property
     def is_down(self) -> bool:
@@ -92,11 +101,16 @@ class NodeWatch:
         self.judge.on_started()
 
     def on_down(self) -> None:
+        if self.recovered:
+            self.recovered, self.down_at = False, self.process.world.now
         self.node = self.metadata = None
 
 
 class ClusterChecker(Claims):
     """Observer of all nodes, and the judge of what their clients say."""
+
+    events_per_s_max = 300_000
+    looks_per_close_look = 8
 
     def __init__(self, world: World, scenario: ClusterScenario) -> None:
         super().__init__(world)
@@ -118,11 +132,20 @@ class ClusterChecker(Claims):
         self._maps: dict[int, tuple[object, ...]] = {}
         self._client_maps: dict[str, int] = {}
         self._looks = 0
+        self._rng = random.Random(f"{world.seed}/checker")
 
     def watch(self, plan: NodePlan, process: Process) -> NodeWatch:
         """Add a node."""
         watch = self.watches[process.name] = NodeWatch(plan, process, self)
         return watch
+
+    def on_recovered(self, watch: NodeWatch, node: Node) -> None:
+        """Note that a node has rebuilt its shards; it serves nothing yet."""
+        watch.recovered, watch.lost_cache = True, False
+
+    def on_ready(self, watch: NodeWatch, node: Node) -> None:
+        """Note that a node serves."""
+        watch.node, watch.metadata = node, node.metadata
 
     # --- logs of shards ----------------------------------------------------------------------
 
@@ -211,12 +234,52 @@ class ClusterChecker(Claims):
                 now = ledger.services[key].now if key in ledger.services else {}
                 right = {name: owned.session_id for name, owned in now.items()}
                 self.expect(owners == right, f"D3: {who}: owners in {key} are wrong")
+        if newest:
+            self._check_decisions(state, who)
+            self._check_catch_up(state)
         for name, part in ledger.parts.items():
             for fault in part.faults(state.parts.get(name), position.revision):
                 self.fail(f"D1: {who}: at {position!r} {fault}")
         for key in ledger.services:
             if key not in state.services and ledger.at(key, position.revision):
                 self.fail(f"D1: {who}: {key} is missing at {position!r}")
+
+    def _check_decisions(self, state: ShardState, who: str) -> None:
+        """D1: every instance has the owners, and the operator decisions, that the log gives it."""
+        for key, history in self.ledger.shards[state.shard].services.items():
+            service = state.services.get(key)
+            if service is None or service.instances.keys() != history.owners.keys():
+                # `check_state` reports the missing instances.
+                continue
+            for name, owners in history.owners.items():
+                held_by = [each.session_id for each in service.owners_of(service.instances[name])]
+                if held_by != [each.session_id for each in owners]:
+                    self.fail(f"D1: {who}: {key} {name}: owners {held_by}, not {owners}")
+            out = sorted(name for name, each in service.decisions.items() if each.out_of_service)
+            if out != sorted(name for name, each in history.decided.items() if each.out):
+                self.fail(f"D1: {who}: {key}: out of service {out}, not {history.decided}")
+
+    def _check_catch_up(self, state: ShardState) -> None:
+        """W3: a subscriber that resumes from anywhere learns exactly what it lacks."""
+        ledger = self.ledger.shards[state.shard]
+        for key in state.services:
+            entry = self._rng.choice(ledger.entries)
+            known = LogPosition(entry.epoch, entry.revision)
+            found = state.catch_up(key, known)
+            now = ledger.at(key, ledger.revision)
+            upserted = [
+                instance_from_wire(model_pb2.Instance.FromString(encoded))
+                for encoded in found.upserted
+            ]
+            told = {} if found.kind == "snapshot" else dict(ledger.at(key, known.revision))
+            for name in found.removed:
+                told.pop(name, None)
+            told.update((instance.id, instance) for instance in upserted)
+            if told != now:
+                self.fail(
+                    f"W3: {key}: who resumes from {known!r} gets a {found.kind} that leads "
+                    f"elsewhere: {difference(now, told)}"
+                )
 
     # --- consensus and metadata --------------------------------------------------------------
 
@@ -317,13 +380,13 @@ class ClusterChecker(Claims):
         """Look at everything once. Called again and again, while nothing runs."""
         if self.world.errors:
             self.fail(f"B1: unhandled: {self.world.errors[0]}")
-        if self.world.events > _EVENTS_PER_S_MAX * (self.world.now + 10.0):
+        if self.world.events > self.events_per_s_max * (self.world.now + 10.0):
             self.fail(f"B1: {self.world.events} events: something goes round in circles")
         self._looks += 1
         for watch in self.watches.values():
             if watch.node is not None:
                 self._check_bounds(watch, watch.node)
-                if self._looks % 8 == 0:
+                if self._looks % self.looks_per_close_look == 0:
                     self.look_closely(watch, watch.node)
 
     def look_closely(self, watch: NodeWatch, node: Node) -> None:
@@ -334,8 +397,15 @@ class ClusterChecker(Claims):
             self.fail(f"B1: {watch.process.name}: an invariant of a core is broken: {error!r}")
             return
         for shard, ledger in enumerate(self.ledger.shards):
-            if ledger.services:
+            if ledger.services or node.states[shard].services:
                 self.check_state(node.states[shard], watch.process.name)
+        listed = [
+            key for state in node.states for key, each in state.services.items() if each.instances
+        ]
+        self.expect(
+            node.registry.directory._keys == sorted(listed),
+            "the directory does not list the services that have instances",
+        )
 
     def _check_bounds(self, watch: NodeWatch, node: Node) -> None:
         for connection in node.server._connections:

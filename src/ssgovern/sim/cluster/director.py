@@ -17,14 +17,12 @@ from typing import NamedTuple
 from ssgovern.controller.rows import NOBODY, ShardRow
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ShardId, shard_of
-from ssgovern.node.cluster_node import ClusterNode
 from ssgovern.node.offline.repair import METADATA
 from ssgovern.sim.clients.recorder import RECORDED
 from ssgovern.sim.clients.workload import Stage, key_of
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.judge import ClusterJudge
-from ssgovern.sim.cluster.nemesis import ClusterNemesis
-from ssgovern.sim.single.nemesis import start
+from ssgovern.sim.cluster.nemesis import ClusterNemesis, start
 from ssgovern.sim.world.disk import DiskImage, PowerCut
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.world import World
@@ -137,7 +135,7 @@ class Director:
     def keeps_callers(self, node: Process) -> bool:
         """Whether writes may wait at a node for which nobody commits them any more."""
         running = self._watches[node.name].node
-        assert isinstance(running, ClusterNode), "it runs"
+        assert running is not None, "it runs"
         return any(not primary.deposed for primary in running.host.primaries.values())
 
     def is_followed(self, node: Process) -> bool:
@@ -222,9 +220,10 @@ class Director:
         """Give a command to the controller; what is said to that is not waited for."""
         controller = self.controller()
         running = self._watches[controller.name].node
-        assert isinstance(running, ClusterNode), "it is the controller"
+        assert running is not None, "it is the controller"
         assert controller.loop is not None, "it runs"
-        self._ordered = controller.loop.create_task(_say(running.command(request)))
+        assert running.cluster is not None, "a controller has peers"
+        self._ordered = controller.loop.create_task(_say(running.cluster.command(request)))
 
     def slow_wire(self, source: Process, target: Process, bytes_per_second: float) -> None:
         self._world.network.set_link(

@@ -15,8 +15,7 @@ from dataclasses import replace
 
 from ssgovern.errors import DiskFullError, StorageFailedError
 from ssgovern.model import shard_of
-from ssgovern.node.cluster_node import ClusterNode
-from ssgovern.node.node import Node, NodeReady
+from ssgovern.node.node import Node
 from ssgovern.runtime import Disk
 from ssgovern.sim.clients.kinds import clients
 from ssgovern.sim.clients.raw import RawClient
@@ -25,10 +24,13 @@ from ssgovern.sim.clients.workload import Life, Stage, key_of
 from ssgovern.sim.cluster.admin import Admin, Orders
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.director import Director
+from ssgovern.sim.cluster.failpoints import FailpointDisk
 from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.sim.cluster.judge import ClusterJudge
 from ssgovern.sim.cluster.mutants import HONEST, ClusterMutant
-from ssgovern.sim.cluster.nemesis import ClusterNemesis
+from ssgovern.sim.cluster.nemesis import ClusterNemesis, start
+from ssgovern.sim.cluster.one_node import draw_one_node
+from ssgovern.sim.cluster.one_node_checker import OneNodeChecker
 from ssgovern.sim.cluster.plots import Plot
 from ssgovern.sim.cluster.replacement import Replacement
 from ssgovern.sim.cluster.scenario import ClusterScenario, NodePlan, draw_cluster
@@ -36,10 +38,8 @@ from ssgovern.sim.cluster.taps import ClusterTaps
 from ssgovern.sim.judges.convergence import check_converged
 from ssgovern.sim.judges.histories import Histories, describe
 from ssgovern.sim.judges.linearizability import Verdict
-from ssgovern.sim.single.harness import Result, logs_judged, story_of
-from ssgovern.sim.single.nemesis import start
-from ssgovern.sim.single.observed import FailpointDisk
-from ssgovern.sim.single.scenario import ClientPlan, with_knobs
+from ssgovern.sim.plans import ClientPlan, with_knobs
+from ssgovern.sim.result import Result, logs_judged, story_of
 from ssgovern.sim.taps import Taps
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
@@ -51,6 +51,7 @@ _LOOK_EVERY_S = 0.25
 _SETTLE_S = 20.0
 _QUIET_S = 9.0
 _COPIES_S = 60
+_STOP_S = 60.0
 _LATE_JOINER_S = (2.0, 15.0)
 
 
@@ -67,18 +68,14 @@ def simulate_cluster(
     scenario = draw_cluster(seed, liveness=liveness, minutes=minutes)
     if faults:
         scenario = replace(scenario, faults=faults)
-    with (
-        few_shards(scenario.shards),
-        World(seed, trace=trace) as world,
-        with_knobs(scenario.knobs),
-        Taps() as taps,
-    ):
-        mutant.plant(taps)
-        run = ClusterRun(world, scenario)
-        ClusterTaps(run.checker).listen(taps)
-        with logs_judged(world, run.checker, verbose=trace) as logged:
-            run.play()
-        return run.result(story_of(world, logged))
+    return _simulate(scenario, ClusterRun.play, mutant, trace=trace)
+
+
+def simulate_node(
+    seed: int, *, mutant: ClusterMutant = HONEST, minutes: float | None = None, trace: bool = False
+) -> Result:
+    """Run one seed of a cluster of one node."""
+    return _simulate(draw_one_node(seed, minutes=minutes), ClusterRun.play, mutant, trace=trace)
 
 
 def simulate_plot(
@@ -88,26 +85,49 @@ def simulate_plot(
 
     `counts["played"]` is 0 if the seed gave the roles to nodes with which it cannot be played.
     """
-    scenario = plot.scenario(seed)
-    with few_shards(scenario.shards), World(seed, trace=trace) as world, Taps() as taps:
+    return _simulate(plot.scenario(seed), lambda run: run.play_plot(plot), mutant, trace=trace)
+
+
+def _simulate(
+    scenario: ClusterScenario,
+    play: Callable[[ClusterRun], None],
+    mutant: ClusterMutant,
+    *,
+    trace: bool,
+) -> Result:
+    with (
+        few_shards(scenario.shards),
+        World(scenario.seed, trace=trace) as world,
+        with_knobs(scenario.knobs),
+        Taps() as taps,
+    ):
         mutant.plant(taps)
-        run = ClusterRun(world, scenario)
-        ClusterTaps(run.checker).listen(taps)
-        with logs_judged(world, run.checker, verbose=trace) as logged:
-            run.play_plot(plot)
+        checker = (
+            OneNodeChecker(world, scenario, taps)
+            if scenario.is_one_node
+            else ClusterChecker(world, scenario)
+        )
+        run = ClusterRun(checker)
+        ClusterTaps(checker).listen(taps)
+        with logs_judged(world, checker, verbose=trace) as logged:
+            play(run)
         return run.result(story_of(world, logged))
 
 
-class SimNode(ClusterNode):
-    """The production node of a cluster, on disks at which its process may die."""
+class SimNode(Node):
+    """The production node, on disks at which its process may crash."""
 
-    def __init__(self, watch: NodeWatch, runtime: SimRuntime) -> None:
-        super().__init__(watch.plan.server, runtime, on_ready=self._tell_ready)
+    def __init__(self, checker: ClusterChecker, watch: NodeWatch, runtime: SimRuntime) -> None:
+        super().__init__(
+            watch.plan.server, runtime, on_ready=lambda _: checker.on_ready(watch, self)
+        )
+        self._checker = checker
         self._watch = watch
         self._failpoint = runtime.failpoint
 
-    def _tell_ready(self, ready: NodeReady) -> None:
-        self._watch.node = self
+    async def _serve(self, entries_found: int) -> None:
+        self._checker.on_recovered(self._watch, self)
+        await super()._serve(entries_found)
 
     def _open_disk(self, path: str) -> Disk:
         return FailpointDisk(super()._open_disk(path), self._failpoint)
@@ -116,7 +136,8 @@ class SimNode(ClusterNode):
 class ClusterRun:
     """All that takes part in one seed."""
 
-    def __init__(self, world: World, scenario: ClusterScenario) -> None:
+    def __init__(self, checker: ClusterChecker) -> None:
+        world, scenario = checker.world, checker.scenario
         self._world = world
         self._scenario = scenario
         self._raw: dict[str, RawClient] = {}
@@ -127,7 +148,7 @@ class ClusterRun:
         world.network.defaults.jitter = scenario.latency_s
         world.network.defaults.loss = scenario.loss
         world.network.split_probability = scenario.split
-        self.checker = ClusterChecker(world, scenario)
+        self.checker = checker
         self._watches = [self._add_node(plan) for plan in scenario.nodes]
         self._stage = Stage(
             self.checker, scenario.services, lambda _: None, addresses=scenario.addresses
@@ -183,7 +204,7 @@ class ClusterRun:
         return watch
 
     async def _node_main(self, watch: NodeWatch, runtime: SimRuntime) -> None:
-        node = SimNode(watch, runtime)
+        node = SimNode(self.checker, watch, runtime)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, node.stop)
         try:
             await node.run()
@@ -356,6 +377,22 @@ class ClusterRun:
             )
         self._check_histories()
         self._check_sessions()
+        if self._scenario.is_one_node and not self.checker.violations:
+            self._stop_and_start(self._watches[0])
+
+    def _stop_and_start(self, watch: NodeWatch) -> None:
+        """L1: a graceful stop ends in time and loses nothing."""
+        watch.process.terminate()
+        lives = watch.lives
+        stopped = self._world.run_until(lambda: watch.lives > lives, self._world.now + _STOP_S)
+        if not self._run(5.0):
+            return
+        if not stopped:
+            self.checker.fail(f"L1: the node still runs {_STOP_S:.0f} s after SIGTERM")
+        elif watch.node is None:
+            self.checker.fail("L1: the node did not come back")
+        else:
+            self.checker.look_closely(watch, watch.node)
 
     def _complaint(self) -> str:
         return next(itertools.chain(self._judge.incomplete(), self._judge.unequal()), "")

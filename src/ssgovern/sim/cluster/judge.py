@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from ssgovern.controller.rows import NOBODY
 from ssgovern.controller.state import ClusterState
 from ssgovern.model import LogPosition
-from ssgovern.node.cluster_node import ClusterNode
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.world.process import Process
 
@@ -29,7 +28,7 @@ class ClusterJudge:
     def newest(self) -> ClusterState | None:
         """Return the metadata of the node that has followed it furthest."""
         found: ClusterState | None = None
-        index = 0
+        index = -1
         for watch in self._watches:
             metadata = watch.metadata
             if metadata is not None and metadata.index > index and not watch.is_down:
@@ -66,7 +65,7 @@ class ClusterJudge:
         """Return up to where a node that serves has a shard's log; None if it does not serve."""
         process = self._process(node_id)
         node = None if process is None else self._checker.watches[process.name].node
-        if not isinstance(node, ClusterNode) or not node.member.session:
+        if node is None or not node.host.shards.session:
             return None
         return node.host.hosted[shard].log.tail
 

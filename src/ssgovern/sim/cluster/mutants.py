@@ -112,7 +112,7 @@ def primary_alone_acknowledges(taps: Taps) -> None:
     """What the primary has on its own disk counts as committed."""
 
     def reached(self: ReplicatedPrimary) -> int:
-        return self.committed if self.deposed else self._persisted[self.node]
+        return self.committed if self.deposed else self.on_disk
 
     taps.replace(ReplicatedPrimary, "_reached", lambda _: reached)
 
@@ -123,7 +123,7 @@ def majority_acknowledges(taps: Taps) -> None:
     def reached(self: ReplicatedPrimary) -> int:
         if self.deposed or len(self.in_sync) < self._settings.min_in_sync:
             return self.committed
-        own = self._persisted[self.node]
+        own = self.on_disk
         held = sorted([own, *self._held()])
         return min(own, held[(len(held) - 1) // 2])
 
@@ -157,7 +157,7 @@ def replica_acknowledges_before_sync(taps: Taps) -> None:
             if not hosted.installing:
                 for effect in effects:
                     if isinstance(effect, Send):
-                        self._send(effect.target, effect.message)
+                        self._outbox.add(effect.target, effect.message)
                 effects = [effect for effect in effects if not isinstance(effect, Send)]
             do(self, group, hosted, effects)
 

@@ -16,16 +16,16 @@ from functools import partial
 from typing import Final
 
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
+from ssgovern.sim.cluster.failpoints import FAILPOINTS
 from ssgovern.sim.cluster.scenario import MUTE_FOR_EVER, PORT, ClusterScenario
 from ssgovern.sim.cluster.stand_ins import StandIns
-from ssgovern.sim.single.nemesis import start
-from ssgovern.sim.single.observed import FAILPOINTS
 from ssgovern.sim.world.disk import UNLIMITED, PowerCut
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.world import World
 
 # A disk that was full or stuck may answer for what it was given then this much later.
 _DISK_MEMORY_S: Final = 8.0
+_SLOW_DISK_S: Final = 6.0
 
 Aim = Callable[[], Process | None]
 """Returns who is what a fault is aimed at now; None: nobody."""
@@ -116,7 +116,8 @@ class ClusterNemesis:
     def node_died(self, node: Process) -> None:
         """A node is dead, whoever did it: it comes back after a while."""
         self._watch(node).on_down()
-        away_s = self._rng.choice([0.5, 4.0, 12.0])
+        # Nothing is tested while the only node is down.
+        away_s = 3.0 if self._scenario.is_one_node else self._rng.choice([0.5, 4.0, 12.0])
         delay_s = 0.5 if self._healed else self._rng.uniform(0.05, away_s)
         self._world.after(delay_s, self.start_node, node)
 
@@ -146,7 +147,8 @@ class ClusterNemesis:
             self._cut_power(node)
 
     def _cut_power(self, node: Process) -> None:
-        if node.machine.powered and node.alive:
+        if node.machine.powered and (node.alive or self._scenario.is_one_node):
+            self._watch(node).lost_cache = True
             node.machine.power_cut = self._draw_power_cut()
             node.kill(power=True)
             self.node_died(node)
@@ -180,6 +182,7 @@ class ClusterNemesis:
             del self._world.failpoints[reached]
             self._world.note(f"{node.name} dies at {reached}")
             process.machine.power_cut = power_cut
+            self._watch(node).lost_cache |= power
             self.node_died(node)
             process.crash(power=power)
 
@@ -195,6 +198,10 @@ class ClusterNemesis:
     def _pause(self) -> None:
         self._pause_node(self._some_node(), self._rng.choice([0.4, 1.5, 5.0]))
 
+    def _pause_any(self) -> None:
+        """Pause a node for less or for more than a session's time to live."""
+        self._pause_node(self._some_node(), self._rng.choice([1.0, 8.0]))
+
     def _pause_long(self) -> None:
         """Longer than any lease: who wakes up is somebody of the past."""
         aims = [self._primary(), self._controller(), self._some_node()]
@@ -203,6 +210,7 @@ class ClusterNemesis:
     def _pause_node(self, node: Process | None, most_s: float) -> None:
         if node is not None and node.alive and not node.paused:
             node.pause()
+            self._watch(node).sync_delay_s += most_s
             self._watch(node).judge.on_paused()
             self._later(0.2, most_s, lambda: self._resume_node(node))
 
@@ -269,6 +277,7 @@ class ClusterNemesis:
         disks = node.machine.disks
         if disks:
             disks[self._rng.choice(sorted(disks))].fail_syncs = 1
+            self._watch(node).lost_cache = True
             self._watch(node).disk_failed = True
             if self._rng.random() < 0.5:
                 self._later(0.1, 3.0, lambda: _evict(node))
@@ -281,12 +290,14 @@ class ClusterNemesis:
         paths = sorted(disks) if self._rng.random() < 0.6 else [self._rng.choice(sorted(disks))]
         for path in paths:
             disks[path].capacity_bytes = disks[path].used_bytes + self._rng.randrange(600)
+        self._watch(node).disk_full = True
         self._watch(node).disk_failed = True
         self._later(0.5, self._rng.choice([3.0, 10.0]), lambda: _free_disks(node))
 
     def _slow_disk(self) -> None:
         node = self._some_node()
         timing = node.machine.disk_timing
+        self._watch(node).sync_delay_s += 4 * _SLOW_DISK_S
         timing.slow = (0.2, self._rng.choice([1.0, 5.0]))
         timing.slow_probability = self._rng.choice([0.01, 0.1])
         self._later(1.0, 8.0, lambda: setattr(timing, "slow_probability", 0.0))
@@ -301,6 +312,12 @@ class ClusterNemesis:
 
     def _isolate_primary(self) -> None:
         self._isolate_node(self._primary())
+
+    def _isolate_fully(self) -> None:
+        node = self._some_node()
+        self._cut_pairs(
+            [(node, each) for each in (*self._nodes, *self._clients) if each is not node]
+        )
 
     def _isolate_node(self, node: Process | None) -> None:
         """Cut a node off: from the other nodes, and perhaps from clients as well."""
@@ -426,8 +443,35 @@ class ClusterNemesis:
 
     # --- clients -----------------------------------------------------------------------------
 
-    def _client_kill(self) -> None:
+    def _client_isolate(self) -> None:
         client = self._rng.choice(self._clients)
+        self._cut_pairs([(client, node) for node in self._nodes])
+
+    def _client_one_way(self) -> None:
+        source, target = self._rng.sample([self._some_node(), self._rng.choice(self._clients)], 2)
+        self._cut_pairs([(source, target)], both=False)
+
+    def _client_slow_link(self) -> None:
+        """Degrade the link between a client and a node until everything is healed."""
+        self._world.network.set_link(
+            self._some_node().machine.name,
+            self._rng.choice(self._clients).machine.name,
+            latency=self._rng.choice([0.0005, 0.02, 0.2]),
+            loss=self._rng.choice([0.0, 0.02, 0.2]),
+            jitter=self._rng.choice([0.0, 0.05]),
+            bytes_per_second=self._rng.choice([125e6, 20e3]),
+        )
+
+    def _mass_kill(self) -> None:
+        share = self._rng.choice([0.5, 1.0])
+        for client in self._clients:
+            if self._rng.random() < share:
+                self._kill_client(client)
+
+    def _client_kill(self) -> None:
+        self._kill_client(self._rng.choice(self._clients))
+
+    def _kill_client(self, client: Process) -> None:
         if client.alive:
             # Without power nobody says goodbye for the dead: nodes have to notice by themselves.
             client.kill(power=self._rng.random() < 0.5)
@@ -509,7 +553,13 @@ class ClusterNemesis:
 
     def _forget_disks(self) -> None:
         for watch in self._watches:
-            watch.disk_failed = False
+            watch.disk_failed = watch.disk_full = False
+
+
+def start(process: Process) -> None:
+    """Start a process that may have been started meanwhile."""
+    if not process.alive:
+        process.start()
 
 
 def _evict(node: Process) -> None:

@@ -1,8 +1,7 @@
 """What one seed of a whole cluster is about: its nodes, its clients and the faults it draws.
 
-Like `ssgovern.sim.single.scenario`, for several nodes: every seed takes another topology and
-another
-subset of faults, because faults that always come together hide what each alone would show.
+Every seed draws another topology and another subset of faults, because faults that always come
+together hide what each alone would show.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from ssgovern.node.config.keys import (
     StorageConfig,
 )
 from ssgovern.sim.judges.capability import judged
-from ssgovern.sim.single.scenario import ClientPlan, lease_keepers
+from ssgovern.sim.plans import ClientPlan, lease_keepers
 from ssgovern.sim.world.disk import PowerCut
 from ssgovern.sim.world.machine import DiskTiming
 
@@ -155,6 +154,11 @@ class ClusterScenario:
     """What happens is not drawn: a plot says it (`ssgovern.sim.cluster.plots`)."""
 
     @property
+    def is_one_node(self) -> bool:
+        """Whether the only node is configured without peers."""
+        return not self.topology.candidates
+
+    @property
     def addresses(self) -> tuple[str, ...]:
         """Where clients begin."""
         return tuple(node.address for node in self.nodes if not node.joins_late)
@@ -163,7 +167,7 @@ class ClusterScenario:
     def only_nodes_suffer(self) -> bool:
         """Whether nothing happens to a client or a wire: then no session has a reason to end."""
         suspects = (*NETWORK_FAULTS, *CLIENT_FAULTS, *DISK_FAULTS, "slow_node", "power_all", "mute")
-        is_drawn = not self.lasting and not self.is_played
+        is_drawn = not (self.lasting or self.is_played or self.is_one_node)
         return is_drawn and self.loss == 0.0 and not set(self.faults) & set(suspects)
 
     def __str__(self) -> str:
@@ -183,7 +187,12 @@ class ClusterScenario:
             "clocks": ",".join(f"{node.clock_rate:g}" for node in self.nodes),
             "clients": ",".join(f"{kind}:{count}" for kind, count in kinds.items()),
             "services": len(self.services),
+            "durability": server.durability,
             "ttl_ms": server.session.ttl_ms,
+            "close_grace_ms": server.session.close_grace_ms,
+            "protection": f"{server.protection.share}/{server.protection.sessions_min}"
+            f"/{server.protection.hold_ms}",
+            "segment_bytes": server.storage.segment_bytes,
             "snapshot_after": server.storage.wal_bytes_before_snapshot,
             "sync_s": self.nodes[0].sync_s,
             "power_cut": self.power_cut.value,

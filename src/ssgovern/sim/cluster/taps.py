@@ -8,12 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ssgovern.client.connecting.shard_map import ClientMap
-from ssgovern.model import LogPosition, NodeId, SessionId, ShardId
+from ssgovern.model import SessionId
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.raft.core import Raft, Ready
 from ssgovern.registry.sessions import Connection, Session, SessionTable
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.primary import PrimaryLog
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.service.registry import RegistryService
@@ -32,7 +31,7 @@ class ClusterTaps:
 
     def listen(self, taps: Taps) -> None:
         taps.after(ShardState, "apply", self._applied)
-        taps.after(PrimaryLog, "__init__", self._primary)
+        taps.after(ReplicatedPrimary, "__init__", self._primary)
         taps.after(Raft, "__init__", self._raft_started)
         taps.after(Raft, "persisted", self._raft_persisted)
         taps.after(Raft, "_become_leader", self._elected)
@@ -76,18 +75,10 @@ class ClusterTaps:
         if watch is not None:
             self._checker.on_applied(watch, state.shard, epoch, revision, record)
 
-    def _primary(
-        self,
-        process: Process,
-        primary: PrimaryLog,
-        shard: ShardId,
-        epoch: int,
-        tail: LogPosition,
-        in_sync: tuple[NodeId, ...],
-    ) -> None:
+    def _primary(self, process: Process, primary: ReplicatedPrimary, *_: object) -> None:
         watch = self._watch(process)
         if watch is not None:
-            self._checker.on_primary(watch, shard, epoch)
+            self._checker.on_primary(watch, primary.shard, primary.epoch)
 
     # --- consensus ---------------------------------------------------------------------------
 

@@ -35,7 +35,7 @@ from ssgovern.sim.control.candidates_judge import AppliedState, Judge
 from ssgovern.sim.control.candidates_mutants import HONEST, MUTANTS, CandidateMutant
 from ssgovern.sim.control.candidates_nemesis import Nemesis
 from ssgovern.sim.cores.walks import WalkReport, Walks
-from ssgovern.sim.single.scenario import with_knobs
+from ssgovern.sim.plans import with_knobs
 from ssgovern.sim.world.disk import PowerCut
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime

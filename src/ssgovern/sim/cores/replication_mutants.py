@@ -74,7 +74,7 @@ class _MajorityAcknowledges(ReplicatedPrimary):
     def _reached(self) -> int:
         if self.deposed or len(self.in_sync) < self._settings.min_in_sync:
             return self.committed
-        own = self._persisted[self.node]
+        own = self.on_disk
         held = sorted([own, *self._held()])
         return min(own, held[(len(held) - 1) // 2])
 
@@ -109,7 +109,7 @@ class _CountsItselfEarly(ReplicatedPrimary):
 
     def propose(self, body: bytes, record: Record, waiter: Waiter) -> Proposal:
         proposal = super().propose(body, record, waiter)
-        self._persisted[self.node] = self.tail
+        self.on_disk = self.tail
         return proposal
 
 

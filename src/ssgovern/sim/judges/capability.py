@@ -15,7 +15,7 @@ from ssgovern.sim.judges.ledger import PartLedger
 
 if TYPE_CHECKING:
     from ssgovern.sim.clients.raw import RawClient
-    from ssgovern.sim.single.scenario import ClientPlan
+    from ssgovern.sim.plans import ClientPlan
 
 
 class Judged(NamedTuple):

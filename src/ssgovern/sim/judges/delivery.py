@@ -43,7 +43,7 @@ def check_delivered(
     queried = queried_nodes(registry._session)
     by_session = {client.session_id: client for client in clients.values()}
     for node in nodes:
-        if not node.listening or node._identity.node_id not in queried:
+        if not node.listening or node.membership.identity.node_id not in queried:
             continue
         for subscriber in node.push.subscriptions.audience(delivery.key):
             client = by_session.get(subscriber.who.session_id)

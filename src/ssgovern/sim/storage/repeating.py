@@ -1,7 +1,7 @@
 """Shards of the crash fuzz that cannot commit, and what lets go of the log before them.
 
 What such a shard has behind its snapshot is written again at the end of the log, by the rules of
-`node.shards.snapshot_driver` and `ShardHost.uncommitted_of`: the task that takes snapshots asks for
+`SnapshotDriver` and `HostedShards.uncommitted_of`: the task that takes snapshots asks for
 it,
 and it is done between two writes, while other changes may wait for their turn.
 """

@@ -7,7 +7,7 @@ import random
 from ssgovern.capabilities.configuration.simulated.ledger import ItemsLedger
 from ssgovern.capabilities.configuration.simulated.publisher import Publisher
 from ssgovern.sim.judges.capability import Judged
-from ssgovern.sim.single.scenario import ClientPlan
+from ssgovern.sim.plans import ClientPlan
 
 
 def _plans(seed: int) -> tuple[ClientPlan, ...]:

@@ -19,7 +19,7 @@ from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, shard_o
 from ssgovern.model.topics import topic_of
 from ssgovern.sim.clients.raw import RawClient
 from ssgovern.sim.clients.workload import EXCUSES, Stage
-from ssgovern.sim.single.scenario import ClientPlan
+from ssgovern.sim.plans import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 
 SOME = Audience(percent=50)

@@ -1,19 +1,15 @@
-"""What one seed is about: the configuration, the clients and the faults it draws.
+"""Scenarios with one node that is configured without peers.
 
-Swarm testing: every seed takes a different subset of everything, because a run that has all
-faults at once hides what only shows when some of them are absent. Small limits are drawn too,
-so that what happens rarely in production (rolling, snapshots, trimmed history, full buffers)
-happens all the time.
+They stress what scenarios with several nodes leave out: `durability = "interval(…)"`, slow and
+misbehaving clients, mass expiry, and tiny limits that make rare events (rolled segments, trimmed
+history, full buffers) frequent.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
-from dataclasses import dataclass
 
-from ssgovern import limits
+from ssgovern.model import SHARDS, NodeId
 from ssgovern.node.config.keys import (
     ListenConfig,
     NodeConfig,
@@ -22,10 +18,9 @@ from ssgovern.node.config.keys import (
     SessionConfig,
     StorageConfig,
 )
-from ssgovern.sim.world import streams
+from ssgovern.sim.cluster.scenario import SDK_KINDS, ClusterScenario, NodePlan, Topology
+from ssgovern.sim.plans import ClientPlan, lease_keepers
 from ssgovern.sim.world.disk import PowerCut
-from ssgovern.sim.world.machine import DiskTiming
-from ssgovern.storage.recovery import WalRecovery
 
 FAULTS = (
     "kill",
@@ -36,13 +31,13 @@ FAULTS = (
     "sync_error",
     "disk_full",
     "slow_disk",
-    "pause_node",
-    "pause_client",
-    "cut_one_way",
-    "cut",
-    "cut_all",
+    "pause_any",
+    "client_pause",
+    "client_one_way",
+    "client_isolate",
+    "isolate_fully",
     "reset",
-    "network",
+    "client_slow_link",
     "client_kill",
     "client_stop",
     "mass_kill",
@@ -50,80 +45,12 @@ FAULTS = (
     "slow_node",
 )
 
-SDK_KINDS = ("provider", "watcher", "mixed", "operator")
 RAW_KINDS = ("pipeliner", "raw_watcher", "garbage", "half_open", "deaf")
 
 _SERVICES = ("orders", "orders-eu", "payments", "billing", "carts", "users", "mail", "search")
 
 
-@dataclass(frozen=True, slots=True)
-class ClientPlan:
-    """One client: what it does, how fast its clock runs, whether it keeps lists on disk."""
-
-    name: str
-    kind: str
-    clock_rate: float
-    has_cache: bool
-    pace_s: float
-    reuses_ids: bool
-
-
-@dataclass(frozen=True, slots=True)
-class Scenario:
-    """All that a seed draws before it begins."""
-
-    seed: int
-    chaos_s: float
-    faults: tuple[str, ...]
-    gap_s: float
-    """Mean time between two faults."""
-    server: ServerConfig
-    clients: tuple[ClientPlan, ...]
-    services: tuple[str, ...]
-    knobs: Mapping[str, int]
-    """Limits other than `ssgovern.limits` has them."""
-    sync_s: tuple[float, float]
-    power_cut: PowerCut
-    latency_s: float
-    loss: float
-    split: float
-    node_clock_rate: float
-
-    @property
-    def is_sync(self) -> bool:
-        return self.server.durability_interval_ms == 0
-
-    def disk_timing(self) -> DiskTiming:
-        return DiskTiming(sync=self.sync_s)
-
-    def __str__(self) -> str:
-        server = self.server
-        kinds: dict[str, int] = {}
-        for client in self.clients:
-            kinds[client.kind] = kinds.get(client.kind, 0) + 1
-        shown: dict[str, object] = {
-            "chaos_s": round(self.chaos_s, 1),
-            "faults": ",".join(self.faults),
-            "gap_s": self.gap_s,
-            "clients": ",".join(f"{kind}:{count}" for kind, count in kinds.items()),
-            "services": len(self.services),
-            "durability": server.durability,
-            "ttl_ms": server.session.ttl_ms,
-            "close_grace_ms": server.session.close_grace_ms,
-            "protection": f"{server.protection.share}/{server.protection.sessions_min}"
-            f"/{server.protection.hold_ms}",
-            "segment_bytes": server.storage.segment_bytes,
-            "snapshot_after": server.storage.wal_bytes_before_snapshot,
-            "sync_s": self.sync_s,
-            "power_cut": self.power_cut.value,
-            "latency_s": self.latency_s,
-            "loss": self.loss,
-            **self.knobs,
-        }
-        return " ".join(f"{name}={value}" for name, value in shown.items())
-
-
-def draw(seed: int, *, minutes: float | None = None) -> Scenario:
+def draw_one_node(seed: int, *, minutes: float | None = None) -> ClusterScenario:
     """Return the scenario of a seed; `minutes` overrides how long its chaos lasts."""
     rng = random.Random(f"{seed}/scenario")
     sync_s = rng.choice([(0.0002, 0.002), (0.0002, 0.002), (0.002, 0.02), (0.01, 0.1)])
@@ -131,21 +58,26 @@ def draw(seed: int, *, minutes: float | None = None) -> Scenario:
     if not any(fault in faults for fault in ("power", "failpoint")) and rng.random() < 0.5:
         faults.append("power")
     chaos_s = rng.uniform(10.0, 24.0) if minutes is None else minutes * 60.0
-    return Scenario(
+    node = NodePlan(
+        NodeId(1), _draw_server(rng), rng.choice([1.0, 0.98, 1.02]), sync_s, joins_late=False
+    )
+    return ClusterScenario(
         seed=seed,
+        shards=SHARDS,
+        topology=Topology("one", 0, 1, (1,)),
+        nodes=(node,),
+        calm_s=rng.uniform(0.5, 2.0),
+        lasting="",
         chaos_s=chaos_s,
         faults=tuple(faults),
         gap_s=rng.choice([0.7, 1.5, 3.0]),
-        server=_draw_server(rng),
         clients=_draw_clients(rng) + lease_keepers(seed),
         services=tuple(rng.sample(_SERVICES, rng.choice([1, 2, 4, 6]))),
         knobs=_draw_knobs(rng, slow=sync_s[1] > 0.05),
-        sync_s=sync_s,
         power_cut=rng.choice(list(PowerCut)),
         latency_s=rng.choice([0.0002, 0.0005, 0.005, 0.02]),
         loss=rng.choice([0.0, 0.0, 0.01, 0.05]),
         split=rng.choice([0.0, 0.2, 0.8]),
-        node_clock_rate=rng.choice([1.0, 0.98, 1.02]),
     )
 
 
@@ -194,26 +126,6 @@ def _draw_clients(rng: random.Random) -> tuple[ClientPlan, ...]:
     )
 
 
-def lease_keepers(seed: int, where: str = "a node") -> tuple[ClientPlan, ...]:
-    """Draw whether a seed has one.
-
-    From a stream of chance of its own, so that seeds without one stay what they were.
-    """
-    rng = random.Random(f"{seed}/keeper of {where}")
-    if rng.random() >= 0.4:
-        return ()
-    return (
-        ClientPlan(
-            name="keeper",
-            kind="lease_keeper",
-            clock_rate=rng.choice([1.0, 0.98, 1.02]),
-            has_cache=False,
-            pace_s=rng.choice((0.2, 0.8)),
-            reuses_ids=False,
-        ),
-    )
-
-
 def _draw_knobs(rng: random.Random, *, slow: bool) -> dict[str, int]:
     choices = {
         "BATCH_ENTRIES_MAX": [64, 300] if slow else [4, 64],
@@ -242,23 +154,3 @@ def _draw_knobs(rng: random.Random, *, slow: bool) -> dict[str, int]:
         # A batch has to fit, or whoever sends one could only ever be told to try later.
         knobs["REGISTER_BATCH_MAX"] = 2
     return knobs
-
-
-@contextmanager
-def with_knobs(knobs: Mapping[str, int]) -> Iterator[None]:
-    """Let `ssgovern.limits`, sockets and recovery have other values for a while.
-
-    One world runs at a time in a process, and limits are looked up where they are used.
-    """
-    owners = {
-        name: next(owner for owner in (limits, streams, WalRecovery) if hasattr(owner, name))
-        for name in knobs
-    }
-    before = {name: getattr(owner, name) for name, owner in owners.items()}
-    for name, value in knobs.items():
-        setattr(owners[name], name, value)
-    try:
-        yield
-    finally:
-        for name, value in before.items():
-            setattr(owners[name], name, value)

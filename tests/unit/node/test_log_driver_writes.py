@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable
 
 from hosting import ME, OTHER, SHARD, Asked, FakeWal, settle
 from nodes import run_world
 
 from ssgovern import limits
 from ssgovern.errors import DiskFullError
-from ssgovern.model import ORIGIN, Outcome, ShardId
-from ssgovern.node.shards.replicated_log_driver import ReplicatedLogDriver, Write
+from ssgovern.model import ORIGIN, Outcome
+from ssgovern.node.shards.log_driver import LogDriver, Write
 from ssgovern.replication.messages import Assigned, Member
 from ssgovern.replication.primary import Proposal
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
@@ -30,19 +30,25 @@ class Logging:
         log = ShardLog(SHARD, ORIGIN)
         primary = ReplicatedPrimary(Member(ME, 1), row, log, 0, [], ReplicationSettings(), now_ms=0)
         self.primaries = {SHARD: primary}
-        self.driver = ReplicatedLogDriver(
+        self.driver = LogDriver(
             self.wal,  # type: ignore[arg-type]
             self.primaries,
             ME,
-            on_committed=self._on_committed,
-            on_batch=self._on_batch,
-            on_done=lambda: self.story.append("done"),
-            on_deposed=lambda shard: self.story.append(f"deposed {shard}"),
             failpoint=self._failpoint,
         )
 
-    def _on_batch(self, shards: Iterable[ShardId]) -> None:
-        self.story.append(f"sent {list(shards)}")
+    async def run(self) -> None:
+        """The write loop, as the shard host runs it."""
+        while await self.driver.wait():
+            batch = self.driver.next_batch()
+            if batch.tails:
+                self.story.append(f"sent {list(batch.tails)}")
+            await self.driver.persist(batch)
+            if batch.committed:
+                self._on_committed(batch.committed)
+            for complete in self.driver.completions(batch):
+                complete()
+            self.story.append("done")
 
     def _failpoint(self, name: str) -> None:
         self.story.append(name.removeprefix("log."))
@@ -71,7 +77,7 @@ class Logging:
 def logging(body: Callable[[Logging], Awaitable[None]]) -> None:
     async def main(_runtime: object) -> None:
         node = Logging()
-        task = asyncio.get_running_loop().create_task(node.driver.run())
+        task = asyncio.get_running_loop().create_task(node.run())
         await asyncio.sleep(0)
         await body(node)
         await node.driver.drain()

@@ -1,0 +1,452 @@
+"""The membership of a node with peers: its links, its node session, and Raft if it votes.
+
+Routes each message from a peer to its owner, and passes sessions, leases and changes of the shard
+map on to the shard host. The node listens before it has joined, because joining needs its peers.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ssgovern import limits
+from ssgovern.api.native.peer import PeerAcceptor
+from ssgovern.api.native.server import NativeServer
+from ssgovern.capability import with_entries
+from ssgovern.controller.access import AccessState
+from ssgovern.controller.nodes import NodeRegistration
+from ssgovern.errors import (
+    NotControllerError,
+    PeerRefusedError,
+    RemoteProtocolError,
+    UnavailableError,
+)
+from ssgovern.model import (
+    NodeId,
+    ShardMap,
+)
+from ssgovern.node.access import cluster as access_cluster
+from ssgovern.node.access.setup import check_set_up
+from ssgovern.node.candidate.candidate import Candidate
+from ssgovern.node.config.keys import ServerConfig
+from ssgovern.node.config.topology import Address
+from ssgovern.node.membership import identity as identities
+from ssgovern.node.membership.cluster_secrets import ClusterSecrets
+from ssgovern.node.membership.damages import Damages
+from ssgovern.node.membership.hand_over import HandingOver
+from ssgovern.node.membership.identity import Identity
+from ssgovern.node.membership.member_driver import MemberDriver
+from ssgovern.node.membership.metadata import MetadataChange
+from ssgovern.node.membership.shedding import send_elsewhere
+from ssgovern.node.membership.standing_back import StandingBack
+from ssgovern.node.shards.host import ShardHost
+from ssgovern.node.shards.hosted import HostedShards
+from ssgovern.node.shards.log_driver import LogDriver
+from ssgovern.node.space import when_it_fits
+from ssgovern.runtime import Disk, Runtime
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.access import Access
+from ssgovern.transport.handshake import PeerIdentity, PeerSaid
+from ssgovern.transport.links import PeerLinks
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
+
+if TYPE_CHECKING:
+    from ssgovern.node.tls.ports import NodeTls
+
+log = logging.getLogger("ssgovern.node")
+
+
+class ClusterMembership:
+    """See the module, and `node.node.Membership`. Call `open` first."""
+
+    def __init__(
+        self,
+        config: ServerConfig,
+        runtime: Runtime,
+        identity: Identity,
+        shards: HostedShards,
+        log_driver: LogDriver,
+        *,
+        access: Access,
+        brought: AccessState,
+        secrets: ClusterSecrets,
+        tls: NodeTls | None,
+        open_disk: Callable[[str], Disk],
+        stop: asyncio.Event,
+    ) -> None:
+        """`brought`: the users, tokens and roles that this node had before it got peers."""
+        self.identity = identity
+        self.metadata = shards.metadata
+        self.candidate: Candidate | None = None
+        self._config = config
+        self._runtime = runtime
+        self._shards = shards
+        self._log_driver = log_driver
+        self._access = access
+        self._brought = brought
+        self._secrets = secrets
+        self._open_disk = open_disk
+        self._stop = stop
+        self._root = open_disk(config.data_dir)
+        self._damages = Damages(self._root)
+        self._tasks: list[asyncio.Task[None]] = []
+        self._identity_turn = asyncio.Lock()
+        self._joined = asyncio.Event()
+        self._joining = False
+        # Its Raft is open or about to be: there must never be two on one disk.
+        self._voting = False
+        self._voted_out = False
+        self._callers: dict[NodeId, str] = {}
+        """Nodes that dialled this one before it knew of them, the last ones, and where they are."""
+        # Set by `attach`.
+        self._group: TaskGroup
+        self._host: ShardHost
+        self._server: NativeServer
+        self._handing_over: HandingOver
+
+        self.metadata.remembered_directories = dict(identity.directories)
+        self.metadata.listeners.append(self._on_metadata)
+        self._me = self._peer_identity()
+        access_cluster.know_nodes(self._access, self._me, self._secrets)
+        self.links = PeerLinks(
+            self._me,
+            self._runtime,
+            on_link=lambda node: self._host.on_link(node),
+            on_lost=self._on_link_lost,
+            on_refused=self._on_refused,
+            check=self.metadata.check_directory,
+            hears=lambda node: self.acceptor.hears(node),
+            tls=tls,
+        )
+        self.acceptor = PeerAcceptor(self._me, self._runtime, self)
+        self.member = self._member_driver()
+        access.is_behind = lambda: not self.member.knows_all
+
+    def _peer_identity(self) -> PeerIdentity:
+        config, node_id = self._config, self.identity.node_id
+        return PeerIdentity(
+            node_id=node_id,
+            name=config.node.name,
+            address="",
+            directory_id=self.identity.node_uuid,
+            boot_id=self._runtime.random_bytes(16),
+            candidates=tuple((c.node_id, str(c.address)) for c in config.candidates),
+            secrets=self._secrets.accepted,
+            cluster_id=self.identity.cluster_id if self.identity.clustered else b"",
+            single_node_cluster_id=b"" if self.identity.clustered else self.identity.cluster_id,
+            accepts_older=not self.identity.refuses_older,
+        )
+
+    def _member_driver(self) -> MemberDriver:
+        config, node_id = self._config, self.identity.node_id
+        return MemberDriver(
+            node_id,
+            self.metadata,
+            self.links,
+            self._runtime,
+            registration=self._registration,
+            positions=self._shards.positions,
+            on_session=self._on_session,
+            on_lease=lambda until_ms: self._host.on_lease(until_ms),
+            on_left=self._on_left,
+            is_able=lambda: not self._log_driver.is_stuck,
+            is_full=lambda: bool(self._log_driver.writes_refused),
+            candidates=self._me.candidates,
+            seeds=[str(address) for address in config.seeds],
+            leader=self._leader,
+            local=self._ask_here,
+        )
+
+    async def open(self) -> None:
+        """Recover the Raft log, if this node votes."""
+        # Who votes is a matter of configuration only until there is a cluster.
+        founds = self._config.is_candidate and not self._me.cluster_id
+        if (founds or self.identity.candidate) and not self._damages.votes:
+            self._voting = True
+            self.candidate = await self._open_candidate()
+
+    async def _open_candidate(self) -> Candidate:
+        candidate = await Candidate.open(
+            self._config,
+            self._me,
+            self._runtime,
+            self.metadata,
+            self.links,
+            open_disk=self._open_disk,
+            began_before=self.identity.candidate,
+            inherited=self._inherited,
+            on_role=self._on_role,
+        )
+        await self._become(candidate=True)
+        return candidate
+
+    def _inherited(self) -> tuple[NodeRegistration, ShardMap] | None:
+        """Return what this node brings if it served alone before the cluster was founded.
+
+        Raises ConfigError if nobody could use a cluster that this node founds.
+        """
+        check_set_up(self._config, self._access)
+        if not self._me.single_node_cluster_id:
+            return None
+        return self._registration(), self._shards.next_exclusive_map(self.identity.first_epoch)
+
+    def _registration(self) -> NodeRegistration:
+        identity, config = self.identity, self._config
+        return NodeRegistration(
+            identity.node_id,
+            config.node.name,
+            self._me.address,
+            config.node.zone,
+            identity.node_uuid,
+            self._me.boot_id,
+            directory_cluster_id=identity.cluster_id,
+            damaged=self._damages.shards,
+            capabilities=with_entries(),
+            candidate=self.candidate is not None,
+            access=self._brought,
+        )
+
+    def _leader(self) -> NodeId | None:
+        return None if self.candidate is None else self.candidate.told_by
+
+    async def _ask_here(self, type_: int, body: bytes) -> bytes:
+        if self.candidate is None:
+            raise UnavailableError("this node is no candidate")
+        return await self.candidate.ask(type_, body)
+
+    async def _become(self, **changes: object) -> None:
+        async with self._identity_turn:
+            before = self.identity
+            changed = Identity(**{**before._asdict(), **changes})
+            change = partial(identities.change, self._root, before, changed)
+            self.identity = await when_it_fits(change, self._stop) or before
+
+    # --- start and stop --------------------------------------------------------------------
+
+    async def attach(self, group: TaskGroup, host: ShardHost, server: NativeServer) -> None:
+        self._group, self._host, self._server = group, host, server
+        self._handing_over = HandingOver(
+            self.identity.node_id, self.metadata, self.links, self.member, host
+        )
+        self._tasks.append(group.create_task(self.acceptor.run(), name="acceptor"))
+
+    def start(self, address: Address) -> None:
+        group, tasks = self._group, self._tasks
+        self._me.address = self._config.advertised(address.port)
+        self._dial()
+        tasks.append(group.create_task(self.links.run(), name="links"))
+        if self._config.cluster.secret_file:
+            tasks.append(group.create_task(self._secrets.run(), name="secrets"))
+        if self.candidate is not None:
+            tasks += self.candidate.start(group)
+        tasks.append(group.create_task(self.member.run(), name="member"))
+        standing_back = StandingBack(
+            self.identity.node_id, self.metadata, self.member, lambda: self._log_driver.busy_since
+        )
+        looking = standing_back.run(lambda: self.candidate)
+        tasks.append(group.create_task(looking, name="pace"))
+        shedding = send_elsewhere(
+            self.member, self._server.send_away, has_joined=self._joined.is_set
+        )
+        tasks.append(group.create_task(shedding, name="lease"))
+
+    async def leave(self) -> None:
+        self._shards.stopping = True
+        await self._handing_over.run(self.candidate)
+        self.member.leave()
+        self._host.receiving = False
+
+    def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+
+    # --- what changes in the cluster -------------------------------------------------------
+
+    def _on_metadata(self, change: MetadataChange) -> None:
+        cluster_id = self.metadata.state.cluster_id
+        if cluster_id and not self._joining:
+            self._joining = True
+            self._me.cluster_id = cluster_id
+            self._group.create_task(self._join(cluster_id), name="join")
+        if change.nodes_changed:
+            self._dial()
+            if self._me.accepts_older and not self.metadata.state.settings.accepts_older:
+                self._me.accepts_older = False
+                self._group.create_task(self._become(refuses_older=True), name="refuses-older")
+        self._host.on_rows_changed(change.shards)
+        self._server.push_map()
+        mine = self.metadata.state.nodes.get(self.identity.node_id)
+        self._look_whether_voted_out()
+        if mine is not None and mine.candidate and not (self._voting or self._damages.votes):
+            self._voting = True
+            self._group.create_task(self._begin_candidate(), name="begin-candidate")
+
+    async def _join(self, cluster_id: bytes) -> None:
+        await self._become(cluster_id=cluster_id, clustered=True)
+        self._server.set_cluster_id(cluster_id)
+        self._joined.set()
+
+    async def _begin_candidate(self) -> None:
+        """The cluster made this node a candidate while it runs."""
+        candidate = await when_it_fits(self._open_candidate, self._stop)
+        self._dial()
+        if candidate is not None and not self._stop.is_set():
+            self.candidate = candidate
+            self._tasks += candidate.start(self._group)
+
+    def _dial(self) -> None:
+        """Dial every node there is; until the map says who, the candidates."""
+        mine, named = self.identity, dict(self._me.candidates)
+        nodes, retired = self.metadata.state.sorted_nodes(), self.metadata.state.retired
+        known = {n.id: n.address for n in nodes}
+        addresses = {**self._callers, **named, **dict(mine.peers), **known}
+        self.links.set_peers({n: at for n, at in addresses.items() if n not in retired})
+        if mine.candidate and self.member.session:
+            peers = identities.known_candidates(nodes, mine.node_id, named)
+            if mine._replace(**peers) != mine:
+                self._group.create_task(self._become(**peers), name="peers")
+
+    def _on_left(self) -> None:
+        log.warning("this node has left the cluster for good: it stops")
+        self._stop.set()
+
+    def _on_session(self, session: int) -> None:
+        self._host.on_session(session)
+        self._dial()
+        if session and self._damages.shards:
+            told = when_it_fits(self._damages.told, self._stop)
+            self._group.create_task(told, name="damage-told")
+        self._look_whether_voted_out()
+
+    def _look_whether_voted_out(self) -> None:
+        mine = self.metadata.state.nodes.get(self.identity.node_id)
+        # What is replayed may be of long ago, until it shows this very life of the node.
+        is_news = mine is not None and 0 < self.member.session == mine.session
+        if self._voted_out or not self._damages.votes:
+            return
+        if is_news and mine is not None and not mine.candidate:
+            self._voted_out = True
+            told = when_it_fits(self._damages.not_voting, self._stop)
+            self._group.create_task(told, name="damage-told")
+
+    def _on_link_lost(self, _node: NodeId) -> None:
+        self._handing_over.on_link_lost()
+
+    def _on_refused(self, node: NodeId) -> None:
+        if self.candidate is not None:
+            self.candidate.refused(node)
+
+    def _on_role(self) -> None:
+        self.member.wake()
+
+    # --- api.native.peer.PeerHandler -------------------------------------------------------
+
+    def on_peer_push(self, source: NodeId, type_: int, body: bytes) -> None:
+        if type_ == MessageType.REPLICATION:
+            self._host.on_replication(source, body)
+        elif type_ == MessageType.SHARD_SNAPSHOT:
+            self._host.on_snapshot_piece(source, body)
+        elif type_ == MessageType.METADATA:
+            self.member.on_metadata(source, body)
+        elif type_ == MessageType.RAFT and self.candidate is not None:
+            self.candidate.receive(source, body)
+        elif type_ != MessageType.RAFT:
+            raise RemoteProtocolError(f"a node tells something of type {type_}")
+
+    async def on_peer_request(self, source: NodeId, type_: int, body: bytes) -> bytes:
+        if self.candidate is None:
+            controller = self.metadata.controller_id
+            known = self.metadata.state.nodes.get(controller)
+            raise NotControllerError(
+                "this node is no candidate",
+                controller=controller,
+                address="" if known is None else known.address,
+            )
+        return await self.candidate.on_request(source, type_, body)
+
+    def on_peer_read(self) -> None:
+        self._host.flush()
+
+    def on_peer_lost(self, source: NodeId) -> None:
+        self._host.on_peer_lost(source)
+
+    def said_hello(self, said: PeerSaid, address: str) -> None:
+        self.metadata.check_directory(said)
+        dialled = self.links.said(said.node_id)
+        if dialled is not None and dialled.boot_id != said.boot_id:
+            # Of a process that ended, the link to it ends at once; of one without power, soon.
+            raise PeerRefusedError(
+                f"node {said.node_id} runs already, as another process that answers at its "
+                "address: a copied data directory? Start the copy with another node.id and an "
+                "empty data directory"
+            )
+        if address and said.node_id not in self.metadata.state.nodes:
+            # It may lead the candidates since this node was away, and until it is answered it
+            # tells nothing of what is committed, itself included.
+            self._callers[said.node_id] = address
+            while len(self._callers) > limits.PEER_CANDIDATES_MAX:
+                del self._callers[next(iter(self._callers))]
+            self._dial()
+
+    # --- state and requests ----------------------------------------------------------------
+
+    @property
+    def has_lease(self) -> bool:
+        return self.member.controller_heard
+
+    def waiting_for(self) -> str:
+        if self._joined.is_set() and self.metadata.map_version:
+            return ""
+        if self.member.refusal:
+            return f"the cluster to take this node: {self.member.refusal}"
+        silent = [
+            f"{node} ({self.links.failure(node) or f'{address}: dialling'})"
+            for node, address in self._me.candidates
+            if node != self._me.node_id and not self.links.is_open(node)
+        ]
+        return f"candidates {', '.join(silent)}" if silent else "the controller"
+
+    def not_ready(self) -> str:
+        if missing := self.waiting_for():
+            return f"waiting for {missing}"
+        if self.member.stands_back:
+            return "slow: others do its work"
+        if not self.member.session:
+            return f"no session in the cluster: {self.member.refusal or 'the controller is asked'}"
+        return "" if self.member.controller_heard else "cut off from the controller"
+
+    async def ask_controller(self, type_: int, body: bytes, deadline: float) -> bytes:
+        return await self.member.ask_controller(type_, body, deadline)
+
+    async def command(
+        self, request: native_pb2.ClusterCommandRequest
+    ) -> native_pb2.ClusterCommandResponse:
+        """Pass an operator's command on to the controller; return what it decided."""
+        return await access_cluster.command(self.member, self.metadata, request)
+
+    async def decide_access(self, request: native_pb2.AccessRequest) -> str:
+        return await access_cluster.decide(self.member, self.metadata, self._config, request)
+
+    def cluster_status(
+        self, request: native_pb2.ClusterStatusRequest
+    ) -> native_pb2.ClusterStatusResponse:
+        """Describe the cluster as this node knows it."""
+        # Without a leader its consensus is out of date: it may have been dismissed.
+        voting = self.candidate if self._leader() else None
+        me = self.identity.node_id
+        status = self.metadata.cluster_status(
+            me,
+            shards=request.shards,
+            controller_heard=self.member.controller_heard,
+            candidates=None if voting is None else voting.raft.candidates,
+        )
+        if not status.nodes:
+            # Until the cluster is founded its metadata names nobody, and the configuration does.
+            for node, address in self._me.candidates:
+                is_there = node == me or self.links.is_open(node)
+                status.awaited.add(node_id=node, address=address, candidate=True, live=is_there)
+        return status

@@ -1,0 +1,146 @@
+"""Applies committed entries to shard states, and keeps the registry in step with the shards.
+
+A new primary gives every session of a shard a full time to live. That is spread over turns of the
+event loop, so that taking over many shards does not stall it.
+
+Invariant: a shard is not read as the primary's before its sessions have been taken over.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from typing import Protocol
+
+from ssgovern import limits
+from ssgovern.model import ShardId
+from ssgovern.node.shards.hosted import HostedShard, HostedShards
+from ssgovern.registry.state import ShardState
+from ssgovern.registry.topics import TopicChange
+from ssgovern.replication.messages import LogItem
+from ssgovern.replication.primary import Proposal
+from ssgovern.wire.records import decode_record
+
+log = logging.getLogger("ssgovern.node")
+
+
+class ShardRegistry(Protocol):
+    """The part of `service.registry.RegistryService` that follows the shards."""
+
+    def take_changes(self, shards: Iterable[ShardId]) -> list[TopicChange]: ...
+
+    def claim_shards(self, shards: Iterable[ShardId], now_ms: float) -> object: ...
+
+    def unclaim_shards(self, shards: Iterable[ShardId]) -> None: ...
+
+    def adopt_shard(self, shard: ShardId, state: ShardState) -> None: ...
+
+    def resume_shard(self, shard: ShardId) -> None: ...
+
+    def drop_shard(self, shard: ShardId) -> None: ...
+
+
+class Applier:
+    """See the module. `publish` passes changes on to subscribers."""
+
+    def __init__(
+        self,
+        shards: HostedShards,
+        registry: ShardRegistry,
+        publish: Callable[[list[TopicChange]], None],
+    ) -> None:
+        self.registry = registry
+        self._shards = shards
+        self._states = shards.states
+        self._publish = publish
+        self._loop = asyncio.get_running_loop()
+        self._changed: dict[ShardId, bool] = {}
+        """Shards whose sessions are still to be taken over (True) or released (False)."""
+        self._continues = False
+        """More of them are handled in the next turn of the loop."""
+
+    def apply_proposals(self, proposals: Sequence[Proposal]) -> dict[ShardId, None]:
+        """Apply, answer, publish; return the shards that changed.
+
+        In that order, so that a client that has its answer can read its own write.
+        """
+        states = self._states
+        shards: dict[ShardId, None] = {}
+        for proposal in proposals:
+            shard = proposal.shard
+            outcome = states[shard].apply(proposal.epoch, proposal.revision, proposal.record)
+            proposal.answer(outcome)
+            shards[shard] = None
+        if changes := self.registry.take_changes(shards):
+            self._publish(changes)
+        return shards
+
+    def apply_entries(self, shard: ShardId, entries: Sequence[LogItem]) -> None:
+        """Apply entries that another primary has committed."""
+        state = self._states[shard]
+        for entry in entries:
+            record = entry.record if isinstance(entry, Proposal) else decode_record(entry.body)
+            state.apply(entry.epoch, entry.revision, record)
+        if changes := self.registry.take_changes((shard,)):
+            self._publish(changes)
+        self.maybe_settle(self._shards.hosted[shard])
+
+    def maybe_settle(self, hosted: HostedShard) -> None:
+        """Mark the local copy as readable once it has every entry committed before this epoch.
+
+        An in-sync replica has those entries in its log, but may not know that they are committed.
+        """
+        if hosted.settled:
+            return
+        shards, shard = self._shards, hosted.shard
+        row = shards.row(shard)
+        if (
+            shards.node in row.in_sync
+            and shards.metadata_is_current
+            and self._states[shard].position.epoch >= row.epoch
+        ):
+            hosted.settled = True
+            self.registry.resume_shard(shard)
+
+    # --- sessions --------------------------------------------------------------------------
+
+    def begin_serving(self, hosted: HostedShard) -> None:
+        """Note that this node leads the shard and has applied all its committed entries."""
+        self._changed[hosted.shard] = True
+
+    def end_serving(self, hosted: HostedShard) -> None:
+        """Note that this node no longer leads the shard, even if it never served it."""
+        hosted.serving = False
+        self._changed[hosted.shard] = False
+
+    def flush(self) -> None:
+        """Take over or release the sessions of those shards, as many as fit in one turn."""
+        if self._changed and not self._continues:
+            self._move_sessions()
+
+    def _move_sessions(self) -> None:
+        began: list[ShardId] = []
+        ended = [shard for shard, serves in self._changed.items() if not serves]
+        sessions = 0
+        for shard, serves in self._changed.items():
+            if serves and sessions < limits.SESSIONS_CLAIMED_AT_ONCE:
+                began.append(shard)
+                sessions += len(self._states[shard].owned)
+        for shard in (*ended, *began):
+            del self._changed[shard]
+        log.info(
+            "primary of %d shards now: %d more, %d no longer",
+            len(self._shards.primaries),
+            len(began),
+            len(ended),
+        )
+        if ended:
+            self.registry.unclaim_shards(ended)
+        if began:
+            self.registry.claim_shards(began, self._loop.time() * 1000.0)
+        for shard in began:
+            self._shards.hosted[shard].serving = True
+        self._continues = bool(self._changed)
+        if self._continues:
+            self._loop.call_soon(self._move_sessions)

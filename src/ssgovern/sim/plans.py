@@ -1,0 +1,64 @@
+"""Parts of a scenario that all simulations share: plans of clients, and changed limits."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from ssgovern import limits
+from ssgovern.sim.world import streams
+from ssgovern.storage.recovery import WalRecovery
+
+
+@dataclass(frozen=True, slots=True)
+class ClientPlan:
+    """One client: what it does, how fast its clock runs, whether it keeps lists on disk."""
+
+    name: str
+    kind: str
+    clock_rate: float
+    has_cache: bool
+    pace_s: float
+    reuses_ids: bool
+
+
+def lease_keepers(seed: int, where: str = "a node") -> tuple[ClientPlan, ...]:
+    """Draw whether a seed has one.
+
+    From a stream of chance of its own, so that seeds without one stay what they were.
+    """
+    rng = random.Random(f"{seed}/keeper of {where}")
+    if rng.random() >= 0.4:
+        return ()
+    return (
+        ClientPlan(
+            name="keeper",
+            kind="lease_keeper",
+            clock_rate=rng.choice([1.0, 0.98, 1.02]),
+            has_cache=False,
+            pace_s=rng.choice((0.2, 0.8)),
+            reuses_ids=False,
+        ),
+    )
+
+
+@contextmanager
+def with_knobs(knobs: Mapping[str, int]) -> Iterator[None]:
+    """Let `ssgovern.limits`, sockets and recovery have other values for a while.
+
+    One world runs at a time in a process, and limits are looked up where they are used.
+    """
+    owners = {
+        name: next(owner for owner in (limits, streams, WalRecovery) if hasattr(owner, name))
+        for name in knobs
+    }
+    before = {name: getattr(owner, name) for name, owner in owners.items()}
+    for name, value in knobs.items():
+        setattr(owners[name], name, value)
+    try:
+        yield
+    finally:
+        for name, value in before.items():
+            setattr(owners[name], name, value)

@@ -1,0 +1,90 @@
+"""The result of a seed, and the log lines and trace that explain it."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from ssgovern.sim.judges.claims import Claims
+from ssgovern.sim.world.loop import SimLoop
+from ssgovern.sim.world.trace import TraceKind
+from ssgovern.sim.world.world import World
+
+_TOO_COMMON = frozenset({TraceKind.BATCH, TraceKind.SEGMENT, TraceKind.DISK, TraceKind.CONNECT})
+
+
+@dataclass(frozen=True, slots=True)
+class Result:
+    """What became of a seed."""
+
+    seed: int
+    digest: str
+    violations: tuple[str, ...]
+    scenario: str
+    virtual_s: float
+    events: int
+    committed: int
+    acknowledged: int
+    expired: int
+    lives: int
+    faults: dict[str, int]
+    story: tuple[str, ...]
+    """With `trace`: what was done to whom, and what everybody logged."""
+    counts: dict[str, int] = field(default_factory=dict)
+    """What happened inside how often, where that is counted."""
+
+    @property
+    def is_clean(self) -> bool:
+        return not self.violations
+
+
+class _Judge(logging.Handler):
+    """What production code logs as its own fault is a violation."""
+
+    def __init__(self, world: World, checker: Claims) -> None:
+        super().__init__()
+        self._world = world
+        self._checker = checker
+        self.logged: list[tuple[float, str]] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        loop = asyncio._get_running_loop()
+        who = loop.process.name if isinstance(loop, SimLoop) else "-"
+        message = f"{who} {record.name}: {record.getMessage()}"
+        self.logged.append((self._world.now, message))
+        at_fault = record.levelno >= logging.CRITICAL or (
+            record.levelno >= logging.ERROR and record.name == "ssgovern.client"
+        )
+        if at_fault:
+            cause = f": {record.exc_info[1]!r}" if record.exc_info else ""
+            self._checker.fail(f"B1: logged: {message}{cause}")
+
+
+@contextmanager
+def logs_judged(
+    world: World, checker: Claims, *, verbose: bool
+) -> Iterator[list[tuple[float, str]]]:
+    """Let the judge hear all logs, and nobody else; yield what was logged, with the time."""
+    logger = logging.getLogger("ssgovern")
+    judge = _Judge(world, checker)
+    handlers, level, propagate = logger.handlers, logger.level, logger.propagate
+    logger.handlers, logger.propagate = [judge], False
+    logger.setLevel(logging.INFO if verbose else logging.WARNING)
+    try:
+        yield judge.logged
+    finally:
+        logger.handlers, logger.propagate = handlers, propagate
+        logger.setLevel(level)
+
+
+def story_of(world: World, logged: list[tuple[float, str]]) -> tuple[str, ...]:
+    if world.trace.entries is None:
+        return ()
+    told = [(when, f"{when:12.6f} {message}") for when, message in logged]
+    told += [
+        (entry.when, str(entry)) for entry in world.trace.entries if entry.kind not in _TOO_COMMON
+    ]
+    return tuple(line for _, line in sorted(told, key=lambda item: item[0]))

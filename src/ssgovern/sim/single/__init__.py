@@ -1,1 +1,0 @@
-"""Simulation of a single node."""

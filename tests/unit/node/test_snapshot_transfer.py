@@ -1,0 +1,53 @@
+"""Shard states that arrive in pieces."""
+
+from __future__ import annotations
+
+import functools
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from hosting import PEER, SHARD, Hosting, simulate
+
+from ssgovern.model import LogPosition, ShardId
+from ssgovern.node.membership.cluster import ClusterMembership
+from ssgovern.node.shards import snapshot_transfer
+from ssgovern.replication.codec import SnapshotAssembler, encode_snapshot_pieces
+
+
+def test_a_state_there_is_no_room_for_is_told_of(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A shard that no replica can ever take would else stay without one, and nobody knew why."""
+    small = functools.partial(SnapshotAssembler, bytes_max=150)
+    monkeypatch.setattr(snapshot_transfer, "SnapshotAssembler", small)
+    receiver = snapshot_transfer.SnapshotReceiver()
+    chunks = [bytes(100), bytes(100), bytes(100)]
+    for piece in encode_snapshot_pieces(ShardId(1), 5, LogPosition(5, 9), None, chunks, transfer=1):
+        receiver.add(PEER, piece)
+    assert [record.getMessage()[:42] for record in caplog.records] == [
+        "no room for a shard's state from node 2, w"
+    ]
+
+
+@pytest.mark.parametrize("lost", ["link to the sender", "link of the sender"])
+def test_a_state_arrives_over_the_link_of_who_sends_it(lost: str) -> None:
+    """A slow line loses the link back while a large shard is on its way, which arrives still."""
+
+    async def body(node: Hosting) -> None:
+        membership: Any = ClusterMembership.__new__(ClusterMembership)
+        membership._host = node.host
+        membership._handing_over = SimpleNamespace(on_link_lost=lambda: None)
+        chunks = [bytes(100), bytes(100), bytes(100)]
+        position = LogPosition(5, 9)
+        first, *others = encode_snapshot_pieces(SHARD, 5, position, None, chunks, transfer=1)
+        node.host.on_snapshot_piece(PEER, first)
+        if lost == "link to the sender":
+            membership._on_link_lost(PEER)
+        else:
+            membership.on_peer_lost(PEER)
+        for piece in others:
+            node.host.on_snapshot_piece(PEER, piece)
+        assert len(node[SHARD].backlog) == (lost == "link to the sender")
+
+    simulate(body)
