@@ -202,7 +202,7 @@ class ReplicaLog:
         self.log.truncate(self._synced)
         self.committed = first.committed
         self._promised = first.promised
-        self._story.append(f"write failed; tail rolled back to {self.log.tail}")
+        self._story.append(f"disk write failed and the tail was rolled back to {self.log.tail}")
 
     def release(self, retain: int) -> None:
         """Compact the log to `retain` entries, keeping any needed for a commit or rollback."""
