@@ -22,7 +22,7 @@ INSTANCE_BYTES_MAX = 16 << 10
 """Size of one encoded instance."""
 CLIENT_NAME_BYTES_MAX = 128
 
-HOSTS_TOLD_MAX = 1_000
+HOSTS_WARNED_MAX = 1_000
 """Instances remembered to suppress repeated warnings about an uncallable host."""
 
 # --- configuration ------------------------------------------------------------------------
@@ -78,7 +78,7 @@ CONFIG_PAGE_BYTES_MAX = 512 << 10
 FRAME_HEADER_BYTES = 12
 FRAME_BODY_BYTES_MAX = 1 << 20
 """The largest frame body accepted. A node sends at most `FRAME_CHUNK_BYTES`."""
-STRANGER_FRAME_BODY_BYTES_MAX = 64 << 10
+HELLO_FRAME_BODY_BYTES_MAX = 64 << 10
 """The largest frame body accepted before the hello."""
 FRAME_CHUNK_BYTES = 256 << 10
 """A longer body is sent as several frames, so that a heartbeat can pass between them."""
@@ -126,7 +126,7 @@ CHANGES_INSTANCES_MAX = 1_000
 CHANGES_SCAN_MAX = 20_000
 """Services scanned per changes response."""
 
-SESSION_ENDS_AT_ONCE = 8_192
+SESSION_ENDS_PER_TICK = 8_192
 """Expiry budget per tick, counting sessions plus their shards. The rest waits for the next tick, so
 that a mass expiry does not block the loop.
 """
@@ -153,7 +153,7 @@ CLUSTER_EVENT_CHARS_MAX = 512
 """Longer descriptions of cluster events are truncated."""
 EVENTS_PAGE_MAX = 500
 EVENTS_WAIT_MS_MAX = 30_000
-EVENTS_LOOK_MS = 100
+EVENTS_POLL_MS = 100
 """Polling interval for requests that wait for an event."""
 EVENTS_WAITING_MAX = 324
 """Requests waiting for an event on one node; shared. Beyond it: `OverloadedError`."""
@@ -215,7 +215,7 @@ AWAIT_APPLIED_NAMED_MAX = 20
 SUBSCRIBERS_PAGE_MAX = 1_000
 WORKER_QUEUE_MAX = 72
 """Texts queued for parsing or comparison in the worker process; shared."""
-BESIDE_CPU_S = 5
+WORKER_CPU_S = 5
 """CPU time per call in the worker process. Beyond it: `LimitExceededError`."""
 WORKER_IDLE_S = 60
 """Idle time after which the worker process exits."""

@@ -114,7 +114,7 @@ class Protection:
         of_sessions, of_leases = self._protected_shards(due, counts)
         ending: list[Session] = []
         holding: list[Session] = []
-        room = limits.SESSION_ENDS_AT_ONCE
+        room = limits.SESSION_ENDS_PER_TICK
         for session in due:
             protected = of_leases if session.is_lease else of_sessions
             if session.shards & protected or self._closed_with_many(session):

@@ -113,7 +113,7 @@ class Runtime(Protocol):
     def beside(self, function: Callable[[*Ts], T], *args: *Ts) -> Future[T]:
         """Call a module-level function with picklable arguments off the event loop.
 
-        Raises LimitExceededError if it uses more than `limits.BESIDE_CPU_S` of CPU time.
+        Raises LimitExceededError if it uses more than `limits.WORKER_CPU_S` of CPU time.
         """
 
     def failpoint(self, name: str) -> None:

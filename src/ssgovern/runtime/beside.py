@@ -39,7 +39,7 @@ class WorkerProcess:
 
         Raises LimitExceededError if it exceeds the CPU limit.
         """
-        request = pickle.dumps((function, args, limits.BESIDE_CPU_S))
+        request = pickle.dumps((function, args, limits.WORKER_CPU_S))
         with self._lock:
             while True:
                 process = self._process or self._start()
@@ -72,7 +72,7 @@ class WorkerProcess:
     def _check_end(self, ended: int, lost: Exception) -> None:
         """Raise unless the worker exited on its idle timeout, in which case the call is retried."""
         if ended == -signal.SIGXCPU:
-            seconds = limits.BESIDE_CPU_S
+            seconds = limits.WORKER_CPU_S
             raise LimitExceededError(
                 f"checking this text takes more than {seconds} s of computing: make it simpler, or "
                 "the schema or text it is compared with",

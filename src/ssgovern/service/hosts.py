@@ -59,7 +59,7 @@ class Hosts:
             raise InvalidArgumentError(why, field="host")
         place = str(record.key), record.instance_id
         if place not in self._warned:
-            if len(self._warned) >= limits.HOSTS_TOLD_MAX:
+            if len(self._warned) >= limits.HOSTS_WARNED_MAX:
                 self._warned.clear()
             self._warned[place] = None
             log.warning(

@@ -278,7 +278,7 @@ def test_a_stranger_sends_short_frames(welcomed: bool) -> None:
 
     async def body(stage: Stage) -> None:
         raw = await (stage.client("a") if welcomed else stage.connect())
-        size_bytes = limits.STRANGER_FRAME_BODY_BYTES_MAX + 1
+        size_bytes = limits.HELLO_FRAME_BODY_BYTES_MAX + 1
         frame = encode_frame(Kind.REQUEST, REGISTER, 50, b"\xff" * size_bytes)
         await raw.send(frame if welcomed else frame[: HEADER.size])
         if welcomed:

@@ -148,7 +148,7 @@ def test_schemas_of_all_drafts_are_known() -> None:
 
 def test_a_schema_that_takes_too_long_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     """A pattern that is tried in more ways than there is time for; the loop goes on meanwhile."""
-    monkeypatch.setattr(ssgovern.limits, "BESIDE_CPU_S", 1)
+    monkeypatch.setattr(ssgovern.limits, "WORKER_CPU_S", 1)
     bad = schema({"items": {"pattern": "^(a+)+$"}})
     look = Validation(Text("orders.yaml", "yaml", b"[" + b"a" * 100 + b"b]"), bad)
 

@@ -204,7 +204,7 @@ def test_a_node_that_loses_all_its_clients_ends_them_in_turns(
     table: SessionTable, clock: Clock
 ) -> None:
     """No tick ends more than the loop can take; who comes back before its turn stays."""
-    most = limits.SESSION_ENDS_AT_ONCE // 2
+    most = limits.SESSION_ENDS_PER_TICK // 2
     sessions = [table.open(session_of(str(n)), 0.0, shards=1) for n in range(2 * most + 2)]
     assert len(clock.run(5000 + TICK)) == most
     table.hear(sessions[-1], clock.now)

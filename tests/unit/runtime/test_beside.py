@@ -34,7 +34,7 @@ def test_it_answers_as_a_call_does(capfd: pytest.CaptureFixture[str]) -> None:
 
 def test_what_computes_for_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     """Also a search that lets no thread run; the loop goes on, and the next call works."""
-    monkeypatch.setattr(limits, "BESIDE_CPU_S", 1)
+    monkeypatch.setattr(limits, "WORKER_CPU_S", 1)
 
     async def main() -> None:
         runtime = RealRuntime()

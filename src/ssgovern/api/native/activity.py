@@ -81,7 +81,7 @@ class ActivityRequests:
     def _set_timer(self) -> None:
         if self._timer is None and self._waiting:
             self._timer = self._loop.call_later(
-                limits.EVENTS_LOOK_MS / 1000.0, lambda: self._poll(deque(self._waiting))
+                limits.EVENTS_POLL_MS / 1000.0, lambda: self._poll(deque(self._waiting))
             )
 
     def _poll(self, left: deque[_Waiting]) -> None:

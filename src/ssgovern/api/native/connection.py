@@ -194,7 +194,7 @@ class NativeConnection(FrameConnection):
     )
 
     def __init__(self, host: ConnectionHost) -> None:
-        super().__init__(limits.STRANGER_FRAME_BODY_BYTES_MAX)
+        super().__init__(limits.HELLO_FRAME_BODY_BYTES_MAX)
         self.host = host
         self._output: list[bytes] = []
         self._output_bytes = 0
