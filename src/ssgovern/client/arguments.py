@@ -78,7 +78,7 @@ def pairs(name: str, value: object) -> dict[str, str]:
         raise _refusal(name, value, "it has to be a dict of strings")
     for key, each in value.items():
         if not isinstance(key, str):
-            raise _refusal(name, key, "its keys have to be strings")
+            raise _refusal(name, key, "its keys have to be text")
         if not isinstance(each, str):
             raise _refusal(f"{name}[{key!r}]", each, f"write it as text: {_as_text(each)!r}")
     return dict(value)

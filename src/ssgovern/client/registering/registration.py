@@ -338,7 +338,7 @@ def check_pairs(metadata: Mapping[str, str]) -> None:
         if not _is_encodable(value):
             # Protobuf would reject lone surrogates without naming the field.
             raise InvalidArgumentError(
-                f"metadata {key!r}: {value!r} cannot be encoded as UTF-8", field="metadata"
+                f"metadata {key!r}: {value!r} is not valid UTF-8 text", field="metadata"
             )
     check_metadata(metadata)
 
