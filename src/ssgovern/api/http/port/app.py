@@ -14,6 +14,7 @@ import json
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import cache
 from typing import TypeAlias
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -100,7 +101,7 @@ class Front:
         self._listeners = Listeners()
         if gate is not None:
             gate.listeners.append(self._listeners.look)
-        self._document = json.dumps(openapi_document(OPERATIONS)).encode()
+        self._document = _openapi_json()
         self.answers = dict.fromkeys((2, 3, 4, 5), 0)
         """Answers so far, by the first digit of their status."""
         self._routes: Routes[Operation | Page] = Routes()
@@ -341,6 +342,12 @@ class Front:
             {**_ASKED_AGAIN, **said, "content-security-policy": reference_policy()},
             reference_page(OPERATIONS),
         )
+
+
+@cache
+def _openapi_json() -> bytes:
+    """Return the OpenAPI document. Cached, because generating the schemas is slow."""
+    return json.dumps(openapi_document(OPERATIONS)).encode()
 
 
 def _wants_events(headers: Mapping[str, str]) -> bool:
