@@ -1,9 +1,9 @@
-"""An agreed log without consensus: what the drivers of a cluster's metadata may expect of one.
+"""A model of the metadata log that stands in for Raft when the control drivers are tested.
 
-The world itself keeps the one order of entries, elects a candidate that reaches a majority, and
-is as unhelpful as consensus may be: an old leader thinks that it leads until it is told or has
-been without a majority for a while, an append of which nobody knows the outcome may turn up later
-or never, candidates see entries late, and a new one may get a snapshot in their place.
+It keeps one global order of entries and elects a candidate that can reach a majority. It is as
+adversarial as consensus allows: a deposed leader keeps believing that it leads until it learns
+otherwise or times out, an append with an unknown outcome may commit later or never, candidates see
+entries late, and a lagging candidate may receive a snapshot instead.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _DEPOSED_AFTER_S: Final = 2.0
 
 @dataclass(slots=True)
 class _Append:
-    """An append that is under way at some candidate."""
+    """An append in flight at a candidate."""
 
     log: CandidateLog
     term: int
@@ -43,7 +43,7 @@ class _Append:
 
 
 class Agreement:
-    """The order of entries, and who leads. Part of the world: survives every process."""
+    """The global log and its leader. Lives outside all processes and survives their crashes."""
 
     def __init__(self, world: World, candidates: Iterable[NodeId], shards: int) -> None:
         self.world = world
@@ -54,13 +54,13 @@ class Agreement:
         self.elections = 0
         self.append_s = (0.001, 0.01)
         self.is_harsh = True
-        """Some outcomes are never known to who asked."""
+        """If set, some appends commit without the caller learning the outcome."""
         self.candidates = tuple(candidates)
         self.learners: tuple[NodeId, ...] = ()
         self.logs: dict[NodeId, CandidateLog] = {}
-        """Of the processes that run, or ran last."""
+        """Each node's view of the log, from its latest incarnation."""
         self.reference = Metadata(shards)
-        """What replaying all of it makes."""
+        """The metadata after replaying every entry."""
         self._term_start = 0
         self._leading: CandidateLog | None = None
         self._leaderless_since = 0.0
@@ -68,7 +68,7 @@ class Agreement:
         self._pending: list[_Append] = []
         world.after(_TICK_S, self._tick)
 
-    # --- the world's part ------------------------------------------------------------------
+    # --- elections and commits -------------------------------------------------------------
 
     def reaches(self, source: Process, target: Process) -> bool:
         """Whether two processes can talk to each other now."""
@@ -101,13 +101,13 @@ class Agreement:
             self._elect()
         for log in list(self.logs.values()):
             if log.process.paused:
-                # It counts the time in which it runs.
+                # A paused process's timeout does not advance.
                 log.alone_since += _TICK_S
             elif log.process.alive:
                 self._inform(log)
 
     def _notice_death(self) -> None:
-        """Who starts again does not lead any more, however quickly it came back."""
+        """Depose a leader that died, even if it has already restarted."""
         if self.logs.get(self.leader) is not self._leading or (
             self._leading is not None and self._leading.is_dead()
         ):
@@ -125,14 +125,14 @@ class Agreement:
         self._patience_s = self.rng.uniform(*_ELECTION_S)
         for append in [append for append in self._pending if append.term < self.term]:
             self._pending.remove(append)
-            # It was on some disks: the new leader has it, or not.
+            # The entry reached some disks, so the new leader may or may not have it.
             if self.rng.random() < 0.5:
                 self._commit(append.body)
         self._commit(b"")
         self._term_start = len(self.entries)
 
     def _inform(self, log: CandidateLog) -> None:
-        """Let a candidate know what it can know."""
+        """Send the current leader and term to a reachable candidate; time out a cut-off leader."""
         leader = self.logs.get(self.leader)
         if leader is log:
             hears_leader = self._has_majority(self.leader)
@@ -154,7 +154,7 @@ class Agreement:
         return len(self.entries)
 
     def append(self, append: _Append) -> None:
-        """Take an append, a moment later; never one of an old leader."""
+        """Commit an append after a delay, unless it is from an old term."""
         if append.term != self.term:
             return
         self._pending.append(append)
@@ -165,24 +165,24 @@ class Agreement:
             return
         self._notice_death()
         if append.term != self.term or not self._has_majority(self.leader):
-            # Nobody knows: tried again until this leader, or another, knows.
+            # No majority: retry until this leader commits it or an election settles it.
             self.world.after(0.05, self._try, append)
             return
         self._pending.remove(append)
         index = self._commit(append.body)
         if self.is_harsh and self.rng.random() < 0.01:
-            # It is done, and who asked never hears of it.
+            # The entry is committed, but the leader changes before it can reply.
             self._elect()
             return
         append.log.deliver(self.term, index, append.future)
 
     def transfer(self, target: NodeId) -> None:
-        """Elect a candidate, if it can be."""
+        """Hold an election that prefers `target`."""
         self._elect(preferred=target)
 
 
 class CandidateLog:
-    """What one process sees of the agreement: the seam that the controller's driver uses."""
+    """One process's view of the `Agreement`, with the interface the controller driver expects."""
 
     def __init__(
         self, agreement: Agreement, node: NodeId, process: Process, metadata: Metadata
@@ -232,7 +232,7 @@ class CandidateLog:
             waiting, self._waiting = self._waiting, []
             for future in waiting:
                 if not future.done():
-                    future.set_exception(UnavailableError("lost the lead meanwhile"))
+                    future.set_exception(UnavailableError("leadership was lost during the append"))
         if before != (self._leader, self._term, self.is_leader):
             self.on_role()
 
@@ -253,7 +253,7 @@ class CandidateLog:
         if not future.done():
             future.set_result(index)
 
-    # --- the seam --------------------------------------------------------------------------
+    # --- driver interface ------------------------------------------------------------------
 
     @property
     def term(self) -> int:
@@ -283,7 +283,7 @@ class CandidateLog:
         if not self.is_leader:
             raise FencedError("this node is not the controller")
         if any(self._agreement.entries[after : self._metadata.index]) or self._waiting:
-            raise FencedError(f"there is another record behind {after}")
+            raise FencedError(f"there is another record after {after}")
         future: asyncio.Future[int] = self._loop.create_future()
         self._waiting.append(future)
         try:
@@ -315,7 +315,7 @@ class CandidateLog:
     async def transfer(self, target: NodeId) -> bool:
         self._must_lead()
         if target not in self._agreement.candidates:
-            raise InvalidArgumentError(f"node {target} is no voter")
+            raise InvalidArgumentError(f"node {target} is not a voter")
         self._agreement.world.after(0.01, self._agreement.transfer, target)
         for _ in range(10):
             await asyncio.sleep(0.1)
@@ -325,4 +325,4 @@ class CandidateLog:
 
     def _must_lead(self) -> None:
         if not self.is_leader or self._agreement.leader != self._node:
-            raise NotControllerError("another leads", controller=self._leader)
+            raise NotControllerError("another node is the leader", controller=self._leader)

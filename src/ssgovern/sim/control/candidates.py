@@ -1,8 +1,8 @@
-"""Candidates under the simulator: real drivers of Raft on simulated disks, clocks and TCP.
+"""Runs real Raft drivers on simulated disks, clocks and TCP.
 
-The links are a few lines of their own, so that nothing but Raft, its driver and its storage is
-on trial. First the world is unkind and only safety is demanded; then everything heals and,
-within a bound, a leader and agreement.
+The links are a minimal stand-in, so only Raft, its driver and its storage are under test. During
+faults only safety is checked. After healing, a leader must emerge and all nodes must converge
+within a time limit.
 
 `python -m ssgovern.sim.control.candidates --walks N --seed S [--mutant NAME]`
 """
@@ -51,7 +51,7 @@ Request = Callable[[RaftDriver], Coroutine[object, object, object]]
 
 
 class Candidate:
-    """One life of a candidate: its driver, its links, and a controller of sorts."""
+    """One incarnation of a candidate: its Raft driver, its links and a stand-in controller."""
 
     def __init__(self, run: Run, node: NodeId, runtime: SimRuntime) -> None:
         self.run_ = run
@@ -60,7 +60,7 @@ class Candidate:
         self.state = AppliedState(node)
         self.driver: RaftDriver | None = None
         self.asked: deque[Request] = deque(maxlen=4)
-        """What an operator wants of it, one thing after the other."""
+        """Queued operator requests, executed in order."""
         self._writers: dict[NodeId, asyncio.StreamWriter] = {}
         self._rng = random.Random(f"{run.seed}/{node}/{runtime.process.incarnation}")
         self._proposals = 0
@@ -117,7 +117,7 @@ class Candidate:
             _abort(writer)
 
     async def _link(self, other: NodeId) -> None:
-        """Keep a connection; nothing heard for a second means that it is none."""
+        """Keep a connection to a peer; reconnect if a ping is unanswered for a second."""
         while True:
             await asyncio.sleep(0.1)
             try:
@@ -148,7 +148,7 @@ class Candidate:
         writer.write(_HEAD.pack(len(body), self.node) + body)
         return True
 
-    # --- what the driver tells -------------------------------------------------------------
+    # --- driver callbacks ------------------------------------------------------------------
 
     def _on_applied(self, entries: Sequence[MetadataEntry]) -> None:
         self.run_.judge.on_applied(self.state, entries)
@@ -158,17 +158,17 @@ class Candidate:
 
     def _on_role(self) -> None:
         driver, judge = self.driver, self.run_.judge
-        assert driver is not None, "it speaks"
+        assert driver is not None, "only the driver calls this"
         judge.expect(driver.term >= self._term, f"C3: the term fell at node {self.node}")
         self._term = driver.term
         if driver.leader_id == self.node:
             judge.on_elected(self.node, driver.term, self.run_.world.now)
 
-    # --- its duty --------------------------------------------------------------------------
+    # --- workload --------------------------------------------------------------------------
 
     async def _append(self) -> None:
         driver, judge, run = self.driver, self.run_.judge, self.run_
-        assert driver is not None, "made before"
+        assert driver is not None, "run() creates the driver first"
         while True:
             await asyncio.sleep(self._rng.uniform(0.0, 2.0) * run.pace_s)
             if not run.is_writing or not (driver.is_leader or self._rng.random() < 0.02):
@@ -176,7 +176,7 @@ class Candidate:
             self._proposals += 1
             body = b"%d.%d.%d" % (self.node, self.runtime.process.incarnation, self._proposals)
             body += bytes(self._rng.choice((0, 0, 100, 1500)))
-            # Sometimes one who does not know yet what was decided.
+            # Occasionally append from a stale index.
             after = driver.applied_index - (self._rng.random() < 0.05)
             try:
                 index = await driver.append(body, after=max(after, 0))
@@ -189,7 +189,7 @@ class Candidate:
 
     async def _read(self) -> None:
         driver, judge = self.driver, self.run_.judge
-        assert driver is not None, "made before"
+        assert driver is not None, "run() creates the driver first"
         while True:
             await asyncio.sleep(self._rng.uniform(0.0, 0.5))
             if (confirmed_at := driver.confirmed_at) > 0.0:
@@ -202,7 +202,7 @@ class Candidate:
             judge.on_read(index, known, driver.applied_index)
 
     async def _obey(self) -> None:
-        assert self.driver is not None, "made before"
+        assert self.driver is not None, "run() creates the driver first"
         while True:
             await asyncio.sleep(0.1)
             if self.asked:
@@ -224,7 +224,7 @@ class Candidate:
 
 
 class Run:
-    """All that takes part in one seed."""
+    """One simulation: the world, the candidates and the judge for one seed."""
 
     def __init__(self, seed: int, mutant: CandidateMutant = HONEST) -> None:
         self.seed = seed
@@ -274,7 +274,7 @@ class Run:
 
         return main
 
-    # --- the play --------------------------------------------------------------------------
+    # --- running ---------------------------------------------------------------------------
 
     def play(self) -> WalkReport:
         world = self.world
@@ -303,13 +303,13 @@ class Run:
             self.world.run(self.world.now + seconds)
 
     def _look(self) -> None:
-        """Processes that ended come back, and a violation ends the play."""
+        """Poll for violations, and stop the run at the first."""
         if self.judge.violations:
             self.world.stop()
         self.world.after(0.25, self._look)
 
     def leader(self) -> RaftDriver | None:
-        """The controller, if there is exactly one that others have reason to believe in."""
+        """Return the live driver that leads in the highest term, or None."""
         leading = [driver for driver in self._drivers() if driver.is_leader]
         return max(leading, key=lambda driver: driver.term, default=None)
 
@@ -332,7 +332,7 @@ class Run:
         if judge.violations:
             return
         leader = self.leader()
-        judge.expect(leader is not None, "L1: healed, and nobody leads")
+        judge.expect(leader is not None, "L1: no leader after healing")
         if leader is None:
             return
         acknowledged = judge.acknowledged
@@ -345,7 +345,7 @@ class Run:
             agrees = driver is not None and driver.applied_index == leader.applied_index
             judge.expect(agrees, f"L1: node {node} is behind: {driver!r} {leader!r}")
         judge.expect(
-            len(judge.truth) >= judge.highest_acknowledged, "C4: what was appended is gone"
+            len(judge.truth) >= judge.highest_acknowledged, "C4: an acknowledged entry was lost"
         )
 
     def _report(self) -> WalkReport:

@@ -1,12 +1,13 @@
-"""What candidates did and saw, and what must hold of it.
+"""Checks the invariants of the candidates' Raft drivers.
 
-C1 one leader per term, and none before a moment at which another was confirmed; C2 all apply the
-same entries at the same indexes, without gaps, and snapshots hold the state they claim; C3 terms
-never fall in one life; C4 what an append returned stays where it said, and what it refused is
-nowhere; C5 at most one append succeeds behind one index; C6 a confirmed read is not older than
-what had been appended before it was asked for; C7 a new life knows what an earlier one promised:
-its vote, its term, the entries it acknowledged. L1 after all has healed somebody leads within a
-bound, and all agree again.
+- C1: one leader per term, and no later term has a leader before an earlier leader's confirmation.
+- C2: all nodes apply the same entries at the same indexes, without gaps; snapshots match.
+- C3: the term never decreases within an incarnation.
+- C4: an acknowledged entry stays at its index; a rejected one never appears.
+- C5: at most one conditional append succeeds after a given index.
+- C6: a confirmed read sees every entry acknowledged before the read began.
+- C7: a node's vote, term and acknowledged entries survive a restart.
+- L1: after healing, a leader emerges within a time limit and all nodes converge.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from ssgovern.raft.messages import AppendAnswer, Vote, VoteAnswer
 
 _STATE: Final = struct.Struct(">QI")
 _PADDING: Final = 700
-"""A state is longer than a piece of it that travels."""
+"""Pads the state so that a snapshot can span several chunks."""
 
 
 def encode_state(index: int, chain: int) -> bytes:
@@ -37,12 +38,12 @@ def _decode_state(body: bytes) -> tuple[int, int]:
 
 
 class Judge:
-    """Hears everything; `violations` is what is wrong."""
+    """Observes all candidates and collects `violations`."""
 
     def __init__(self) -> None:
         self.violations: list[str] = []
         self.truth: list[bytes] = []
-        """By index from 1 on: what was applied there by whoever was first."""
+        """The body first applied at each index, starting at index 1."""
         self._chains: list[int] = [0]
         self._places: dict[bytes, int] = {}
         self._leaders: dict[int, tuple[NodeId, float]] = {}
@@ -50,9 +51,9 @@ class Judge:
         self._succeeded: dict[int, bytes] = {}
         self._refused: dict[bytes, None] = {}
         self._votes: dict[NodeId, tuple[int, NodeId]] = {}
-        """The last vote that a candidate gave and said so, with its term."""
+        """By node: the (term, candidate) of the last vote it sent."""
         self._held: dict[NodeId, tuple[int, int]] = {}
-        """Up to where it said to hold the log, and in which term."""
+        """By node: the highest (term, index) it acknowledged."""
         self.highest_acknowledged = 0
         self.reads = 0
         self.restored = 0
@@ -73,7 +74,7 @@ class Judge:
         if not holds:
             self.violations.append(text)
 
-    # --- of one candidate ------------------------------------------------------------------
+    # --- candidate events ------------------------------------------------------------------
 
     def on_applied(self, life: AppliedState, entries: Sequence[MetadataEntry]) -> None:
         for entry in entries:
@@ -104,7 +105,7 @@ class Judge:
         self.expect(index == snapshot.index, f"C2: a snapshot of {index} at {snapshot.index}")
         self.expect(index > life.index or life.index == 0, f"C2: node {life.node} goes back")
         same = index <= len(self.truth) and chain == self._chains[index]
-        self.expect(same, f"C2: node {life.node} takes up another history at {index}")
+        self.expect(same, f"C2: node {life.node} restored a different history at {index}")
         life.index, life.chain = index, chain
 
     def on_elected(self, node: NodeId, term: int, now: float) -> None:
@@ -141,17 +142,17 @@ class Judge:
         keeps = hard.term > term or (hard.term == term and last_index >= index)
         self.expect(keeps, f"C7: node {node} held {index} in {term}, and {last_index}: {hard}")
 
-    # --- of appends and reads --------------------------------------------------------------
+    # --- appends and reads -----------------------------------------------------------------
 
     def on_acknowledged(self, body: bytes, index: int, after: int) -> None:
-        self.expect(index > after, f"C4: {body!r} behind {after} is at {index}")
+        self.expect(index > after, f"C4: {body!r} after {after} is at {index}")
         other = self._succeeded.setdefault(after, body)
-        self.expect(other == body, f"C5: {other!r} and {body!r} succeeded behind {after}")
+        self.expect(other == body, f"C5: {other!r} and {body!r} succeeded after {after}")
         self._acknowledged[body] = index
         self.highest_acknowledged = max(self.highest_acknowledged, index)
         self.expect(
             self._places.get(body) == index,
-            f"C4: {body!r} is said to be at {index}, and is at {self._places.get(body)}",
+            f"C4: {body!r} was acknowledged at {index}, but is at {self._places.get(body)}",
         )
         between = [index_ for index_ in range(after + 1, index) if self.truth[index_ - 1]]
         self.expect(not between, f"C5: records between {after} and {index}: {between}")
@@ -167,7 +168,7 @@ class Judge:
 
 
 class AppliedState:
-    """What one life of a candidate has applied."""
+    """The applied index and checksum of one incarnation of a candidate."""
 
     def __init__(self, node: NodeId) -> None:
         self.node = node

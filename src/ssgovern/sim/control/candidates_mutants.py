@@ -1,4 +1,4 @@
-"""Planted bugs of the driver of Raft and of its storage.
+"""Planted bugs in the Raft driver and its storage.
 
 Production code has no switches for them: a mutant overrides one method.
 """
@@ -29,14 +29,14 @@ HONEST: Final = CandidateMutant()
 
 
 class _VoteNotPersisted(RaftStorage):
-    """Writes the term down and forgets who got the vote."""
+    """Persists the term but not the vote."""
 
     def _promise(self, hard: HardState) -> LogEntry:
         return super()._promise(HardState(hard.term))
 
 
 class _AckBeforeSync(RaftDriver):
-    """Says what a batch promises, and then writes it."""
+    """Sends a batch's messages before writing it."""
 
     async def _write(self, batch: Ready) -> None:
         self._send(batch.messages)
@@ -44,15 +44,15 @@ class _AckBeforeSync(RaftDriver):
 
 
 class _PromiseLostAtRelease(RaftStorage):
-    """Lets go of segments, and of the promise that stands in them."""
+    """Deletes segments without rewriting the term and vote stored in them."""
 
     async def _repeat_promise(self) -> None:
-        # As if it had been written: nothing but the release depends on the number.
+        # Pretend that it was written; only the segment release reads this counter.
         self._promises += 1
 
 
 class _DropsWhatDoesNotFit(RaftStorage):
-    """Takes a full disk for one that has written."""
+    """Treats a write to a full disk as successful."""
 
     async def write(self, batch: Ready) -> None:
         with contextlib.suppress(DiskFullError):
@@ -60,7 +60,7 @@ class _DropsWhatDoesNotFit(RaftStorage):
 
 
 class _ForgetsThatTheLogBeginsAnew(RaftStorage):
-    """Keeps what it had under a snapshot that came from the leader."""
+    """Keeps its old log when it installs a snapshot from the leader."""
 
     async def write(self, batch: Ready) -> None:
         if batch.snapshot is not None:
@@ -69,7 +69,7 @@ class _ForgetsThatTheLogBeginsAnew(RaftStorage):
 
 
 class _AnswersBeforeApplying(RaftDriver):
-    """Lets a read go when it is confirmed, applied or not."""
+    """Answers a confirmed read before its index is applied."""
 
     def _apply(self, batch: Ready) -> None:
         for index, context in batch.reads:
@@ -79,7 +79,7 @@ class _AnswersBeforeApplying(RaftDriver):
 
 
 class _AppendsAnywhere(RaftDriver):
-    """Does not look what is there already."""
+    """Skips the check for newer records in a conditional append."""
 
     def _has_records_after(self, after: int) -> bool:
         return False

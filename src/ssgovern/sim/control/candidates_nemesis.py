@@ -1,4 +1,4 @@
-"""What goes wrong among candidates, drawn from the seed; nothing of it outlasts `heal`."""
+"""Injects seeded faults into a run of candidates, until `heal` ends them all."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ FAULTS: Final = (
 
 
 class Nemesis:
-    """Brings faults over the candidates of one run; each run knows some of them."""
+    """Injects a random subset of `FAULTS` into one run."""
 
     def __init__(self, run: Run, rng: random.Random) -> None:
         self._run = run
@@ -153,11 +153,11 @@ class Nemesis:
         self._world.failpoints[name] = die
 
     def _transfer(self, process: Process) -> None:
-        """Whoever leads is asked to hand over; it does so in its own time."""
+        """Queue a leadership transfer at the current leader."""
         self._ask_leader(lambda driver: driver.transfer(self._rng.choice(self._run.nodes)))
 
     def _members(self, process: Process) -> None:
-        """A voter goes, or one that is gone comes back: as a listener first."""
+        """Remove a voter, or bring a removed one back, first as a learner."""
         leader = self._run.leader()
         if leader is None:
             return

@@ -1,7 +1,7 @@
-"""Planted bugs of the drivers of the control path: each is one slip that looks harmless.
+"""Planted bugs in the control-path drivers, each a harmless-looking mistake.
 
-The walk finds the first soon; the others need what chance rarely brings together, and are found
-by scenarios (`tests/sim/test_control_path.py`).
+The random walk finds the first one quickly. The others need rare coincidences, so scripted
+scenarios find them (`tests/sim/test_control_path.py`).
 """
 
 from __future__ import annotations

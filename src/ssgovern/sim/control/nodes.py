@@ -1,7 +1,7 @@
-"""Nodes of which only the control path is there: drivers of controller and membership.
+"""Simulated nodes that run only the controller and membership drivers.
 
-In one simulated world, with mailboxes in place of links (`Post`) and the world's own agreement in
-place of consensus. A node's shards are a few facts: it asks for what a primary would ask for.
+`Post` replaces the peer links and `Agreement` replaces Raft. Shards hold no data: a node only sends
+the controller the requests that a primary would send.
 """
 
 from __future__ import annotations
@@ -41,17 +41,17 @@ _REFUSED_AFTER_S: Final = 0.2
 
 
 class Post:
-    """Carries messages between nodes, as links would; loses what a cut link loses."""
+    """Delivers messages between nodes with the simulated links' latency, loss and cuts."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.nodes: dict[str, ControlNode] = {}
-        """By address; the process that listens there now."""
+        """By address: the node that currently listens there."""
 
     def carry(
         self, source: Process, target: Process, size: int, deliver: Callable[[], None]
     ) -> None:
-        """Have something done at the target when a message arrives, if it does."""
+        """Call `deliver` when a message reaches the target, unless it is lost."""
         network = self.world.network
         if source.machine is target.machine:
             self.world.after(0.0001, deliver)
@@ -63,7 +63,7 @@ class Post:
 
 
 class PostLinks:
-    """A node's end of the post: what drivers use of `PeerLinks`."""
+    """A stand-in for the part of `PeerLinks` that the drivers use."""
 
     def __init__(self, post: Post, me: ControlNode) -> None:
         self._post = post
@@ -81,7 +81,7 @@ class PostLinks:
         return target is not None and target.node == node and target.process.alive
 
     def is_refused(self, node: NodeId) -> bool:
-        """A dialler finds out a little later, and only if it reaches the machine."""
+        """Whether a node refuses connections; detected after a delay, and only if reachable."""
         target = self._node(node)
         if target is None or target.node != node:
             return False
@@ -156,7 +156,7 @@ class PostLinks:
 
 
 class ControlNode:
-    """One life of a node. Made in its process; `run` is its main coroutine."""
+    """One incarnation of a node. Create it inside its process; `run` is its main coroutine."""
 
     controller_type: type[ControllerDriver] = ControllerDriver
     member_type: type[MemberDriver] = MemberDriver
@@ -183,7 +183,7 @@ class ControlNode:
         self.metadata = Metadata(shards)
         self.lease_until_ms = 0.0
         self.leased: list[float] = []
-        """When leases were extended, for whoever looks at gaps."""
+        """Times of lease extensions, so that tests can measure gaps."""
         self.on_lease: Callable[[ControlNode], None] = lambda _node: None
         self._loop = asyncio.get_running_loop()
         self._incarnation = process.incarnation
@@ -253,10 +253,10 @@ class ControlNode:
             if self.controller is not None:
                 self._tasks.create_task(self.controller.run())
 
-    # --- the post --------------------------------------------------------------------------
+    # --- messages --------------------------------------------------------------------------
 
     def enter(self, life: int, what: Callable[[], None]) -> None:
-        """Do something in this process, if it is still the life that was meant."""
+        """Schedule a callback in this process, unless it has died or restarted since."""
         if self.process.alive and self.process.incarnation == life == self._incarnation:
             self._loop.call_soon(what)
 
@@ -282,14 +282,14 @@ class ControlNode:
     ) -> None:
         try:
             if self.controller is None:
-                raise UnsupportedTypeError("this node is no candidate")
+                raise UnsupportedTypeError("this not ade is not a candidate")
             answer(await self.controller.on_request(source, type_, body))
         except SsGovernError as error:
             answer(error)
 
     async def _local(self, type_: int, body: bytes) -> bytes:
         if self.controller is None:
-            raise UnavailableError("this node is no candidate")
+            raise UnavailableError("this not ade is not a candidate")
         return await self.controller.on_request(self.node, type_, body)
 
     def _on_role(self) -> None:
@@ -297,7 +297,7 @@ class ControlNode:
         self.controller.wake()
         self.member.wake()
 
-    # --- what a node with shards would do --------------------------------------------------
+    # --- stand-in for the shard host -------------------------------------------------------
 
     def _on_lease(self, until_ms: float) -> None:
         self.lease_until_ms = until_ms
@@ -305,7 +305,7 @@ class ControlNode:
         self.on_lease(self)
 
     def has_lease(self) -> bool:
-        """Whether it believes to be allowed to act as primary, at this very moment."""
+        """Whether the node holds a primary's lease right now, by its own clock."""
         return self.process.monotonic() * 1000.0 < self.lease_until_ms and self.member.session > 0
 
     def _positions(self) -> dict[ShardId, LogPosition]:
@@ -348,7 +348,7 @@ class ControlNode:
         try:
             await self.member.ask_controller(type_, body, self._loop.time() + 5.0)
         except SsGovernError:
-            # The row changed, or nobody answered: looked at anew.
+            # The row changed or the request timed out: allow a retry.
             await asyncio.sleep(_OBEY_S)
             if self._asked.get(shard) == key:
                 del self._asked[shard]

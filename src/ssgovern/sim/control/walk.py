@@ -1,13 +1,13 @@
-"""Random walks over the control path: nodes, their leases, and controllers that come and go.
+"""Random walks over the control path: node sessions, leases and controller failover.
 
-One walk is one world: three candidates and some nodes that are none, whose processes are killed,
-paused and cut off in every direction, whose clocks run at different rates, and whose controller is
-replaced at any moment. What must hold: nobody holds a lease (by its own clock) under a session
-that is fenced; the records keep the invariants of `controller_judge`; a calm cluster fences
-nobody. Then faults stop: every node has a session and the newest metadata, and the shards are
-spread as they should be.
+Each walk has three candidates and a few other nodes. Processes are killed, paused and partitioned,
+clocks run at different rates, and the controller is replaced at random.
 
-`control_mutants` holds planted bugs.
+Invariants: no node holds a lease, by its own clock, under a fenced session; the records satisfy
+`controller_judge`; a fault-free cluster fences no node. After the faults stop, every node must have
+a session and the latest metadata, and the shards must be balanced.
+
+The planted bugs are in `sim.control.mutants`.
 
     python -m ssgovern.sim.control.walk --walks 200 [--seed 0] [--mutant NAME]
 """
@@ -118,14 +118,14 @@ class ControlWorld:
         return process
 
     def run(self, seconds: float) -> None:
-        """Let time pass; raise what any process did not handle."""
+        """Advance time; raise ViolationError if any process failed or exited."""
         self.world.run(self.world.now + seconds)
         for error in self.world.errors:
             raise ViolationError(str(error))
         for ended in self.world.exits:
             raise ViolationError(f"{ended.process} ended: {ended.cause!r}")
 
-    # --- what must hold --------------------------------------------------------------------
+    # --- invariants ------------------------------------------------------------------------
 
     def _on_records(self, records: object) -> None:
         assert isinstance(records, list), "the records of one entry"
@@ -135,7 +135,7 @@ class ControlWorld:
             if isinstance(record.change, NodesFenced):
                 self.counts["fenced"] += len(record.change.nodes)
                 self.fenced.extend((self.world.now, node) for node in record.change.nodes)
-        # Who has left holds nothing that a lease could be for.
+        # A retired node has no shards, so its lease does not matter.
         fenced = [
             node
             for node in self._nodes.values()
@@ -177,7 +177,7 @@ class ControlWorld:
         )
 
     def at_rest(self) -> None:
-        """Check what must hold when there were no faults for a while."""
+        """Check that the cluster has converged after a fault-free period."""
         state = self.agreement.reference.state
         for node, process in self.processes.items():
             if node in state.retired:
@@ -190,23 +190,23 @@ class ControlWorld:
             must(life.has_lease(), f"node {node} has no lease: {life.member!r}")
             must(
                 life.metadata.index == self.agreement.reference.index,
-                f"node {node} has followed to {life.metadata!r} of {self.agreement.reference!r}",
+                f"node {node} has replayed only {life.metadata!r} of {self.agreement.reference!r}",
             )
             must(
                 life.metadata.snapshot() == self.agreement.reference.snapshot(),
-                f"node {node} replayed something else",
+                f"node {node} has different metadata",
             )
         must(not any(row.in_flight for row in state.rows), f"moves under way: {state.rows}")
         self._judge.at_rest(state, 0)
 
 
 def address_of(node: NodeId) -> str:
-    """Return where a node listens."""
+    """Return a node's listen address."""
     return f"n{node}:7420"
 
 
 class Walk(ControlWorld):
-    """Faults at random, then rest."""
+    """One walk: random faults, then a fault-free period."""
 
     def __init__(self, seed: int, node_type: type[ControlNode] = ControlNode) -> None:
         super().__init__(seed, clock_rates=True, node_type=node_type)

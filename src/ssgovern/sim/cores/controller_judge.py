@@ -1,6 +1,6 @@
-"""What must hold of a controller's records, and of the state once nothing is left to do.
+"""Checks the controller's invariants after each record, and the placement once it is stable.
 
-Sees records and states alone; what is acknowledged and who has it is the walk's to know.
+Sees only records and states; the walk tracks acknowledged writes and which nodes hold them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ def must(holds: bool, what: str) -> None:
 
 
 class Judge:
-    """Remembers what was granted, over all controllers of one cluster."""
+    """Tracks epochs and shard maps across all controllers of one cluster."""
 
     def __init__(self, counts: Counter[str]) -> None:
         self.counts = counts
@@ -33,7 +33,7 @@ class Judge:
         self._fenced_at: dict[NodeId, float] = {}
 
     def before(self, state: ClusterState, record: Record, now_ms: float) -> None:
-        """Nobody is given up who was here a moment ago."""
+        """Check that a node is marked lost only after `lost_after_ms`."""
         change = record.change
         if isinstance(change, NodesFenced):
             self._fenced_at |= dict.fromkeys(change.nodes, now_ms)
@@ -41,13 +41,13 @@ class Judge:
             away_ms = now_ms - self._fenced_at[change.node]
             must(
                 state.nodes[change.node].lost or away_ms >= state.settings.lost_after_ms,
-                f"node {change.node} was given up after {away_ms} ms",
+                f"node {change.node} was marked lost after {away_ms} ms",
             )
 
     def after(
         self, state: ClusterState, record: Record, before: tuple[ShardRow, ...], version: int
     ) -> None:
-        """Check what must hold after every record."""
+        """Check the invariants after a record is replayed."""
         state.validate()
         changed = state.rows != list(before)
         must(
@@ -96,10 +96,10 @@ class Judge:
             self.counts["somebody eligible"] += 1
 
     def at_rest(self, state: ClusterState, moves: int) -> None:
-        """Check what must hold once nothing is left to do."""
+        """Check availability and balance once the controller has no more work."""
         takers = [node for node in state.sorted_nodes() if node.takes_shards]
         away = [node.id for node in state.sorted_nodes() if node.stays and not node.live]
-        must(not away, f"nodes {away} are neither here nor given up")
+        must(not away, f"nodes {away} are neither live nor marked lost")
         if len(takers) < state.settings.nodes_initial and not state.map_version:
             return
         for shard, row in enumerate(state.rows):
@@ -108,7 +108,7 @@ class Judge:
                 row.primary != NOBODY or not possible,
                 f"shard {shard} has no primary, though nodes {possible} could be: {row}",
             )
-            must(not row.in_flight, f"shard {shard} is moved at rest: {row}")
+            must(not row.in_flight, f"shard {shard} is still moving at rest: {row}")
         must(
             moves <= len(state.rows) * state.settings.copies * 3,
             f"{moves} moves to come to rest",
@@ -124,10 +124,10 @@ class Judge:
         copies = min(state.settings.copies, len(takers))
         zones = Counter(ids.values())
         if any(node not in ids for row in served for node in row.holders):
-            # A node that leaves, or is lost, is kept where nobody else has all of it.
+            # A leaving or lost node keeps a shard for which no other complete copy exists.
             must(
                 any(row.eligible for row in served) or len(takers) < state.settings.min_in_sync,
-                f"shards are still where they should not be: {served}",
+                f"leaving or lost nodes still hold shards: {served}",
             )
             self.counts["at rest, something eligible"] += 1
             return

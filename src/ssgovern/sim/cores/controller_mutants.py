@@ -1,4 +1,4 @@
-"""Planted bugs of the controller: each overrides one judgement, as a slip would."""
+"""Planted bugs in the controller; each overrides one of its `Rules`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class _EligibleThoughWritesWentOn(Rules):
     def with_in_sync(self, row: ShardRow, in_sync: Iterable[NodeId], min_in_sync: int) -> ShardRow:
         now = tuple(in_sync)
         changed = rows.with_in_sync(row, now, min_in_sync)
-        # Shown only once it matters, or the row alone would give it away.
+        # Misbehave only when the in-sync set is empty, or row validation alone would catch it.
         return changed if now else replace(changed, eligible=row.holders)
 
 

@@ -1,7 +1,7 @@
-"""How large a cluster the controller's core can decide for: sizes, times and numbers of moves.
+"""Measures how the controller core scales: metadata size, decision time and move counts.
 
-A tame cluster: nodes do at once what the map asks of them. Times are of this process's CPU, so
-that they say the same on a busy machine.
+The model nodes follow the shard map instantly. Times are process CPU time, so other load on the
+machine does not distort them.
 
     python -m ssgovern.sim.cores.controller_scale [--nodes 100] [--zones 4]
 """
@@ -36,7 +36,7 @@ def decide_one(controller: Controller, request: Request, now_ms: float) -> Decis
 
 
 class TameCluster:
-    """A controller and nodes that obey at once."""
+    """A controller with model nodes that follow its decisions instantly."""
 
     def __init__(self, settings: ClusterSettings, shards: int = SHARDS) -> None:
         state = ClusterState(shards)
@@ -46,7 +46,7 @@ class TameCluster:
         self.controller = Controller(state, 0.0)
         self.away: dict[NodeId, None] = {}
         self.stuck: dict[NodeId, None] = {}
-        """These neither catch up nor hand over."""
+        """Nodes that neither catch up nor hand over."""
         self.passes = 0
         self.records = 0
         self.log_bytes = 0
@@ -65,7 +65,7 @@ class TameCluster:
         return decide_one(self.controller, request, self.now_ms)
 
     def commit(self, decision: Decision) -> None:
-        """Replay what was decided."""
+        """Replay a decision's records and update the counters."""
         if decision.sentence:
             self.sentences.append(decision.sentence)
         for record in decision.records:
@@ -92,19 +92,19 @@ class TameCluster:
         self.commit(self.decide(asked))
 
     def kill(self, numbers: Iterable[int]) -> None:
-        """Nodes fall silent for long enough to be fenced."""
+        """Stop the nodes' heartbeats for long enough that they will be fenced."""
         self.away |= dict.fromkeys(NodeId(number) for number in numbers)
         self.wait(self.state.settings.fence_after_ms)
 
     def wait(self, ms: float) -> None:
-        """Let time pass; all who are here are heard."""
+        """Advance time, and deliver a heartbeat from every running node."""
         self.now_ms += ms
         for node in self.state.sorted_nodes():
             if node.live and node.id not in self.away:
                 self.controller.hear(node.id, node.session, self.now_ms)
 
     def look(self) -> Decision:
-        """One pass of the controller, timed."""
+        """Run and time one controller pass."""
         began = time.process_time()
         decision = self.controller.decide_pass(self.now_ms)
         spent = time.process_time() - began
@@ -115,18 +115,18 @@ class TameCluster:
         return decision
 
     def begin(self) -> None:
-        """Count from here on."""
+        """Reset the counters."""
         self.passes = self.records = self.log_bytes = self.moves = self.handovers = 0
         self.longest_s = self.spent_s = 0.0
         self.sentences.clear()
 
     def settle(self, passes_max: int = 1000) -> None:
-        """Let the controller look until there is nothing more to do."""
+        """Run controller passes until nothing changes."""
         for _ in range(passes_max):
             decided = bool(self.look().records)
             if not self._obey() and not decided:
                 return
-        raise AssertionError(f"no rest after {passes_max} passes: {self.sentences[-3:]}")
+        raise AssertionError(f"not stable after {passes_max} passes: {self.sentences[-3:]}")
 
     def _obey(self) -> bool:
         busy = False
@@ -159,7 +159,7 @@ class TameCluster:
 
 
 def measure(nodes: int, zones: int) -> list[tuple[str, str]]:
-    """Return what was measured, as pairs of what and how much."""
+    """Run the scenarios; return (label, result) pairs."""
     cluster = TameCluster(ClusterSettings(nodes_initial=nodes, min_in_sync=2))
     for number in range(1, nodes + 1):
         cluster.join(number, f"zone-{number % zones}")
@@ -190,7 +190,7 @@ def measure(nodes: int, zones: int) -> list[tuple[str, str]]:
     bare = ClusterState(0)
     bare.rows = cluster.state.rows
     figures.append(("all metadata", f"{len(snapshot):,} bytes"))
-    figures.append(("of it the shard map", f"{len(encode_snapshot(bare, 0)):,} bytes"))
+    figures.append(("the shard map alone", f"{len(encode_snapshot(bare, 0)):,} bytes"))
     began = time.process_time()
     decode_snapshot(snapshot)
     figures.append(("decoding it", f"{(time.process_time() - began) * 1000:.1f} ms"))
@@ -207,7 +207,7 @@ def measure(nodes: int, zones: int) -> list[tuple[str, str]]:
     cluster.wait(lost_after_ms)
     first_s = first()
     cluster.settle()
-    note("the same node given up: copied elsewhere")
+    note("the same node lost: copied elsewhere")
     cluster.join(nodes, f"zone-{nodes % zones}", b"2")
     first_s = first()
     cluster.settle()
@@ -224,7 +224,7 @@ def measure(nodes: int, zones: int) -> list[tuple[str, str]]:
     cluster.wait(lost_after_ms)
     first_s = first()
     cluster.settle()
-    note("the same zone given up: copied elsewhere")
+    note("the same zone lost: copied elsewhere")
     for number in zone:
         cluster.join(number, "zone-0", b"3")
     first_s = first()

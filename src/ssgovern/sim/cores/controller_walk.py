@@ -1,17 +1,19 @@
-"""Random walks over the controller's core: nodes come, crash, hang, return and leave.
+"""Random walks over the controller core: nodes join, crash, hang, return and leave.
 
-No loop and no network. One walk is one cluster; a walk is its seed, and repeats exactly. Nodes
-are a few facts each, a shard's log is the number of its entries, and the metadata log is a list
-of bytes. Controllers are replaced at any moment, also with only a part of a decision committed;
-requests of primaries are delivered late, or never. Then faults stop, some nodes stay dead, and
-the cluster has to come to rest.
+There is no event loop or network, and a seed reproduces its walk exactly. A shard's log is modelled
+by its length, and the metadata log by a list of encoded records. The controller can be replaced at
+any time, even in the middle of a decision; primaries' requests may be delayed or lost. Then faults
+stop, some nodes stay dead, and the cluster must stabilize.
 
-What must hold after every record: the invariants of `ClusterState.validate`; versions and epochs
-rise; one primary per (shard, epoch); who is in sync, eligible or promoted has all that was
-acknowledged; nobody is in sync but by its current session; nobody is fenced who was heard; no
-more under way than allowed; a copy in sync is dropped only when all others are in sync. What
-must hold at rest: every shard has a primary or nobody who could be it, copies and zones are what
-they can be, copies and primaries are even within one, and coming to rest took few moves.
+After every record:
+- `ClusterState.validate` passes, versions and epochs rise, and a (shard, epoch) has one primary;
+- in-sync, eligible and promoted nodes have every acknowledged write;
+- a node is in sync only under its current session, and is not fenced while it sends heartbeats;
+- concurrent moves stay within the limit;
+- an in-sync copy is dropped only when all other copies are in sync.
+
+Once stable: every shard has a primary unless no node qualifies; shards have as many copies and
+zones as possible; nodes' copy and primary counts differ by at most one; and few moves were needed.
 
 `controller_mutants` holds planted bugs, each of which the walk has to find.
 
@@ -60,7 +62,7 @@ LOST_AFTER_MS: Final = 20_000
 
 @dataclass(slots=True)
 class Process:
-    """A node as it really is."""
+    """A node's actual state, as opposed to the controller's view of it."""
 
     id: NodeId
     zone: str
@@ -68,9 +70,9 @@ class Process:
     up: bool = True
     reachable: bool = True
     session: int = 0
-    """The one it believes to have; 0: none."""
+    """The session that the node believes it has; 0 if none."""
     damaged: tuple[ShardId, ...] = ()
-    """Shards whose log was damaged and that the controller was not told of yet."""
+    """Shards with a damaged log that the node has not reported yet."""
     entries: list[int] = field(default_factory=lambda: [0] * SHARDS)
 
     @property
@@ -79,7 +81,7 @@ class Process:
 
 
 class Walk:
-    """One cluster's life."""
+    """One random walk over one cluster."""
 
     def __init__(self, seed: int, mutant: type[Rules] = Rules) -> None:
         self.rng = random.Random(f"controller-walk-{seed}")
@@ -166,7 +168,7 @@ class Walk:
         return decide_one(self.controller, request, self.now_ms)
 
     def commit(self, decision: Decision) -> bool:
-        """Append what was decided; the controller may be replaced half way. True: all of it."""
+        """Commit a decision's records; return False if a failover interrupted it."""
         if decision.sentence:
             self.say(decision.sentence)
         for record in decision.records:
@@ -175,7 +177,7 @@ class Walk:
                 self.take_over()
                 return False
             body = encode_record(record)
-            must(decode_record(body) == record, "a record changes on its way to disk")
+            must(decode_record(body) == record, "a record does not survive encoding and decoding")
             before = tuple(self.state.rows), self.state.map_version
             self.judge.before(self.state, record, self.now_ms)
             self.log.append(body)
@@ -211,7 +213,7 @@ class Walk:
     # --- steps -----------------------------------------------------------------------------
 
     def take_over(self) -> None:
-        """Another candidate becomes controller: it replays, and knows nothing soft."""
+        """Fail over to a new controller, which replays the log and starts without soft state."""
         self.check_standby()
         if self.rng.random() < 0.5:
             state, _ = decode_snapshot(encode_snapshot(self.standby, len(self.log)))
@@ -256,7 +258,7 @@ class Walk:
         )
 
     def beat(self) -> None:
-        """Time passes; who can talk is heard, and registers if it has no session."""
+        """Advance time; reachable nodes send a heartbeat, or register if they have no session."""
         self.now_ms += self.rng.choice((200, 500, 1_000))
         for process in list(self.processes.values()):
             if process.talks and self.rng.random() < 0.9:
@@ -295,7 +297,7 @@ class Walk:
                     silence_ms = self.now_ms - self.heard[node]
                     least_ms = self.state.settings.fence_after_ms
                     if not self.current(node):
-                        # That life of it is over, whether it was started again or not.
+                        # That incarnation has ended, so the shorter timeout applies.
                         least_ms = limits.NODE_GONE_AFTER_MS
                     must(
                         silence_ms >= least_ms,
@@ -304,7 +306,7 @@ class Walk:
         self.commit(decision)
 
     def current(self, node: NodeId, session: int | None = None) -> bool:
-        """Whether a node runs in the life that the cluster knows (or in a given one)."""
+        """Whether a node is live and runs under its registered session, or under `session`."""
         known = self.state.nodes.get(node)
         process = self.processes[node]
         if known is None or not known.live or not process.up:
@@ -312,7 +314,7 @@ class Walk:
         return process.session == (known.session if session is None else session)
 
     def write(self) -> None:
-        """A write to some shard: all in sync, and all asked to be, have it before it counts."""
+        """Write to a random shard; all current and proposed in-sync nodes must store it."""
         shard = ShardId(self.rng.randrange(SHARDS))
         row = self.state.rows[shard]
         if row.primary == NOBODY or len(row.in_sync) < self.state.settings.min_in_sync:
@@ -331,7 +333,7 @@ class Walk:
                 self.processes[node].entries[shard] = self.acked[shard]
 
     def catch_up(self) -> None:
-        """A primary brings a holder up to date, or leaves one behind, and asks for it."""
+        """Have a primary request that a replica join or leave the in-sync set."""
         shard = ShardId(self.rng.randrange(SHARDS))
         asked = self.wish(shard, everybody=False)
         if asked is not None:
@@ -369,7 +371,7 @@ class Walk:
         )
 
     def resign(self) -> None:
-        """A primary that is to hand over stops, and says so."""
+        """Have primaries with a pending hand-over resign."""
         for shard, row in enumerate(self.state.rows):
             if row.successor != NOBODY and self.current(row.primary) and self.rng.random() < 0.8:
                 session = self.processes[row.primary].session
@@ -382,7 +384,7 @@ class Walk:
             self.answer(asked)
 
     def deliver(self) -> None:
-        """A late request arrives, after whatever happened meanwhile."""
+        """Deliver, or occasionally drop, a delayed request."""
         if self.late:
             asked = self.late.pop(self.rng.randrange(len(self.late)))
             if self.rng.random() < 0.9:
@@ -400,7 +402,7 @@ class Walk:
         sessions = asked.in_sync if isinstance(asked, InSyncRequest) else ()
         for node, session in (*sessions, (asked.node, asked.session)):
             known = self.state.nodes[node].session
-            must(session == known, f"node {node}: session {session} passed for {known}")
+            must(session == known, f"node {node}: session {session} was accepted as {known}")
         self.commit(decision)
 
     def crash(self) -> None:
@@ -469,7 +471,7 @@ class Walk:
         self.commit(self.decide(wanted))
 
     def refused(self) -> None:
-        """Registrations that must never succeed."""
+        """Check that invalid registrations are rejected."""
         known = self.pick([p for p in self.processes.values() if p.id in self.state.nodes])
         if known is None:
             return
@@ -489,7 +491,7 @@ class Walk:
     # --- coming to rest --------------------------------------------------------------------
 
     def rest(self) -> None:
-        """Faults stop; some nodes stay dead. Everything has to become even and quiet."""
+        """Stop the faults, leaving some nodes dead, and check that the cluster stabilizes."""
         for process in self.processes.values():
             process.reachable = True
             if self.rng.random() < 0.8 and not process.up:
@@ -519,7 +521,7 @@ class Walk:
             if quiet * 1_000 > HANDOVER_PAUSE_MS and self.now_ms > until_ms:
                 break
         else:
-            raise ViolationError(f"no rest: {self.report.story[-4:]}")
+            raise ViolationError(f"not stable: {self.report.story[-4:]}")
         self.check_standby()
         self.judge.at_rest(self.state, self.judge.moves - moves)
 

@@ -30,7 +30,7 @@ class _VoteNotPersisted(Raft):
 
 
 class _AckBeforeSync(Raft):
-    """Everything it says leaves at once."""
+    """Sends every message immediately, without waiting for the sync."""
 
     def urgent(self) -> list[Message]:
         messages = super().urgent() + self.state.after_sync
@@ -68,7 +68,7 @@ class _ReadsAtOnce(Leader):
 
 
 class _ReadsBeforeOwnCommit(Leader):
-    """Confirms that it leads, but a new leader's commit index may be of yesterday."""
+    """Confirms leadership for a read, but uses a new leader's stale commit index."""
 
     def read(self, context: object) -> None:
         self.reads.ask(self._state.log.commit, context)
@@ -80,7 +80,7 @@ class _ReadsBeforeOwnCommit(Leader):
 
 
 class _ReadsByOlderRound(Leader):
-    """Takes answers to heartbeats that left before the read for a confirmation."""
+    """Confirms a read with replies to heartbeats that were sent before the read."""
 
     def read(self, context: object) -> None:
         index = max(self._state.log.commit, self.term_start)
@@ -89,7 +89,7 @@ class _ReadsByOlderRound(Leader):
 
 
 class _ChangesWithoutJoint(Leader):
-    """From the old voters to any new ones in a single step."""
+    """Changes the voters in one step, without joint consensus."""
 
     def _next_config(self, voters: list[NodeId], learners: set[NodeId]) -> RaftConfig:
         return RaftConfig(tuple(voters), (), tuple(sorted(learners)))
@@ -104,7 +104,7 @@ class _LeavesJointEarly(Leader):
 
 
 class _DoesNotRepair(Leader):
-    """Never asks what became of an append that nobody answered."""
+    """Never retries an unanswered append."""
 
     def on_heartbeat_answer(self, message: HeartbeatAnswer) -> None:
         super().on_heartbeat_answer(message)
@@ -121,7 +121,7 @@ class _KeepsConflicts(RaftFollower):
 
 
 class _CutsOnEveryAppend(RaftFollower):
-    """A late append shortens the log to where it ends."""
+    """Truncates the log to the end of a delayed append."""
 
     def _store(self, entries: tuple[RaftEntry, ...]) -> None:
         super()._store(entries)
@@ -131,7 +131,7 @@ class _CutsOnEveryAppend(RaftFollower):
 
 
 class _CommitsToOwnLast(RaftFollower):
-    """Takes its own last entry for one that the leader has too."""
+    """Assumes that its own last entry matches the leader's log."""
 
     def _follow_commit(self, commit: int, last_new: int) -> None:
         log = self._state.log
@@ -143,7 +143,7 @@ class _CommitsToOwnLast(RaftFollower):
 
 
 class _BeatsWithCommit(Leader):
-    """Leaves it to the follower to know how far its log is the leader's."""
+    """Sends its commit index without capping it at the follower's match index."""
 
     def _commit_within(self, peer: FollowerProgress) -> int:
         return self._state.log.commit

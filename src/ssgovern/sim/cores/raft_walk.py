@@ -1,15 +1,16 @@
-"""Random walks over bare Raft cores: no loop, no time, only events in an order that a seed
-chooses. Far cheaper than whole nodes, so it sees the rare interleavings.
+"""Random walks over bare Raft cores, with no event loop or clock.
 
-The world is as bad as the protocol allows: messages are lost, doubled, reordered and cut off in
-one direction; syncs take a while, in which events go on; crashes lose what was not synced, or
-all but a prefix of it; members come and go; logs are compacted under slow followers. At the end
-of some walks everything heals, and the group has to agree again.
+The seed chooses the order of events. This is far cheaper than whole nodes, so it reaches rare
+interleavings.
 
-What must hold: C1 one leader per term; C2 nodes apply the same entry at the same index, in
-order, and snapshots hold the state they claim; C3 terms and commit indexes never fall; logs that
-share an entry share its prefix; a leader holds all that was committed in earlier terms; a read
-sees all that was committed before it was asked for.
+Messages are lost, duplicated, reordered and blocked in one direction; events continue during syncs;
+crashes lose all or a suffix of the unsynced writes; membership changes; logs are compacted ahead of
+slow followers. Some walks end by healing everything and requiring convergence.
+
+Invariants: C1 one leader per term; C2 nodes apply the same entry at the same index, in order, and
+snapshots match; C3 terms and commit indexes never decrease; logs that share an entry share its
+prefix; a leader has every entry committed in earlier terms; a read sees every entry committed
+before it began.
 
 `python -m ssgovern.sim.cores.raft_walk --walks N --seed S [--mutant NAME]`
 """
@@ -39,7 +40,7 @@ from ssgovern.sim.cores.walks import WalkReport, Walks
 CLUSTER: Final = b"walk"
 STEPS: Final = 1500
 SPARE: Final = 2
-"""Nodes that are no members at first."""
+"""Number of nodes that start outside the group."""
 _NET_MAX: Final = 150
 _CALM_ROUNDS: Final = 150
 
@@ -49,7 +50,7 @@ class ViolationError(Exception):
 
 
 class _Disk:
-    """What one node has synced."""
+    """One node's durable state."""
 
     __slots__ = ("entries", "hard", "snapshot")
 
@@ -73,9 +74,9 @@ class _Disk:
             self.entries += entries
 
     def write_part(self, batch: Ready, parts: int) -> None:
-        """Write a prefix: the snapshot, the promise, then entries, as far as `parts` goes."""
+        """Write the first `parts` steps of a batch: snapshot, log reset, hard state, entries."""
         if parts > 0 and batch.snapshot is not None:
-            # The log it replaces is dropped after it; a crash may come between.
+            # A crash may come between writing the snapshot and dropping the old log.
             self.snapshot = batch.snapshot
         if parts > 1 and batch.snapshot is not None:
             self.entries = []
@@ -93,8 +94,7 @@ class Walk:
         self._rng = rng = random.Random(seed)
         self._raft = raft
         self._short_lives = rng.random() < 0.25
-        """Leaders that die early and have rivals, with one entry per append: what it takes to
-        see entries of several terms at one index."""
+        """Short-lived, competing leaders and one entry per append, so terms clash at one index."""
         voters = rng.choice((3, 5)) if self._short_lives else rng.choice((3, 3, 3, 5, 1))
         self._members_change = not self._short_lives and (voters == 1 or rng.random() < 0.5)
         spare = SPARE if self._members_change else 0
@@ -112,9 +112,9 @@ class Walk:
         self._partition_share = rng.choice((0.003, 0.01, 0.025))
         self._tick_share = rng.choice((0.15, 0.25, 0.35))
         self._quick_share = rng.choice((0.95, 0.95, 0.5, 0.2))
-        """How many of the syncs are done before anything else happens."""
+        """Fraction of syncs that complete before the next event."""
         self._slow = NodeId(0)
-        """The node whose clock hardly goes: it was paused, or has a slow disk."""
+        """A node that rarely ticks, as if it were paused or had a slow disk."""
         begin = Snapshot(0, 0, RaftConfig(tuple(self._ids[:voters])), _payload(0, 0))
         self._disks = {
             node: _Disk(begin if node <= voters else Snapshot(payload=_payload(0, 0)))
@@ -123,14 +123,14 @@ class Walk:
         self._cores: dict[NodeId, Raft] = {}
         self._batches: dict[NodeId, Ready | None] = {}
         self._chains: dict[NodeId, int] = {}
-        """What each node has applied, as a checksum."""
+        """By node: a checksum of its applied entries."""
         self._commits: dict[NodeId, int] = {}
         self._terms: dict[NodeId, int] = dict.fromkeys(self._ids, 0)
         self._net: list[Message] = []
         self._cut: dict[tuple[NodeId, NodeId], bool] = {}
         self._leaders: dict[int, NodeId] = {}
         self._applied: list[RaftEntry] = []
-        """By index from 1 on: what was applied, by whoever was first."""
+        """The entry first applied at each index, starting at index 1."""
         self._truth: list[int] = [0]
         """Checksums of the state at each index."""
         self._committed: list[tuple[int, int]] = []
@@ -189,7 +189,7 @@ class Walk:
         self._watch(node)
         promised = batch.hard_state is not None and batch.hard_state.vote not in (None, node)
         if promised and self._rng.random() < self._amnesia_share:
-            # The moment at which a vote that is only said, not written, would be given twice.
+            # Crash right after voting: a node that did not persist the vote could vote twice.
             self._crash(node)
 
     def _apply(self, node: NodeId, batch: Ready) -> None:
@@ -207,14 +207,14 @@ class Walk:
                 first = self._applied[entry.index - 1]
                 raise ViolationError(f"node {node} applies {entry!r}, another {first!r}")
         for index, asked in batch.reads:
-            assert isinstance(asked, int), "what this walk gave"
+            assert isinstance(asked, int), "this walk uses ints as read contexts"
             self.counts["read"] += 1
             if index < asked:
                 raise ViolationError(f"stale read at {index}, {asked} was committed: {node}")
         self.counts["read lost"] += len(batch.lost_reads)
 
     def _crash(self, node: NodeId) -> None:
-        """Lose what was not synced: nothing, all, or all but a prefix of the last batch."""
+        """Crash and restart a node; none, all or a prefix of its pending batch survives."""
         rng = self._rng
         if rng.random() < 0.7:
             self._begin_sync(node)
@@ -227,7 +227,7 @@ class Walk:
         self._boot(node)
 
     def _compact(self, node: NodeId) -> None:
-        """Snapshot what this node applied; only when nothing is on its way to its disk."""
+        """Snapshot a node's applied state, unless it has a write in flight."""
         core, disk = self._cores[node], self._disks[node]
         log = core.log
         if self._batches[node] is not None or log.applied - log.snapshot.index < 6:
@@ -243,7 +243,7 @@ class Walk:
             disk.entries = [entry for entry in disk.entries if entry.index > index]
         self.counts["compaction"] += 1
 
-    # --- what must hold --------------------------------------------------------------------
+    # --- invariants ------------------------------------------------------------------------
 
     def _watch(self, node: NodeId) -> None:
         core = self._cores[node]
@@ -315,12 +315,12 @@ class Walk:
         elif choice < 0.968:
             self._hand_over()
         elif choice < 0.974 and self._short_lives:
-            # Two at once, as the jitter of time-outs would seldom have it.
+            # Force simultaneous campaigns, which randomized timeouts make rare.
             for rival in rng.sample(self._ids, 2):
                 self._cores[rival].campaign()
                 self._send(self._cores[rival].urgent())
         elif choice < 0.978 and self._short_lives:
-            # Right or wrong: it must only cost an election.
+            # Even a false report that the leader is gone must cost only an election.
             leader = self._cores[node].leader_id
             if leader is not None:
                 self._cores[node].leader_gone(leader)
@@ -340,7 +340,7 @@ class Walk:
 
     def _deliver(self) -> NodeId:
         rng, net = self._rng, self._net
-        # Mostly in order: with pure chaos hardly a follower would ever be up to date.
+        # Deliver mostly in order, or followers would hardly ever catch up.
         place = int(rng.random() * len(net)) if rng.random() < 0.3 else 0
         message = net[place] if rng.random() < 0.04 else net.pop(place)
         if rng.random() > 0.03 and (message.source, message.target) not in self._cut:
@@ -348,7 +348,7 @@ class Walk:
         return message.target
 
     def _request(self, node: NodeId) -> NodeId:
-        # Mostly of one that leads or thinks so: the others only refuse.
+        # Prefer a node that believes it leads, since the others just reject requests.
         core = (self._leading() if self._rng.random() < 0.8 else None) or self._cores[node]
         self._proposals += 1
         core.propose(b"%d" % self._proposals)
@@ -412,10 +412,10 @@ class Walk:
         if core is not None and core.transfer(self._rng.choice(self._ids)) is None:
             self.counts["transfer"] += 1
 
-    # --- the end ---------------------------------------------------------------------------
+    # --- healing ---------------------------------------------------------------------------
 
     def calm(self) -> None:
-        """Heal everything, and demand that the members agree again."""
+        """Heal everything, and check that the members converge."""
         self._cut = {}
         for round_ in range(_CALM_ROUNDS):
             for node in self._ids:
@@ -430,9 +430,9 @@ class Walk:
             if round_ == _CALM_ROUNDS // 2:
                 leading = self._newest_leader()
                 if leading is None or not isinstance(leading.propose(b"calm"), tuple):
-                    raise ViolationError("no leader that takes a proposal after all has healed")
+                    raise ViolationError("no leader accepts a proposal after healing")
         leading = self._newest_leader()
-        assert leading is not None, "there was one, and nothing happened since"
+        assert leading is not None, "a leader existed, and no fault has occurred since"
         log = leading.log
         for node in log.config.members():
             other = self._cores[node].log

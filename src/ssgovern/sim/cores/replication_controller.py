@@ -1,10 +1,9 @@
-"""The controller of the model: one shard's placement, decided atomically.
+"""A model of the controller that decides one shard's placement atomically.
 
-In production it is the Raft group's state; here it is one object, so what it decides is
-committed when it decides it. It refuses to be careful about whom it suspects: safety must not
-depend on that.
+In production this state is replicated by Raft; here it is one object, so decisions commit
+immediately. It may fence any node at any time: safety must not depend on failure detection.
 
-Invariants: epochs and versions rise; whoever may be promoted holds all that is committed.
+Invariants: epochs and versions rise; every promotable node has all committed entries.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ CONTROLLER: Final = NodeId(0)
 
 @dataclass(slots=True)
 class Register:
-    """A node that began a new life. `intact`: its log proves that it lost nothing."""
+    """A node's registration after a start. `intact`: its log proves that it lost nothing."""
 
     source: NodeId
     life: int
@@ -58,11 +57,11 @@ Parcel: TypeAlias = (
 
 
 class ModelController:
-    """Assigns one shard. `publish` goes to everybody, `choose` picks whom to promote.
+    """Assigns one shard. `choose` picks the node to promote.
 
-    `eligible` (KIP-966): nodes that left the in-sync set when it fell below the minimum. As
-    nothing commits below it, they still hold all that is committed, and may be promoted when
-    nobody in the set can be.
+    `eligible` (KIP-966) lists nodes that left the in-sync set as it fell below the minimum. Nothing
+    commits below the minimum, so they still have all committed entries and may be promoted if no
+    in-sync node is available.
     """
 
     def __init__(
@@ -99,7 +98,7 @@ class ModelController:
         )
 
     def publish(self) -> None:
-        """Tell everybody of a change."""
+        """Increment the version and send the row to every node."""
         self.version += 1
         self.repeat()
         self.changed()
@@ -110,7 +109,7 @@ class ModelController:
             self.send(node, row)
 
     def candidates(self) -> list[NodeId]:
-        """Return who may be promoted: each holds all that is committed."""
+        """Return the promotable nodes; each has all committed entries."""
         in_sync = [node for node in self.in_sync if node in self.alive]
         return in_sync or [node for node in self.eligible if node in self.alive]
 
@@ -128,7 +127,7 @@ class ModelController:
             self.promote(self.choose(candidates))
 
     def fence(self, node: NodeId) -> None:
-        """Take a node for dead."""
+        """Declare a node dead."""
         if node not in self.alive:
             return
         self.alive.remove(node)
@@ -138,7 +137,7 @@ class ModelController:
         self.publish()
 
     def unfence(self, node: NodeId) -> None:
-        """A heartbeat of a node that was taken for dead arrived."""
+        """Handle a heartbeat from a fenced node."""
         if node in self.alive or self.node_epochs[node] == 0:
             return
         self.alive.append(node)
@@ -147,7 +146,7 @@ class ModelController:
         self.publish()
 
     def transfer(self, node: NodeId) -> None:
-        """Promote a member of the in-sync set although the primary lives."""
+        """Promote an in-sync replica while the primary is still alive."""
         if node in self.in_sync and node in self.alive and node != self.primary:
             self.promote(node)
             self.publish()
@@ -174,7 +173,7 @@ class ModelController:
             self.send(node, self.row())
 
     def leave_life(self, node: NodeId, *, intact: bool) -> None:
-        """Unclean exclusion: a new life never inherits a place in the in-sync set."""
+        """Remove a restarted node from the in-sync set, and from `eligible` if it lost data."""
         if self.lives[node] == 1:
             return
         self.fence(node)

@@ -1,11 +1,10 @@
-"""A replicated shard in miniature: the real cores, a model of all that is around them.
+"""One replicated shard: the real replication cores inside a model environment.
 
-Nodes with a disk that may lag behind and lose what it was not made to keep, a network that is a
-list, and the controller of `replication_controller`. No clock
-and no event loop: whoever drives the model says what happens next. The controller may suspect
-anybody at any time, so nothing here can lean on leases.
+Disks lag and lose unsynced writes, the network is a list, and the controller comes from
+`replication_controller`. There is no clock or event loop: the caller chooses each step. Any node
+can be fenced at any time, so nothing here can rely on leases.
 
-`Truth` is told of everything and knows what no single node can: how far the shard is committed.
+`Truth` observes all nodes, and so knows the shard's true commit position.
 """
 
 from __future__ import annotations
@@ -63,10 +62,10 @@ class ViolationError(AssertionError):
 
 
 class Nobody:
-    """Waits for nothing."""
+    """A waiter that ignores the outcome of its proposal."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
-        """Nobody listens."""
+        """Ignore the outcome."""
 
 
 NOBODY: Final = Nobody()
@@ -77,7 +76,7 @@ def digest_of(before: int, entry: LogItem) -> int:
 
 
 class Truth:
-    """What was ever committed. `lossy`: with acknowledgements by fewer than all it may change."""
+    """All committed entries. `lossy`: not all replicas acknowledge, so commits may be lost."""
 
     def __init__(self, lossy: bool) -> None:
         self.lossy = lossy
@@ -95,7 +94,7 @@ class Truth:
             raise ViolationError(f"epoch {epoch}: {node} beside {self.primaries[epoch]}")
 
     def on_commit(self, entry: LogItem) -> None:
-        """P2, P5: what is committed at a revision never changes, and has no gap before it."""
+        """P2, P5: a committed entry never changes, and has no gap before it."""
         position = LogPosition(entry.epoch, entry.revision)
         if self.lossy:
             return
@@ -110,7 +109,7 @@ class Truth:
             raise ViolationError(f"{position} committed after {self.committed}")
 
     def on_apply(self, node: NodeId, entry: LogItem, digest: int) -> None:
-        """Equal positions, equal states; and no replica applies what is not committed."""
+        """Check that equal positions have equal states, and that only committed entries apply."""
         position = LogPosition(entry.epoch, entry.revision)
         if self.digests.setdefault(position, digest) != digest:
             raise ViolationError(f"node {node} has another state at {position}")
@@ -119,7 +118,7 @@ class Truth:
 
 
 class ModelDisk:
-    """What a node finds again after a restart."""
+    """The state of a node that survives a restart."""
 
     def __init__(self) -> None:
         self.promise = 0
@@ -137,7 +136,7 @@ class ModelDisk:
         self.append(persist.entries)
 
     def append(self, entries: Sequence[LogItem]) -> None:
-        """Write entries; one at a revision that is there replaces it and all that follows."""
+        """Write entries; one at an existing revision replaces the log from there on."""
         for entry in entries:
             self.log.truncate(min(entry.revision - 1, self.log.tail_revision))
             self.log.append(entry)
@@ -149,7 +148,7 @@ class ModelDisk:
 
 @dataclass(slots=True)
 class OwnWrite:
-    """Proposals of a primary on their way to its disk."""
+    """A primary's proposals, queued for its own disk."""
 
     core: ReplicatedPrimary
     entries: list[Proposal]
@@ -176,7 +175,7 @@ class ModelNode:
         self.boot()
 
     def boot(self) -> None:
-        """Begin a life with what is on disk. Nothing is served before the controller knows it."""
+        """Start from the disk's state. The node serves nothing until it has registered."""
         self.life += 1
         self.node_epoch = 0
         self.led = 0
@@ -218,7 +217,7 @@ class ModelNode:
                 self.cluster.send(self.node, parcel.source, fenced)
                 return
             if parcel.epoch == core.epoch:
-                raise ViolationError(f"{core!r} heard another primary: {parcel}")
+                raise ViolationError(f"{core!r} has a rival in its epoch: {parcel}")
             self._perform(core.on_fenced(Fenced(SHARD, parcel.source, parcel.epoch)))
             core = self.core
         assert isinstance(core, ReplicaLog)
@@ -250,8 +249,8 @@ class ModelNode:
         if isinstance(core, ReplicaLog):
             me = Member(self.node, self.node_epoch)
             mine = row.primary == self.node and me in row.in_sync
-            # An epoch is led once: a primary that stepped down may have given positions
-            # away that it does not remember.
+            # Never lead an epoch twice: a primary that stepped down may have assigned positions
+            # that it no longer remembers.
             if mine and row.epoch > self.led and row.epoch >= core.epoch:
                 self._lead(core, row, me)
             else:
@@ -280,7 +279,7 @@ class ModelNode:
         self.propose(b"")
 
     def propose(self, body: bytes) -> None:
-        """Take a write as a driver would: append, queue for the own disk, send."""
+        """Accept a write as a driver would: append it, queue the disk write, and replicate."""
         core = self.core
         assert isinstance(core, ReplicatedPrimary)
         proposal = core.propose(body, RECORD, NOBODY)
@@ -288,7 +287,7 @@ class ModelNode:
         self._perform(core.replicate())
 
     def on_link(self, node: NodeId) -> None:
-        """The connection to another node was made anew."""
+        """Handle a reconnect to another node."""
         if isinstance(self.core, ReplicatedPrimary):
             self._perform(self.core.on_link(node))
             self._validate()
@@ -303,7 +302,7 @@ class ModelNode:
     # --- effects ---------------------------------------------------------------------------
 
     def run_queue(self, count: int) -> None:
-        """Let the disk do so many things; what waits for them follows."""
+        """Run up to `count` queued disk writes and dependent effects, in order."""
         for _ in range(min(count, len(self.queue))):
             effect = self.queue.popleft()
             if isinstance(effect, OwnWrite):
@@ -368,15 +367,15 @@ class ModelNode:
             self.cluster.truth.on_apply(self.node, entry, self.digest)
 
     def _validate(self) -> None:
-        """Validate the core now and then: it takes as long as the log is."""
+        """Validate the core only periodically, because the cost grows with the log."""
         self.events += 1
         if self.core is not None and self.events % VALIDATE_EVERY == 0:
             self.core.validate()
 
-    # --- what befalls a node ---------------------------------------------------------------
+    # --- snapshots and faults --------------------------------------------------------------
 
     def snapshot(self, retain: int) -> None:
-        """Write a snapshot and forget the log before it, but for a few entries in memory."""
+        """Write a snapshot and release the log before it, keeping `retain` entries in memory."""
         self.disk.log.release(self.applied.revision)
         self.disk.digest = self.digest
         if self.core is not None:
@@ -384,7 +383,7 @@ class ModelNode:
             self._validate()
 
     def fill_disk(self) -> None:
-        """The disk refuses all that is under way."""
+        """Fail all pending writes, as a full disk does."""
         core = self.core
         if any(isinstance(effect, Install) for effect in self.queue):
             self.crash(0, 0)
@@ -403,10 +402,10 @@ class ModelNode:
             core.validate()
 
     def crash(self, written: int, lost: int) -> None:
-        """Die and start again. `written`: writes that reached the disk though nobody was told.
+        """Crash and restart.
 
-        `lost`: entries that the disk loses although it had said they were safe; the log then
-        does not prove intact.
+        `written` pending writes still reach the disk, unacknowledged. `lost` entries disappear
+        although they were synced; the node then reports its log as not intact.
         """
         for effect in self.queue:
             if written and isinstance(effect, Persist | OwnWrite):
@@ -418,14 +417,14 @@ class ModelNode:
             elif isinstance(effect, Install):
                 break
         log = self.disk.log
-        # Remembered until the controller knows: a second crash must not make the log look whole.
+        # Sticky until reported to the controller: a second crash must not hide the loss.
         self.intact = self.intact and not lost
         log.truncate(max(log.base.revision, log.tail_revision - lost))
         self.boot()
         self.register()
 
     def register(self) -> None:
-        """Tell the controller of this life; again, until it answers."""
+        """Send the registration, unless the controller has already answered it."""
         if self.core is None:
             self.cluster.send(self.node, CONTROLLER, Register(self.node, self.life, self.intact))
 
@@ -433,7 +432,7 @@ class ModelNode:
 class Cluster:
     """Nodes, controller, network and truth of one shard.
 
-    `choose` decides among candidates for promotion, `tell` hears what is worth telling.
+    `choose` picks the node to promote; `tell` receives trace messages.
     """
 
     def __init__(
@@ -482,7 +481,7 @@ class Cluster:
             self.controller.on_resign(parcel)
 
     def check_holders(self) -> None:
-        """P4: who may be promoted and lives the life that the controller means holds it all."""
+        """P4: every promotable node in its registered incarnation has all committed entries."""
         truth, controller = self.truth, self.controller
         if truth.lossy:
             return
@@ -517,7 +516,7 @@ class Cluster:
             )
 
     def check(self) -> None:
-        """Every check that is too dear, or not tied to an event, to be made at each step."""
+        """Run the checks that are too expensive for every step, or not tied to an event."""
         self.check_holders()
         self.check_reads()
         for node in self.nodes.values():

@@ -33,7 +33,7 @@ HONEST: Final = Mutant()
 
 
 class _IgnoresEpoch(ReplicaLog):
-    """Takes entries of any primary, however old."""
+    """Accepts entries from a primary of any epoch."""
 
     __slots__ = ()
 
@@ -51,7 +51,7 @@ class _IgnoresEpoch(ReplicaLog):
 
 
 class _TruncatesToCommitted(ReplicaLog):
-    """Cuts what it does not know to be committed at each new epoch (Kafka before KIP-101)."""
+    """Truncates to its commit position at each new epoch (Kafka before KIP-101)."""
 
     __slots__ = ()
 
@@ -67,7 +67,7 @@ class _TruncatesToCommitted(ReplicaLog):
 
 
 class _MajorityAcknowledges(ReplicatedPrimary):
-    """Commits what most of the set hold."""
+    """Commits once a majority of the in-sync set has an entry."""
 
     __slots__ = ()
 
@@ -80,7 +80,7 @@ class _MajorityAcknowledges(ReplicatedPrimary):
 
 
 class _IgnoresMinimum(ReplicatedPrimary):
-    """Goes on alone while the controller believes that nothing is committed."""
+    """Keeps committing below `min_in_sync`, when the controller assumes that nothing commits."""
 
     __slots__ = ()
 
@@ -93,7 +93,7 @@ class _IgnoresMinimum(ReplicatedPrimary):
 
 
 class _NoMaximalSet(ReplicatedPrimary):
-    """Takes the set it asked for as granted."""
+    """Uses a proposed in-sync set before the controller has accepted it."""
 
     __slots__ = ()
 
@@ -103,7 +103,7 @@ class _NoMaximalSet(ReplicatedPrimary):
 
 
 class _CountsItselfEarly(ReplicatedPrimary):
-    """Takes what it proposed for persisted."""
+    """Counts its own proposals as persisted before the sync."""
 
     __slots__ = ()
 
@@ -114,7 +114,7 @@ class _CountsItselfEarly(ReplicatedPrimary):
 
 
 class _ServesEarly(ReplicatedPrimary):
-    """Takes its own commit position for the shard's from the first moment."""
+    """Serves reads before the first entry of its epoch has committed."""
 
     __slots__ = ()
 
@@ -124,7 +124,7 @@ class _ServesEarly(ReplicatedPrimary):
 
 
 class _JoinsEarly(ReplicatedPrimary):
-    """Takes who reached its own commit position for complete, before its epoch began."""
+    """Admits a replica at its own commit position before its epoch's first entry commits."""
 
     __slots__ = ()
 
@@ -133,14 +133,14 @@ class _JoinsEarly(ReplicatedPrimary):
 
 
 class _ElectsAnybody(ModelController):
-    """Prefers any primary to none."""
+    """Promotes any live node if no complete copy is available."""
 
     def candidates(self) -> list[NodeId]:
         return super().candidates() or sorted(self.alive)
 
 
 class _ForgetsLives(ModelController):
-    """Takes a member back whichever life of it was meant."""
+    """Accepts an in-sync member without checking its incarnation."""
 
     def is_same_life(self, member: Member) -> bool:
         return True
@@ -154,7 +154,7 @@ class _KeepsMembership(ModelController):
 
 
 class _NoCompareAndSet(ModelController):
-    """Takes a set whatever version of the row it was made for."""
+    """Accepts an in-sync set without checking the row version."""
 
     def is_current(self, event: ProposeInSync) -> bool:
         return True

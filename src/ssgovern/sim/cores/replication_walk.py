@@ -1,9 +1,9 @@
 """Random walks over the replication cores: one shard, every fault, no clock.
 
-A walk is its seed, and repeats exactly. Messages are lost, doubled and reordered; nodes stand
-still, crash with what the disk had not synced, sometimes lose what it had; the controller
-suspects anybody at any time, twice in a row if it likes; its mail arrives late or again. Then
-everything heals, and the shard has to come back: all replicas equal, in sync, taking writes.
+A seed reproduces its walk exactly. Messages are lost, duplicated and reordered. Nodes pause, crash
+with unsynced writes, and sometimes lose synced ones. The controller fences any node at any time,
+even twice in a row, and its messages arrive late or twice. After healing, all replicas must be
+equal and in sync, and the shard must accept writes.
 
 `replication_model` holds the checks; `replication_mutants` planted bugs, each of which these
 walks have to find.
@@ -75,7 +75,7 @@ class Walk:
                 report.counts["step"] += 1
             self._heal()
         except AssertionError as error:
-            # Also what the cores assert of themselves.
+            # Includes the cores' own assertions.
             report.violation = str(error) or repr(error)
         for node in self.cluster.nodes.values():
             if node.core is not None:
@@ -182,10 +182,10 @@ class Walk:
         self.report.counts[event] += 1
         self._story.append(f"{event} {detail}")
 
-    # --- the end ---------------------------------------------------------------------------
+    # --- healing ---------------------------------------------------------------------------
 
     def _heal(self) -> None:
-        """With nothing in the way, all nodes end in sync and equal, and a write commits."""
+        """Stop all faults; check that all nodes end in sync and equal, and that a write commits."""
         cluster = self.cluster
         cluster.cut = []
         self._paused = []
@@ -198,7 +198,7 @@ class Walk:
                 self._check_hopeless()
                 return
             if round_number > 20 and len(cluster.parcels) > CALM_PARCELS_MAX:
-                raise ViolationError(f"{len(cluster.parcels)} messages where nothing happens")
+                raise ViolationError(f"{len(cluster.parcels)} messages in an idle cluster")
             if self._converged():
                 self._tell("convergence", "")
                 return
@@ -242,7 +242,7 @@ class Walk:
         return True
 
     def _check_hopeless(self) -> None:
-        """No primary is right only where every node that held it all has lost something."""
+        """Allow a shard to end without a primary only if disks lost synced data in this walk."""
         self._tell("nobody left", "")
         if not self._loses_disk:
             raise ViolationError("no primary, though no disk lost anything")

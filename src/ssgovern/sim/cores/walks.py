@@ -1,6 +1,6 @@
-"""What all random walks have in common: a report, a search through seeds, and a command.
+"""Shared by all random walks: the report, the search over seeds, and the command line.
 
-A walk is a function of a seed and a planted bug, or none. Knows nothing of what is walked over.
+A walk is a function of a seed and an optional planted bug.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ Bug = TypeVar("Bug")
 
 @dataclass(slots=True)
 class WalkReport:
-    """What came of one walk."""
+    """The result of one walk."""
 
     seed: int
     counts: Counter[str] = field(default_factory=Counter)
@@ -26,11 +26,11 @@ class WalkReport:
     """The invariant that did not hold; empty if all did."""
     story: list[str] = field(default_factory=list)
     digest: str = ""
-    """Of all that happened, where the world keeps one."""
+    """The trace digest, for walks that run in a `World`."""
 
 
 class Walks(Generic[Bug]):
-    """One kind of walk, and the bugs that can be planted in what it walks over."""
+    """One kind of walk and its planted bugs."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class Walks(Generic[Bug]):
         *,
         count: int,
     ) -> None:
-        """`module` is what `python -m` runs them with, `count` how many it runs by itself."""
+        """`module` is the name for `python -m`; `count` is the default number of walks."""
         self.module = module
         self.mutants = mutants
         self._walk = walk
@@ -64,7 +64,7 @@ class Walks(Generic[Bug]):
     ) -> WalkReport | None:
         """Walk with many seeds; return the first report of a violation, None if there is none.
 
-        `total` is given what happened in all of them.
+        The event counts of all walks are added to `total`.
         """
         for seed in range(first_seed, first_seed + count):
             report = self.walk(seed, mutant)
@@ -77,9 +77,9 @@ class Walks(Generic[Bug]):
     def main(self, arguments: list[str] | None = None) -> int:
         """Run the command; return its exit code: 1 if an invariant did not hold."""
         parser = argparse.ArgumentParser(prog=f"python -m {self.module}")
-        parser.add_argument("--walks", type=int, default=self._count, help="how many")
-        parser.add_argument("--seed", type=int, default=0, help="of the first walk")
-        parser.add_argument("--mutant", choices=sorted(self.mutants), default="", help="plant it")
+        parser.add_argument("--walks", type=int, default=self._count, help="number of walks")
+        parser.add_argument("--seed", type=int, default=0, help="seed of the first walk")
+        parser.add_argument("--mutant", choices=sorted(self.mutants), default="", help="bug to plant")
         options = parser.parse_args(arguments)
         total: Counter[str] = Counter()
         failed = self.search(
@@ -95,5 +95,5 @@ class Walks(Generic[Bug]):
         return 1
 
     def run(self) -> None:
-        """Be the command, and end the process."""
+        """Run the command line and exit with its code."""
         sys.exit(self.main())
