@@ -18,7 +18,7 @@ from ssgovern.model import NodeId
 from ssgovern.sim.control.mutants import GapIgnored, GrantsWhileFencing, StallIsSilence
 from ssgovern.sim.control.nodes import ControlNode
 from ssgovern.sim.control.walk import ControlWorld, address_of
-from ssgovern.sim.cores.controller_judge import ViolationError
+from ssgovern.sim.cores.walks import ViolationError
 from ssgovern.sim.world.process import Process
 from ssgovern.wire.pb import native_pb2
 
@@ -359,7 +359,7 @@ def test_two_processes_that_register_at_once(cluster: ControlWorld) -> None:
     process.start()
     cluster.add(5, name="copy", directory=b"directory%07d" % 5, address="copy:7420")
     cluster.run(1.0)
-    lives = [life for life in cluster.post.nodes.values() if life.node == 5]
+    lives = [life for life in cluster.bus.nodes.values() if life.node == 5]
     assert sorted(life.member.session > 0 for life in lives) == [False, True]
 
 

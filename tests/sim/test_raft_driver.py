@@ -11,7 +11,7 @@ from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_visits
 
 from ssgovern.model import NodeId
-from ssgovern.sim.control.candidates import WALKS, Run
+from ssgovern.sim.control.candidates import WALKS, CandidatesRun
 
 SEEDS_TO_FIND = {
     "ack-before-sync": 60,
@@ -53,8 +53,9 @@ def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
 def test_a_seed_is_the_whole_run() -> None:
     """The same seeds give the same events in processes with different hash seeds."""
     program = (
-        "from ssgovern.sim.control.candidates import Run\n"
-        "print([(r.digest, sorted(r.counts.items())) for r in (Run(s).play() for s in (3, 4))])"
+        "from ssgovern.sim.control.candidates import CandidatesRun\n"
+        "print([(r.digest, sorted(r.counts.items())) "
+        "for r in (CandidatesRun(s).play() for s in (3, 4))])"
     )
     one, other = outputs_elsewhere("-c", program)
     assert one == other
@@ -64,19 +65,19 @@ def test_a_seed_is_the_whole_run() -> None:
 
 
 @contextmanager
-def group() -> Iterator[Run]:
+def group() -> Iterator[CandidatesRun]:
     """A group that has a leader, and in which nothing goes wrong but what the test does."""
-    run = Run(1)
+    run = CandidatesRun(1)
     with run.world:
         run.start()
         run.expect_leader("after the start")
-        run.go_on(1.0)
+        run.advance(1.0)
         yield run
     assert run.judge.violations == []
     assert run.world.errors == []
 
 
-def leader_of(run: Run) -> NodeId:
+def leader_of(run: CandidatesRun) -> NodeId:
     leader = run.leader()
     assert leader is not None
     return leader.id
@@ -93,12 +94,12 @@ def test_a_leader_whose_disk_is_full_lets_another_lead() -> None:
             lambda: leader_of_or_none(run) not in (None, old), run.world.now + 6.0
         )
         assert elected
-        run.go_on(1.0)
+        run.advance(1.0)
         assert run.judge.acknowledged > acknowledged
         assert run.processes[old].alive
 
 
-def leader_of_or_none(run: Run) -> NodeId | None:
+def leader_of_or_none(run: CandidatesRun) -> NodeId | None:
     leader = run.leader()
     return None if leader is None else leader.id
 
@@ -110,7 +111,7 @@ def test_slow_syncs_make_nobody_stand_for_election() -> None:
         for process in run.processes.values():
             process.machine.disk_timing.sync = (1.2, 1.3)
         acknowledged = run.judge.acknowledged
-        run.go_on(30.0)
+        run.advance(30.0)
         assert (leader_of(run), run.judge.elections) == (leader, elections)
         assert run.judge.acknowledged > acknowledged
 
@@ -122,9 +123,9 @@ def test_who_slept_does_not_stand_for_election() -> None:
         sleeper = next(node for node in run.nodes if node != leader)
         for _ in range(5):
             run.processes[sleeper].pause()
-            run.go_on(10.0)
+            run.advance(10.0)
             run.processes[sleeper].resume()
-            run.go_on(1.0)
+            run.advance(1.0)
         assert (leader_of(run), run.judge.elections) == (leader, elections)
 
 
@@ -137,11 +138,11 @@ def test_a_leader_that_slept_says_nothing_of_the_meantime() -> None:
         assert driver is not None
         process.pause()
         slept_at = process.monotonic()
-        run.go_on(10.0)
+        run.advance(10.0)
         assert process.monotonic() > slept_at + 9.0
         assert 0.0 < driver.confirmed_at <= slept_at
         process.resume()
-        run.go_on(2.0)
+        run.advance(2.0)
         assert leader_of(run) != leader
 
 
@@ -158,7 +159,7 @@ def test_a_candidate_that_was_gone_for_long_takes_a_snapshot() -> None:
         assert len(run.judge.truth) > 5000
         restored = run.judge.restored
         run.processes[gone].start()
-        run.go_on(5.0)
+        run.advance(5.0)
         assert run.judge.restored > restored
         driver, leader = run.lives[gone].driver, run.leader()
         assert driver is not None

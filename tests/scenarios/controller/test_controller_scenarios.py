@@ -127,7 +127,7 @@ class ControllerStage(Stage):
             self.say("nothing to do")
 
     def do_obey(self) -> None:
-        self.cluster._obey()
+        self.cluster._follow_map()
 
     def do_settle(self) -> None:
         self.cluster.settle()

@@ -33,7 +33,7 @@ from ssgovern.replication.messages import (
 )
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.sim.cores.replication_controller import CONTROLLER, ModelController, Parcel
-from ssgovern.sim.cores.replication_model import Cluster, Cores, Truth
+from ssgovern.sim.cores.replication_model import CommitHistory, Cores, ModelCluster
 
 PARCELS_MAX = 5_000
 
@@ -74,10 +74,10 @@ def name_of(node: NodeId) -> str:
     return "C" if node == CONTROLLER else str(node)
 
 
-class TellingTruth(Truth):
-    def __init__(self, tell: Callable[[str], None], *, lossy: bool) -> None:
+class TellingTruth(CommitHistory):
+    def __init__(self, trace: Callable[[str], None], *, lossy: bool) -> None:
         super().__init__(lossy)
-        self.tell = tell
+        self.trace = trace
         self.highest = 0
 
     def on_commit(self, entry: LogItem) -> None:
@@ -85,10 +85,10 @@ class TellingTruth(Truth):
         if entry.revision > self.highest:
             self.highest = entry.revision
             what = entry.body.decode() or "(start)"
-            self.tell(f"committed {what} at {entry.epoch}/{entry.revision}")
+            self.trace(f"committed {what} at {entry.epoch}/{entry.revision}")
 
 
-class TellingCluster(Cluster):
+class TellingCluster(ModelCluster):
     """Says what is sent; lines that differ in the receiver only become one."""
 
     said: list[tuple[str, list[str], str]]
@@ -124,7 +124,7 @@ class ReplicationStage(Stage):
             self.do_show()
         self.flush()
 
-    def tell(self, line: str) -> None:
+    def trace(self, line: str) -> None:
         """Say something in its place among the messages."""
         self.cluster.said.append(("", [], line))
 
@@ -173,9 +173,9 @@ class ReplicationStage(Stage):
             cores=Cores(),
             controller=ModelController,
             choose=self.choose,
-            tell=self.tell,
+            trace=self.trace,
         )
-        cluster.truth = TellingTruth(self.tell, lossy=settings.acks != 0)
+        cluster.truth = TellingTruth(self.trace, lossy=settings.acks != 0)
         cluster.controller.epoch = int(epoch) - 1
         self.settle()
         for number in range(1, int(entries)):
@@ -190,11 +190,11 @@ class ReplicationStage(Stage):
         for number in range(int(times)):
             core = node.core
             if not isinstance(core, ReplicatedPrimary):
-                self.tell("client  ShardMovedError")
+                self.trace("client  ShardMovedError")
                 return
             refusal = core.refusal(self.cluster.now_ms)
             if refusal is not None:
-                self.tell(f"client  {type(refusal).__name__}: {refusal}")
+                self.trace(f"client  {type(refusal).__name__}: {refusal}")
                 return
             node.propose((key if times == "1" else f"{key}{number + 1}").encode())
 
@@ -258,7 +258,7 @@ class ReplicationStage(Stage):
 
     def do_show(self) -> None:
         for node in self.cluster.nodes.values():
-            self.tell(f"{node.node}       {node.core!r}")
+            self.trace(f"{node.node}       {node.core!r}")
 
 
 @scenarios(__file__)

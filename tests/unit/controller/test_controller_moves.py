@@ -145,7 +145,7 @@ def test_no_more_under_way_than_allowed_and_every_step_is_resumed(
         cluster.controller = Controller(cluster.state, cluster.now_ms)
         cluster.look()
         busiest = max(busiest, sum(row.in_flight for row in cluster.state.rows))
-        if not cluster._obey():
+        if not cluster._follow_map():
             break
     assert busiest == 3
     assert_even(cluster)

@@ -64,7 +64,7 @@ class Agreement:
         self._term_start = 0
         self._leading: CandidateLog | None = None
         self._leaderless_since = 0.0
-        self._patience_s = 0.5
+        self._election_timeout_s = 0.5
         self._pending: list[_Append] = []
         world.after(_TICK_S, self._tick)
 
@@ -84,11 +84,11 @@ class Agreement:
         log = self.logs.get(node)
         if log is None or not log.process.alive or log.process.paused:
             return False
-        heard = sum(
+        reachable = sum(
             other in self.logs and self.reaches(log.process, self.logs[other].process)
             for other in self.candidates
         )
-        return heard * 2 > len(self.candidates)
+        return reachable * 2 > len(self.candidates)
 
     def _tick(self) -> None:
         now = self.world.now
@@ -97,7 +97,7 @@ class Agreement:
         if self.leader in self.candidates and self._has_majority(self.leader):
             self._leaderless_since = now
             self.logs[self.leader].note_confirmed()
-        elif now - self._leaderless_since >= self._patience_s:
+        elif now - self._leaderless_since >= self._election_timeout_s:
             self._elect()
         for log in list(self.logs.values()):
             if log.process.paused:
@@ -122,7 +122,7 @@ class Agreement:
         self.term += 1
         self.elections += 1
         self._leaderless_since = self.world.now
-        self._patience_s = self.rng.uniform(*_ELECTION_S)
+        self._election_timeout_s = self.rng.uniform(*_ELECTION_S)
         for append in [append for append in self._pending if append.term < self.term]:
             self._pending.remove(append)
             # The entry reached some disks, so the new leader may or may not have it.
@@ -135,10 +135,10 @@ class Agreement:
         """Send the current leader and term to a reachable candidate; time out a cut-off leader."""
         leader = self.logs.get(self.leader)
         if leader is log:
-            hears_leader = self._has_majority(self.leader)
+            reaches_leader = self._has_majority(self.leader)
         else:
-            hears_leader = leader is not None and self.reaches(leader.process, log.process)
-        if hears_leader:
+            reaches_leader = leader is not None and self.reaches(leader.process, log.process)
+        if reaches_leader:
             log.alone_since = self.world.now
             delay_s = self.rng.uniform(0.0, 0.03)
             self.world.after(delay_s, log.learn, self.leader, self.term, self._term_start)

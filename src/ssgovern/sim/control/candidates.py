@@ -31,9 +31,9 @@ from ssgovern.node.candidate.raft_codec import decode_messages
 from ssgovern.node.candidate.raft_driver import RaftDriver
 from ssgovern.raft import RaftConfig, RaftSettings, Snapshot
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.sim.control.candidates_judge import AppliedState, Judge
+from ssgovern.sim.control.candidates_judge import AppliedState, CandidatesJudge
 from ssgovern.sim.control.candidates_mutants import HONEST, MUTANTS, CandidateMutant
-from ssgovern.sim.control.candidates_nemesis import Nemesis
+from ssgovern.sim.control.candidates_nemesis import CandidatesNemesis, Request
 from ssgovern.sim.cores.walks import WalkReport, Walks
 from ssgovern.sim.plans import with_knobs
 from ssgovern.sim.world.disk import PowerCut
@@ -47,19 +47,18 @@ _BACKLOG_BYTES: Final = 1 << 20
 _LEADER_WITHIN_S: Final = 4.0
 _CALM_S: Final = 14.0
 """After healing: links redial, the last faults end, a leader is elected, appends go through."""
-Request = Callable[[RaftDriver], Coroutine[object, object, object]]
 
 
-class Candidate:
+class SimCandidate:
     """One incarnation of a candidate: its Raft driver, its links and a stand-in controller."""
 
-    def __init__(self, run: Run, node: NodeId, runtime: SimRuntime) -> None:
+    def __init__(self, run: CandidatesRun, node: NodeId, runtime: SimRuntime) -> None:
         self.run_ = run
         self.node = node
         self.runtime = runtime
         self.state = AppliedState(node)
         self.driver: RaftDriver | None = None
-        self.asked: deque[Request] = deque(maxlen=4)
+        self.requests: deque[Request] = deque(maxlen=4)
         """Queued operator requests, executed in order."""
         self._writers: dict[NodeId, asyncio.StreamWriter] = {}
         self._rng = random.Random(f"{run.seed}/{node}/{runtime.process.incarnation}")
@@ -95,7 +94,7 @@ class Candidate:
             group.create_task(driver.run())
             group.create_task(self._append())
             group.create_task(self._read())
-            group.create_task(self._obey())
+            group.create_task(self._run_requests())
             for other in run.nodes:
                 if other != self.node:
                     group.create_task(self._link(other))
@@ -139,7 +138,7 @@ class Candidate:
 
     def _send(self, node: NodeId, body: bytes) -> bool:
         for message in decode_messages(body):
-            self.run_.judge.on_said(message)
+            self.run_.judge.on_sent(message)
         writer = self._writers.get(node)
         if writer is None or writer.is_closing():
             return False
@@ -201,13 +200,13 @@ class Candidate:
                 continue
             judge.on_read(index, known, driver.applied_index)
 
-    async def _obey(self) -> None:
+    async def _run_requests(self) -> None:
         assert self.driver is not None, "run() creates the driver first"
         while True:
             await asyncio.sleep(0.1)
-            if self.asked:
+            if self.requests:
                 try:
-                    await self.asked.popleft()(self.driver)
+                    await self.requests.popleft()(self.driver)
                     self.run_.counts["request fulfilled"] += 1
                 except (
                     FencedError,
@@ -223,13 +222,13 @@ class Candidate:
         return (when - process.machine.clock_origin) / process.clock_rate
 
 
-class Run:
+class CandidatesRun:
     """One simulation: the world, the candidates and the judge for one seed."""
 
     def __init__(self, seed: int, mutant: CandidateMutant = HONEST) -> None:
         self.seed = seed
         self.mutant = mutant
-        self.judge = Judge()
+        self.judge = CandidatesJudge()
         self.counts: Counter[str] = Counter()
         self.world = World(seed)
         self._rng = rng = random.Random(f"{seed}/candidates")
@@ -250,7 +249,7 @@ class Run:
         }
         self.is_writing = True
         self._chaos_s = rng.uniform(8.0, 20.0)
-        self.lives: dict[NodeId, Candidate] = {}
+        self.lives: dict[NodeId, SimCandidate] = {}
         defaults = self.world.network.defaults
         defaults.latency = defaults.jitter = rng.choice((0.0002, 0.002, 0.02))
         defaults.loss = rng.choice((0.0, 0.0, 0.02))
@@ -266,9 +265,9 @@ class Run:
 
     def _main_of(self, node: NodeId) -> Callable[[SimRuntime], Coroutine[object, object, None]]:
         async def main(runtime: SimRuntime) -> None:
-            life = self.lives[node] = Candidate(self, node, runtime)
+            candidate = self.lives[node] = SimCandidate(self, node, runtime)
             try:
-                await life.run()
+                await candidate.run()
             except* (StorageFailedError, DiskFullError):
                 self.counts["stopped by its disk"] += 1
 
@@ -279,14 +278,14 @@ class Run:
     def play(self) -> WalkReport:
         world = self.world
         with world, with_knobs(self._knobs):
-            nemesis = Nemesis(self, self._rng)
+            nemesis = CandidatesNemesis(self, self._rng)
             self.start()
             self.expect_leader("after the start")
             nemesis.start()
-            self.go_on(self._chaos_s)
+            self.advance(self._chaos_s)
             nemesis.heal()
             self.expect_leader("after healing", settle_s=3.0)
-            self.go_on(_CALM_S)
+            self.advance(_CALM_S)
             self._check_agreement()
         for error in world.errors:
             self.judge.violations.append(str(error))
@@ -296,28 +295,33 @@ class Run:
     def start(self) -> None:
         for process in self.processes.values():
             process.start()
-        self._look()
+        self._poll_violations()
 
-    def go_on(self, seconds: float) -> None:
+    def advance(self, seconds: float) -> None:
         if not self.judge.violations:
             self.world.run(self.world.now + seconds)
 
-    def _look(self) -> None:
+    def _poll_violations(self) -> None:
         """Poll for violations, and stop the run at the first."""
         if self.judge.violations:
             self.world.stop()
-        self.world.after(0.25, self._look)
+        self.world.after(0.25, self._poll_violations)
 
     def leader(self) -> RaftDriver | None:
         """Return the live driver that leads in the highest term, or None."""
         leading = [driver for driver in self._drivers() if driver.is_leader]
         return max(leading, key=lambda driver: driver.term, default=None)
 
+    def submit_to_leaders(self, request: Request) -> None:
+        for candidate in self.lives.values():
+            if candidate.driver is not None and candidate.driver.is_leader:
+                candidate.requests.append(request)
+
     def _drivers(self) -> list[RaftDriver]:
         return [
-            life.driver
-            for node, life in self.lives.items()
-            if life.driver is not None and self.processes[node].alive
+            candidate.driver
+            for node, candidate in self.lives.items()
+            if candidate.driver is not None and self.processes[node].alive
         ]
 
     def expect_leader(self, when: str, *, settle_s: float = 0.0) -> None:
@@ -336,10 +340,10 @@ class Run:
         if leader is None:
             return
         acknowledged = judge.acknowledged
-        self.go_on(3.0)
+        self.advance(3.0)
         judge.expect(judge.acknowledged > acknowledged, f"L1: nothing is appended: {leader!r}")
         self.is_writing = False
-        self.go_on(3.0)
+        self.advance(3.0)
         for node in leader.candidates:
             driver = self.lives[node].driver
             agrees = driver is not None and driver.applied_index == leader.applied_index
@@ -364,10 +368,10 @@ class Run:
         report = WalkReport(self.seed, self.counts, digest=self.world.digest())
         if judge.violations:
             report.violation = "; ".join(judge.violations)
-            for node, life in self.lives.items():
-                if life.driver is not None:
-                    report.story += [f"node {node}: {line}" for line in life.driver.story()]
-                    report.story.append(repr(life.driver))
+            for node, candidate in self.lives.items():
+                if candidate.driver is not None:
+                    report.story += [f"node {node}: {line}" for line in candidate.driver.story()]
+                    report.story.append(repr(candidate.driver))
         return report
 
 
@@ -378,7 +382,7 @@ def _abort(writer: asyncio.StreamWriter) -> None:
 
 WALKS = Walks(
     "ssgovern.sim.control.candidates",
-    lambda seed, mutant: Run(seed, mutant).play(),
+    lambda seed, mutant: CandidatesRun(seed, mutant).play(),
     HONEST,
     MUTANTS,
     count=50,

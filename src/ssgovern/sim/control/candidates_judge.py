@@ -37,7 +37,7 @@ def _decode_state(body: bytes) -> tuple[int, int]:
     return index, chain
 
 
-class Judge:
+class CandidatesJudge:
     """Observes all candidates and collects `violations`."""
 
     def __init__(self) -> None:
@@ -76,11 +76,11 @@ class Judge:
 
     # --- candidate events ------------------------------------------------------------------
 
-    def on_applied(self, life: AppliedState, entries: Sequence[MetadataEntry]) -> None:
+    def on_applied(self, state: AppliedState, entries: Sequence[MetadataEntry]) -> None:
         for entry in entries:
             self.expect(
-                entry.index == life.index + 1,
-                f"C2: node {life.node} applies {entry.index} after {life.index}",
+                entry.index == state.index + 1,
+                f"C2: node {state.node} applies {entry.index} after {state.index}",
             )
             if entry.index == len(self.truth) + 1:
                 self.truth.append(entry.body)
@@ -95,18 +95,18 @@ class Judge:
                         entry.body not in self._refused,
                         f"C4: {entry.body!r} was refused, and is at {entry.index}",
                     )
-            life.index, life.chain = entry.index, _chain(life.chain, entry)
-            same = entry.index <= len(self.truth) and self._chains[entry.index] == life.chain
-            self.expect(same, f"C2: node {life.node} has another history at {entry.index}")
+            state.index, state.chain = entry.index, _chain(state.chain, entry)
+            same = entry.index <= len(self.truth) and self._chains[entry.index] == state.chain
+            self.expect(same, f"C2: node {state.node} has another history at {entry.index}")
 
-    def on_restored(self, life: AppliedState, snapshot: MetadataEntry) -> None:
+    def on_restored(self, state: AppliedState, snapshot: MetadataEntry) -> None:
         index, chain = _decode_state(snapshot.body)
         self.restored += 1
         self.expect(index == snapshot.index, f"C2: a snapshot of {index} at {snapshot.index}")
-        self.expect(index > life.index or life.index == 0, f"C2: node {life.node} goes back")
+        self.expect(index > state.index or state.index == 0, f"C2: node {state.node} goes back")
         same = index <= len(self.truth) and chain == self._chains[index]
-        self.expect(same, f"C2: node {life.node} restored a different history at {index}")
-        life.index, life.chain = index, chain
+        self.expect(same, f"C2: node {state.node} restored a different history at {index}")
+        state.index, state.chain = index, chain
 
     def on_elected(self, node: NodeId, term: int, now: float) -> None:
         leader, _ = self._leaders.setdefault(term, (node, now))
@@ -120,7 +120,7 @@ class Judge:
                 f"and {other} had been elected in {later} at {when:.3f}",
             )
 
-    def on_said(self, message: Message) -> None:
+    def on_sent(self, message: Message) -> None:
         node = message.source
         match message:
             case Vote():
@@ -162,9 +162,9 @@ class Judge:
         place = self._places.get(body)
         self.expect(place is None, f"C4: {body!r} is at {place}, and is refused")
 
-    def on_read(self, index: int, asked_at: int, applied: int) -> None:
+    def on_read(self, index: int, acknowledged: int, applied: int) -> None:
         self.reads += 1
-        self.expect(asked_at <= index <= applied, f"C6: {asked_at} <= {index} <= {applied}")
+        self.expect(acknowledged <= index <= applied, f"C6: {acknowledged} <= {index} <= {applied}")
 
 
 class AppliedState:

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from ssgovern.model import NodeId
+from ssgovern.node.candidate.raft_driver import RaftDriver
 from ssgovern.sim.world.disk import UNLIMITED
 from ssgovern.sim.world.process import Process
+from ssgovern.sim.world.world import World
 
-if TYPE_CHECKING:
-    from ssgovern.sim.control.candidates import Request, Run
+Request = Callable[[RaftDriver], Coroutine[object, object, object]]
 
 FAULTS: Final = (
     "kill",
@@ -32,10 +33,23 @@ FAULTS: Final = (
 )
 
 
-class Nemesis:
+class RaftGroup(Protocol):
+    """The candidates that the faults are injected into."""
+
+    world: World
+    nodes: tuple[NodeId, ...]
+    processes: dict[NodeId, Process]
+
+    def leader(self) -> RaftDriver | None: ...
+
+    def submit_to_leaders(self, request: Request) -> None:
+        """Queue an operator's request at every candidate that believes it leads."""
+
+
+class CandidatesNemesis:
     """Injects a random subset of `FAULTS` into one run."""
 
-    def __init__(self, run: Run, rng: random.Random) -> None:
+    def __init__(self, run: RaftGroup, rng: random.Random) -> None:
         self._run = run
         self._world = run.world
         self._rng = rng
@@ -45,17 +59,17 @@ class Nemesis:
         self.counts: Counter[str] = Counter()
 
     def start(self) -> None:
-        self._world.after(self._rng.uniform(0.2, 1.0), self._strike)
+        self._world.after(self._rng.uniform(0.2, 1.0), self._inject)
 
-    def _strike(self) -> None:
+    def _inject(self) -> None:
         if self._healed:
             return
         fault = self._rng.choice(self._faults)
         self.counts[fault] += 1
         self._world.note(fault)
-        strike: Callable[[Process], None] = getattr(self, f"_{fault}")
-        strike(self._victim())
-        self._world.after(self._rng.expovariate(1.0 / self._gap_s), self._strike)
+        inject: Callable[[Process], None] = getattr(self, f"_{fault}")
+        inject(self._victim())
+        self._world.after(self._rng.expovariate(1.0 / self._gap_s), self._inject)
 
     def _victim(self) -> Process:
         leader = self._run.leader() if self._rng.random() < 0.4 else None
@@ -154,7 +168,9 @@ class Nemesis:
 
     def _transfer(self, process: Process) -> None:
         """Queue a leadership transfer at the current leader."""
-        self._ask_leader(lambda driver: driver.transfer(self._rng.choice(self._run.nodes)))
+        self._run.submit_to_leaders(
+            lambda driver: driver.transfer(self._rng.choice(self._run.nodes))
+        )
 
     def _members(self, process: Process) -> None:
         """Remove a voter, or bring a removed one back, first as a learner."""
@@ -170,12 +186,7 @@ class Nemesis:
             learners = gone[:1]
         else:
             voters.remove(self._rng.choice(voters))
-        self._ask_leader(lambda driver: driver.change_members(voters, learners))
-
-    def _ask_leader(self, request: Request) -> None:
-        for life in self._run.lives.values():
-            if life.driver is not None and life.driver.is_leader:
-                life.asked.append(request)
+        self._run.submit_to_leaders(lambda driver: driver.change_members(voters, learners))
 
     def heal(self) -> None:
         self._healed = True

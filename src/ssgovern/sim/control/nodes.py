@@ -1,7 +1,7 @@
 """Simulated nodes that run only the controller and membership drivers.
 
-`Post` replaces the peer links and `Agreement` replaces Raft. Shards hold no data: a node only sends
-the controller the requests that a primary would send.
+`MessageBus` replaces the peer links and `Agreement` replaces Raft. Shards hold no data:
+a node only sends the controller the requests that a primary would send.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ from ssgovern.transport.handshake import PeerSaid
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
 
-_OBEY_S: Final = 0.1
+_POLL_S: Final = 0.1
 _REFUSED_AFTER_S: Final = 0.2
 
 
-class Post:
+class MessageBus:
     """Delivers messages between nodes with the simulated links' latency, loss and cuts."""
 
     def __init__(self, world: World) -> None:
@@ -62,11 +62,11 @@ class Post:
             self.world.at(arrival, deliver)
 
 
-class PostLinks:
+class BusLinks:
     """A stand-in for the part of `PeerLinks` that the drivers use."""
 
-    def __init__(self, post: Post, me: ControlNode) -> None:
-        self._post = post
+    def __init__(self, bus: MessageBus, me: ControlNode) -> None:
+        self._bus = bus
         self._me = me
         self._loop = asyncio.get_running_loop()
         self.refused_since: dict[NodeId, float] = {}
@@ -74,7 +74,7 @@ class PostLinks:
     def _node(self, node: NodeId) -> ControlNode | None:
         known = self._me.metadata.state.nodes.get(node)
         address = self._me.addresses.get(node) if known is None else known.address
-        return self._post.nodes.get(address) if address is not None else None
+        return self._bus.nodes.get(address) if address is not None else None
 
     def is_open(self, node: NodeId) -> bool:
         target = self._node(node)
@@ -85,7 +85,7 @@ class PostLinks:
         target = self._node(node)
         if target is None or target.node != node:
             return False
-        link = self._post.world.network.link(
+        link = self._bus.world.network.link(
             self._me.process.machine.name, target.process.machine.name
         )
         if target.process.alive:
@@ -99,12 +99,12 @@ class PostLinks:
         target = self._node(node)
         if target is None or not target.process.alive:
             return False
-        source, life = self._me, target.process.incarnation
-        self._post.carry(
+        source, incarnation = self._me, target.process.incarnation
+        self._bus.carry(
             source.process,
             target.process,
             len(body),
-            lambda: target.enter(life, lambda: target.on_push(source.node, type_, body)),
+            lambda: target.enter(incarnation, lambda: target.on_push(source.node, type_, body)),
         )
         return True
 
@@ -112,18 +112,20 @@ class PostLinks:
         target = self._node(node)
         if target is None:
             raise UnavailableError(f"no link to node {node}")
-        return await self._ask(target, type_, body, deadline)
+        return await self._request(target, type_, body, deadline)
 
     async def ask(
         self, address: str, type_: int, body: bytes, deadline: float
     ) -> tuple[PeerSaid, bytes]:
-        target = self._post.nodes.get(address)
+        target = self._bus.nodes.get(address)
         if target is None:
             raise UnavailableError(f"nobody listens at {address}")
-        answer = await self._ask(target, type_, body, deadline)
+        answer = await self._request(target, type_, body, deadline)
         return PeerSaid(target.node, "", b"", b"", (), b"", b""), answer
 
-    async def _ask(self, target: ControlNode, type_: int, body: bytes, deadline: float) -> bytes:
+    async def _request(
+        self, target: ControlNode, type_: int, body: bytes, deadline: float
+    ) -> bytes:
         source = self._me
         future: asyncio.Future[bytes] = self._loop.create_future()
         mine, theirs = source.process.incarnation, target.process.incarnation
@@ -137,17 +139,17 @@ class PostLinks:
                 else:
                     future.set_exception(result)
 
-            self._post.carry(
-                target.process, source.process, 100, lambda: source.enter(mine, arrive)
-            )
+            self._bus.carry(target.process, source.process, 100, lambda: source.enter(mine, arrive))
 
         def arrive_there() -> None:
             if not target.process.alive:
                 answer(UnavailableError("connection refused"))
             else:
-                target.enter(theirs, lambda: target.on_question(source.node, type_, body, answer))
+                target.enter(
+                    theirs, lambda: target.receive_request(source.node, type_, body, answer)
+                )
 
-        self._post.carry(source.process, target.process, len(body), arrive_there)
+        self._bus.carry(source.process, target.process, len(body), arrive_there)
         try:
             async with asyncio.timeout_at(deadline):
                 return await future
@@ -163,7 +165,7 @@ class ControlNode:
 
     def __init__(
         self,
-        post: Post,
+        bus: MessageBus,
         agreement: Agreement,
         process: Process,
         runtime: SimRuntime,
@@ -188,7 +190,7 @@ class ControlNode:
         self._loop = asyncio.get_running_loop()
         self._incarnation = process.incarnation
         self._tasks = TaskGroup()
-        self._asked: dict[ShardId, tuple[int, int]] = {}
+        self._requested: dict[ShardId, tuple[int, int]] = {}
         self._registration = NodeRegistration(
             node,
             f"n{node}",
@@ -199,8 +201,8 @@ class ControlNode:
             directory_cluster_id=directory_cluster_id,
             capabilities=with_entries(),
         )
-        self.links = PostLinks(post, self)
-        post.nodes[address] = self
+        self.links = BusLinks(bus, self)
+        bus.nodes[address] = self
         is_candidate = node in agreement.candidates
         self.log: CandidateLog | None = None
         self.controller: ControllerDriver | None = None
@@ -249,22 +251,22 @@ class ControlNode:
     async def run(self) -> None:
         async with TaskGroup() as self._tasks:
             self._tasks.create_task(self.member.run())
-            self._tasks.create_task(self._obey())
+            self._tasks.create_task(self._act_as_primary())
             if self.controller is not None:
                 self._tasks.create_task(self.controller.run())
 
     # --- messages --------------------------------------------------------------------------
 
-    def enter(self, life: int, what: Callable[[], None]) -> None:
+    def enter(self, incarnation: int, what: Callable[[], None]) -> None:
         """Schedule a callback in this process, unless it has died or restarted since."""
-        if self.process.alive and self.process.incarnation == life == self._incarnation:
+        if self.process.alive and self.process.incarnation == incarnation == self._incarnation:
             self._loop.call_soon(what)
 
     def on_push(self, source: NodeId, type_: int, body: bytes) -> None:
         assert type_ == MessageType.METADATA, "nothing else is pushed here"
         self.member.on_metadata(source, body)
 
-    def on_question(
+    def receive_request(
         self,
         source: NodeId,
         type_: int,
@@ -315,9 +317,9 @@ class ControlNode:
             if self.node in row.holders
         }
 
-    async def _obey(self) -> None:
+    async def _act_as_primary(self) -> None:
         while True:
-            await asyncio.sleep(_OBEY_S)
+            await asyncio.sleep(_POLL_S)
             state, session = self.metadata.state, self.member.session
             mine = state.nodes.get(self.node)
             if session == 0 or mine is None or mine.session != session or not mine.live:
@@ -325,30 +327,32 @@ class ControlNode:
             for number, row in enumerate(state.rows):
                 shard = ShardId(number)
                 key = row.epoch, row.version
-                if row.primary != self.node or self._asked.get(shard) == key:
+                if row.primary != self.node or self._requested.get(shard) == key:
                     continue
                 wanted = tuple(node for node in row.holders if state.is_live(node))
                 if row.successor != NOBODY:
                     resigned = Resigned(shard, self.node, session, *key)
                     body = encode(resigned_to_wire(resigned))
-                    self._tell(shard, key, MessageType.SHARD_RESIGNED, body)
+                    self._submit(shard, key, MessageType.SHARD_RESIGNED, body)
                 elif wanted != row.in_sync:
                     members = tuple((node, state.nodes[node].session) for node in wanted)
-                    asked = InSyncRequest(shard, self.node, session, *key, members)
-                    body = encode(in_sync_to_wire(asked))
-                    self._tell(shard, key, MessageType.IN_SYNC_CHANGE, body)
+                    request = InSyncRequest(shard, self.node, session, *key, members)
+                    body = encode(in_sync_to_wire(request))
+                    self._submit(shard, key, MessageType.IN_SYNC_CHANGE, body)
 
-    def _tell(self, shard: ShardId, key: tuple[int, int], type_: MessageType, body: bytes) -> None:
-        self._asked[shard] = key
-        self._tasks.create_task(self._ask(shard, key, type_, body))
+    def _submit(
+        self, shard: ShardId, key: tuple[int, int], type_: MessageType, body: bytes
+    ) -> None:
+        self._requested[shard] = key
+        self._tasks.create_task(self._request(shard, key, type_, body))
 
-    async def _ask(
+    async def _request(
         self, shard: ShardId, key: tuple[int, int], type_: MessageType, body: bytes
     ) -> None:
         try:
             await self.member.ask_controller(type_, body, self._loop.time() + 5.0)
         except SsGovernError:
             # The row changed or the request timed out: allow a retry.
-            await asyncio.sleep(_OBEY_S)
-            if self._asked.get(shard) == key:
-                del self._asked[shard]
+            await asyncio.sleep(_POLL_S)
+            if self._requested.get(shard) == key:
+                del self._requested[shard]

@@ -23,9 +23,9 @@ from ssgovern.controller.state import ClusterSettings, NodeRow, NodesFenced, Rec
 from ssgovern.model import NodeId
 from ssgovern.sim.control.agreement import Agreement
 from ssgovern.sim.control.mutants import MUTANTS
-from ssgovern.sim.control.nodes import ControlNode, Post
-from ssgovern.sim.cores.controller_judge import Judge, ViolationError, must
-from ssgovern.sim.cores.walks import WalkReport, Walks
+from ssgovern.sim.control.nodes import ControlNode, MessageBus
+from ssgovern.sim.cores.controller_judge import ControllerJudge, must
+from ssgovern.sim.cores.walks import ViolationError, WalkReport, Walks
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
@@ -61,11 +61,11 @@ class ControlWorld:
         self.counts: Counter[str] = Counter()
         ids = [NodeId(number) for number in range(1, CANDIDATES + 1)]
         self.agreement = Agreement(self.world, ids, SHARDS)
-        self.post = Post(self.world)
+        self.bus = MessageBus(self.world)
         self.seeds = {node: address_of(node) for node in ids}
         self.lives: dict[NodeId, ControlNode] = {}
         self.processes: dict[NodeId, Process] = {}
-        self._judge = Judge(self.counts)
+        self._judge = ControllerJudge(self.counts)
         self._clock_rates = clock_rates
         self._node_type = node_type
         state = self.agreement.reference.state
@@ -93,8 +93,8 @@ class ControlWorld:
         name = name or f"n{number}"
 
         async def main(runtime: SimRuntime) -> None:
-            life = self._node_type(
-                self.post,
+            running = self._node_type(
+                self.bus,
                 self.agreement,
                 process,
                 runtime,
@@ -106,9 +106,9 @@ class ControlWorld:
                 seeds=self.seeds,
                 directory_cluster_id=directory_cluster_id,
             )
-            life.on_lease = self._on_lease
-            self.lives[node] = life
-            await life.run()
+            running.on_lease = self._on_lease
+            self.lives[node] = running
+            await running.run()
 
         rate = self.rng.choice(CLOCK_RATES) if self._clock_rates else 1.0
         process = self.world.process(name, main, clock_rate=rate)
@@ -156,23 +156,25 @@ class ControlWorld:
         self._nodes = dict(state.nodes)
 
     def _must_hold_no_lease(self, node: NodeRow) -> None:
-        life = self.lives.get(node.id)
-        if life is None or not life.process.alive or life.member.session != node.session:
+        running = self.lives.get(node.id)
+        if running is None or not running.process.alive or running.member.session != node.session:
             return
         must(
-            not life.has_lease(),
+            not running.has_lease(),
             f"at {self.world.now:.3f} node {node.id} has a lease under session {node.session}, "
-            f"which is fenced: {life.member!r}",
+            f"which is fenced: {running.member!r}",
         )
 
-    def _on_lease(self, life: ControlNode) -> None:
-        known = self.agreement.reference.state.nodes.get(life.node)
-        session = life.member.session
+    def _on_lease(self, running: ControlNode) -> None:
+        known = self.agreement.reference.state.nodes.get(running.node)
+        session = running.member.session
         self.counts["lease"] += 1
         current = known is not None and known.live and known.session == session
         must(
-            current or life.node in self.agreement.reference.state.retired or not life.has_lease(),
-            f"at {self.world.now:.3f} node {life.node} was granted a lease for session {session}, "
+            current
+            or running.node in self.agreement.reference.state.retired
+            or not running.has_lease(),
+            f"at {self.world.now:.3f} node {running.node} got a lease for session {session}, "
             f"and is {known}",
         )
 
@@ -182,18 +184,20 @@ class ControlWorld:
         for node, process in self.processes.items():
             if node in state.retired:
                 continue
-            life, known = self.lives[node], state.nodes.get(node)
+            running, known = self.lives[node], state.nodes.get(node)
             must(process.alive, f"node {node} is down")
             must(known is not None and known.live, f"node {node} is not live: {known}")
             assert known is not None, "checked above"
-            must(life.member.session == known.session, f"node {node}: {life.member!r} {known}")
-            must(life.has_lease(), f"node {node} has no lease: {life.member!r}")
             must(
-                life.metadata.index == self.agreement.reference.index,
-                f"node {node} has replayed only {life.metadata!r} of {self.agreement.reference!r}",
+                running.member.session == known.session, f"node {node}: {running.member!r} {known}"
+            )
+            must(running.has_lease(), f"node {node} has no lease: {running.member!r}")
+            must(
+                running.metadata.index == self.agreement.reference.index,
+                f"node {node} replayed only {running.metadata!r} of {self.agreement.reference!r}",
             )
             must(
-                life.metadata.snapshot() == self.agreement.reference.snapshot(),
+                running.metadata.snapshot() == self.agreement.reference.snapshot(),
                 f"node {node} has different metadata",
             )
         must(not any(row.in_flight for row in state.rows), f"moves under way: {state.rows}")
@@ -205,7 +209,7 @@ def address_of(node: NodeId) -> str:
     return f"n{node}:7420"
 
 
-class Walk(ControlWorld):
+class ControlWalk(ControlWorld):
     """One walk: random faults, then a fault-free period."""
 
     def __init__(self, seed: int, node_type: type[ControlNode] = ControlNode) -> None:
@@ -261,12 +265,12 @@ class Walk(ControlWorld):
 
 
 def _walk(seed: int, node_type: type[ControlNode]) -> WalkReport:
-    walk = Walk(seed, node_type)
+    walk = ControlWalk(seed, node_type)
     report = WalkReport(seed, walk.counts)
     with walk:
         try:
             walk.walk()
-        except (ViolationError, AssertionError) as error:
+        except AssertionError as error:
             report.violation = str(error)
     walk.counts["election"] += walk.agreement.elections
     return report

@@ -10,10 +10,7 @@ from collections import Counter
 from ssgovern.controller.rows import NOBODY, ShardRow
 from ssgovern.controller.state import ClusterState, NodeMarked, NodeRow, NodesFenced, Record
 from ssgovern.model import NodeId, ShardId
-
-
-class ViolationError(AssertionError):
-    """An invariant does not hold."""
+from ssgovern.sim.cores.walks import ViolationError
 
 
 def must(holds: bool, what: str) -> None:
@@ -22,7 +19,7 @@ def must(holds: bool, what: str) -> None:
         raise ViolationError(what)
 
 
-class Judge:
+class ControllerJudge:
     """Tracks epochs and shard maps across all controllers of one cluster."""
 
     def __init__(self, counts: Counter[str]) -> None:

@@ -80,7 +80,7 @@ class TameCluster:
 
     def join(self, number: int, zone: str = "", boot: bytes = b"1") -> None:
         """Start a node."""
-        asked = NodeRegistration(
+        request = NodeRegistration(
             NodeId(number),
             f"node-{number}",
             f"node-{number}.example.internal:7420",
@@ -89,7 +89,7 @@ class TameCluster:
             boot.rjust(16, b"0"),
         )
         self.away.pop(NodeId(number), None)
-        self.commit(self.decide(asked))
+        self.commit(self.decide(request))
 
     def kill(self, numbers: Iterable[int]) -> None:
         """Stop the nodes' heartbeats for long enough that they will be fenced."""
@@ -124,11 +124,11 @@ class TameCluster:
         """Run controller passes until nothing changes."""
         for _ in range(passes_max):
             decided = bool(self.look().records)
-            if not self._obey() and not decided:
+            if not self._follow_map() and not decided:
                 return
         raise AssertionError(f"not stable after {passes_max} passes: {self.sentences[-3:]}")
 
-    def _obey(self) -> bool:
+    def _follow_map(self) -> bool:
         busy = False
         for number in range(len(self.state.rows)):
             shard, row = ShardId(number), self.state.rows[number]
@@ -143,8 +143,10 @@ class TameCluster:
             if wanted != row.in_sync:
                 busy = True
                 members = tuple((node, self.state.nodes[node].session) for node in wanted)
-                asked = InSyncRequest(shard, row.primary, session, row.epoch, row.version, members)
-                self.commit(self.decide(asked))
+                request = InSyncRequest(
+                    shard, row.primary, session, row.epoch, row.version, members
+                )
+                self.commit(self.decide(request))
                 row = self.state.rows[number]
             if row.successor != NOBODY and row.primary not in self.stuck:
                 busy = True

@@ -48,10 +48,10 @@ from ssgovern.controller.state import (
 )
 from ssgovern.errors import FencedError, InvalidArgumentError
 from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.sim.cores.controller_judge import Judge, ViolationError, must
+from ssgovern.sim.cores.controller_judge import ControllerJudge, must
 from ssgovern.sim.cores.controller_mutants import MUTANTS
 from ssgovern.sim.cores.controller_scale import decide_one
-from ssgovern.sim.cores.walks import WalkReport, Walks
+from ssgovern.sim.cores.walks import ViolationError, WalkReport, Walks
 
 SHARDS: Final = 12
 STEPS: Final = 250
@@ -61,7 +61,7 @@ LOST_AFTER_MS: Final = 20_000
 
 
 @dataclass(slots=True)
-class Process:
+class NodeProcess:
     """A node's actual state, as opposed to the controller's view of it."""
 
     id: NodeId
@@ -76,11 +76,11 @@ class Process:
     entries: list[int] = field(default_factory=lambda: [0] * SHARDS)
 
     @property
-    def talks(self) -> bool:
+    def is_connected(self) -> bool:
         return self.up and self.reachable
 
 
-class Walk:
+class ControllerWalk:
     """One random walk over one cluster."""
 
     def __init__(self, seed: int, mutant: type[Rules] = Rules) -> None:
@@ -89,11 +89,11 @@ class Walk:
         self.rules = mutant()
         self.now_ms = 0.0
         self.log: list[bytes] = []
-        self.processes: dict[NodeId, Process] = {}
+        self.processes: dict[NodeId, NodeProcess] = {}
         self.acked = [0] * SHARDS
-        self.heard: dict[NodeId, float] = {}
+        self.last_heartbeat: dict[NodeId, float] = {}
         self.late: list[InSyncRequest | Resigned] = []
-        self.judge = Judge(self.report.counts)
+        self.judge = ControllerJudge(self.report.counts)
         self.standby = ClusterState(SHARDS)
         self.standby_at = 0
         self.calm = False
@@ -157,10 +157,10 @@ class Walk:
     def state(self) -> ClusterState:
         return self.controller.state
 
-    def say(self, line: str) -> None:
+    def trace(self, line: str) -> None:
         self.report.story.append(f"{self.now_ms / 1000:7.1f} {line}")
 
-    def pick(self, processes: list[Process]) -> Process | None:
+    def pick(self, processes: list[NodeProcess]) -> NodeProcess | None:
         return self.rng.choice(processes) if processes else None
 
     def decide(self, request: Request) -> Decision:
@@ -170,7 +170,7 @@ class Walk:
     def commit(self, decision: Decision) -> bool:
         """Commit a decision's records; return False if a failover interrupted it."""
         if decision.sentence:
-            self.say(decision.sentence)
+            self.trace(decision.sentence)
         for record in decision.records:
             if not self.calm and self.rng.random() < 0.03:
                 self.report.counts["decision cut short"] += 1
@@ -223,29 +223,29 @@ class Walk:
                 state.replay(decode_record(body))
         self.now_ms += self.rng.choice((0, 300, 2_000))
         self.controller = Controller(state, self.now_ms, self.rules)
-        self.heard = dict.fromkeys(self.heard, self.now_ms)
-        self.say("another controller takes over")
+        self.last_heartbeat = dict.fromkeys(self.last_heartbeat, self.now_ms)
+        self.trace("another controller takes over")
 
     def join(self) -> None:
         if len(self.processes) >= 8:
             return
-        process = Process(NodeId(self.next_id), self.rng.choice(self.zones))
+        process = NodeProcess(NodeId(self.next_id), self.rng.choice(self.zones))
         self.next_id += 1
         self.processes[process.id] = process
         self.register(process)
 
-    def register(self, process: Process) -> None:
-        asked = self.registration(process)
-        decision = self.decide(asked)
+    def register(self, process: NodeProcess) -> None:
+        request = self.registration(process)
+        decision = self.decide(request)
         if any(isinstance(record.change, NodesFenced) for record in decision.records):
             self.report.counts["fenced at restart"] += 1
         if not self.commit(decision):
             return
         process.session = self.state.nodes[process.id].session
         process.damaged = ()
-        self.heard[process.id] = self.now_ms
+        self.last_heartbeat[process.id] = self.now_ms
 
-    def registration(self, process: Process) -> NodeRegistration:
+    def registration(self, process: NodeProcess) -> NodeRegistration:
         return NodeRegistration(
             process.id,
             f"n{process.id}",
@@ -261,12 +261,12 @@ class Walk:
         """Advance time; reachable nodes send a heartbeat, or register if they have no session."""
         self.now_ms += self.rng.choice((200, 500, 1_000))
         for process in list(self.processes.values()):
-            if process.talks and self.rng.random() < 0.9:
-                self.talk(process)
+            if process.is_connected and self.rng.random() < 0.9:
+                self.heartbeat(process)
             if process.reachable:
                 self.controller.note_gone(process.id, gone=not process.up)
 
-    def talk(self, process: Process) -> None:
+    def heartbeat(self, process: NodeProcess) -> None:
         if process.session == 0:
             if self.retired(process):
                 return
@@ -275,11 +275,11 @@ class Walk:
         positions = {ShardId(shard): LogPosition(1, n) for shard, n in enumerate(process.entries)}
         try:
             self.controller.hear(process.id, process.session, self.now_ms, positions)
-            self.heard[process.id] = self.now_ms
+            self.last_heartbeat[process.id] = self.now_ms
         except FencedError:
             process.session = 0
 
-    def retired(self, process: Process) -> bool:
+    def retired(self, process: NodeProcess) -> bool:
         if process.id in self.state.retired:
             try:
                 self.decide(self.registration(process))
@@ -294,7 +294,7 @@ class Walk:
             if isinstance(record.change, NodesFenced):
                 self.report.counts["fenced for silence"] += 1
                 for node in record.change.nodes:
-                    silence_ms = self.now_ms - self.heard[node]
+                    silence_ms = self.now_ms - self.last_heartbeat[node]
                     least_ms = self.state.settings.fence_after_ms
                     if not self.current(node):
                         # That incarnation has ended, so the shorter timeout applies.
@@ -320,12 +320,12 @@ class Walk:
         if row.primary == NOBODY or len(row.in_sync) < self.state.settings.min_in_sync:
             return
         sessions = {node: self.processes[node].session for node in row.in_sync}
-        for asked in self.late:
-            if (asked.shard, asked.epoch, asked.version) != (shard, row.epoch, row.version):
+        for request in self.late:
+            if (request.shard, request.epoch, request.version) != (shard, row.epoch, row.version):
                 continue
-            if isinstance(asked, Resigned):
+            if isinstance(request, Resigned):
                 return
-            sessions |= dict(asked.in_sync)
+            sessions |= dict(request.in_sync)
         if all(self.current(node, session) for node, session in sessions.items()):
             self.acked[shard] += 1
             self.report.counts["write acknowledged"] += 1
@@ -335,17 +335,17 @@ class Walk:
     def catch_up(self) -> None:
         """Have a primary request that a replica join or leave the in-sync set."""
         shard = ShardId(self.rng.randrange(SHARDS))
-        asked = self.wish(shard, everybody=False)
-        if asked is not None:
-            self.ask(asked)
+        request = self.in_sync_request(shard, everybody=False)
+        if request is not None:
+            self.submit(request)
 
-    def wish(self, shard: ShardId, *, everybody: bool) -> InSyncRequest | None:
+    def in_sync_request(self, shard: ShardId, *, everybody: bool) -> InSyncRequest | None:
         row = self.state.rows[shard]
         if row.primary == NOBODY or not self.current(row.primary):
             return None
         if any(
-            (asked.shard, asked.epoch, asked.version) == (shard, row.epoch, row.version)
-            for asked in self.late
+            (request.shard, request.epoch, request.version) == (shard, row.epoch, row.version)
+            for request in self.late
         ):
             return None
         behind = [node for node in row.holders if node not in row.in_sync and self.current(node)]
@@ -375,32 +375,32 @@ class Walk:
         for shard, row in enumerate(self.state.rows):
             if row.successor != NOBODY and self.current(row.primary) and self.rng.random() < 0.8:
                 session = self.processes[row.primary].session
-                self.ask(Resigned(ShardId(shard), row.primary, session, row.epoch, row.version))
+                self.submit(Resigned(ShardId(shard), row.primary, session, row.epoch, row.version))
 
-    def ask(self, asked: InSyncRequest | Resigned) -> None:
+    def submit(self, request: InSyncRequest | Resigned) -> None:
         if self.rng.random() < 0.4:
-            self.late.append(asked)
+            self.late.append(request)
         else:
-            self.answer(asked)
+            self.answer(request)
 
     def deliver(self) -> None:
         """Deliver, or occasionally drop, a delayed request."""
         if self.late:
-            asked = self.late.pop(self.rng.randrange(len(self.late)))
+            request = self.late.pop(self.rng.randrange(len(self.late)))
             if self.rng.random() < 0.9:
-                self.answer(asked)
+                self.answer(request)
 
-    def answer(self, asked: InSyncRequest | Resigned) -> None:
+    def answer(self, request: InSyncRequest | Resigned) -> None:
         try:
-            decision = self.decide(asked)
+            decision = self.decide(request)
         except FencedError:
             self.report.counts["request refused"] += 1
             return
         except InvalidArgumentError:
             self.report.counts["request impossible"] += 1
             return
-        sessions = asked.in_sync if isinstance(asked, InSyncRequest) else ()
-        for node, session in (*sessions, (asked.node, asked.session)):
+        sessions = request.in_sync if isinstance(request, InSyncRequest) else ()
+        for node, session in (*sessions, (request.node, request.session)):
             known = self.state.nodes[node].session
             must(session == known, f"node {node}: session {session} was accepted as {known}")
         self.commit(decision)
@@ -409,7 +409,7 @@ class Walk:
         process = self.pick([process for process in self.processes.values() if process.up])
         if process is not None:
             process.up = False
-            self.say(f"node {process.id} crashes")
+            self.trace(f"node {process.id} crashes")
 
     def restart(self) -> None:
         process = self.pick(list(self.processes.values()))
@@ -424,13 +424,15 @@ class Walk:
                 process.entries[shard] = 0
             process.damaged = tuple(sorted({*process.damaged, *damaged}))
             self.report.counts["damaged"] += 1
-        self.say(f"node {process.id} starts")
+        self.trace(f"node {process.id} starts")
 
     def hide(self) -> None:
-        process = self.pick([process for process in self.processes.values() if process.talks])
+        process = self.pick(
+            [process for process in self.processes.values() if process.is_connected]
+        )
         if process is not None:
             process.reachable = False
-            self.say(f"node {process.id} is cut off")
+            self.trace(f"node {process.id} is cut off")
 
     def show(self) -> None:
         process = self.pick([p for p in self.processes.values() if not p.reachable])
@@ -499,7 +501,7 @@ class Walk:
                 process.boot += 1
                 process.session = 0
         self.calm = True
-        self.say("faults stop")
+        self.trace("faults stop")
         moves = self.judge.moves
         quiet = 0
         until_ms = self.now_ms + LOST_AFTER_MS + 3 * self.state.settings.fence_after_ms
@@ -507,14 +509,14 @@ class Walk:
             length = len(self.log)
             self.now_ms += 1_000
             for process in list(self.processes.values()):
-                if process.talks:
-                    self.talk(process)
+                if process.is_connected:
+                    self.heartbeat(process)
             while self.late:
                 self.deliver()
             for shard in range(SHARDS):
-                asked = self.wish(ShardId(shard), everybody=True)
-                if asked is not None:
-                    self.answer(asked)
+                request = self.in_sync_request(ShardId(shard), everybody=True)
+                if request is not None:
+                    self.answer(request)
             self.resign()
             self.look()
             quiet = quiet + 1 if len(self.log) == length and not self.late else 0
@@ -528,7 +530,7 @@ class Walk:
 
 WALKS: Walks[type[Rules]] = Walks(
     "ssgovern.sim.cores.controller_walk",
-    lambda seed, rules: Walk(seed, rules).run(),
+    lambda seed, rules: ControllerWalk(seed, rules).run(),
     Rules,
     MUTANTS,
     count=1000,

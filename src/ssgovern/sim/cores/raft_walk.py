@@ -35,7 +35,7 @@ from ssgovern.raft import (
     Snapshot,
 )
 from ssgovern.sim.cores.raft_mutants import MUTANTS
-from ssgovern.sim.cores.walks import WalkReport, Walks
+from ssgovern.sim.cores.walks import ViolationError, WalkReport, Walks
 
 CLUSTER: Final = b"walk"
 STEPS: Final = 1500
@@ -43,10 +43,6 @@ SPARE: Final = 2
 """Number of nodes that start outside the group."""
 _NET_MAX: Final = 150
 _CALM_ROUNDS: Final = 150
-
-
-class ViolationError(Exception):
-    """An invariant does not hold."""
 
 
 class _Disk:
@@ -86,7 +82,7 @@ class _Disk:
             self.write_entries(batch.entries[: parts - 3])
 
 
-class Walk:
+class RaftWalk:
     """One walk. Everything it does follows from the seed."""
 
     def __init__(self, seed: int, raft: type[Raft] = Raft) -> None:
@@ -206,11 +202,11 @@ class Walk:
             elif entry != self._applied[entry.index - 1] or chain != self._truth[entry.index]:
                 first = self._applied[entry.index - 1]
                 raise ViolationError(f"node {node} applies {entry!r}, another {first!r}")
-        for index, asked in batch.reads:
-            assert isinstance(asked, int), "this walk uses ints as read contexts"
+        for index, floor in batch.reads:
+            assert isinstance(floor, int), "this walk uses ints as read contexts"
             self.counts["read"] += 1
-            if index < asked:
-                raise ViolationError(f"stale read at {index}, {asked} was committed: {node}")
+            if index < floor:
+                raise ViolationError(f"stale read at {index}, {floor} was committed: {node}")
         self.counts["read lost"] += len(batch.lost_reads)
 
     def _crash(self, node: NodeId) -> None:
@@ -458,7 +454,7 @@ class Walk:
             if self.seed % 8 == 0:
                 self.counts["calm"] += 1
                 self.calm()
-        except (ViolationError, SafetyViolationError, AssertionError) as error:
+        except (SafetyViolationError, AssertionError) as error:
             report.violation = f"step {self.counts['step']}: {type(error).__name__}: {error}"
             for node, core in self._cores.items():
                 report.story += [f"node {node}: {line}" for line in core.story()]
@@ -477,7 +473,7 @@ def _parse(payload: bytes) -> tuple[int, int]:
 
 WALKS: Walks[type[Raft]] = Walks(
     "ssgovern.sim.cores.raft_walk",
-    lambda seed, raft: Walk(seed, raft).run(),
+    lambda seed, raft: RaftWalk(seed, raft).run(),
     Raft,
     MUTANTS,
     count=500,

@@ -35,7 +35,7 @@ class Register:
 
 
 @dataclass(slots=True)
-class Registered:
+class RegisterReply:
     life: int
     node_epoch: int
 
@@ -52,7 +52,7 @@ class Resign:
 
 
 Parcel: TypeAlias = (
-    Message | Assigned | InSyncRefused | ProposeInSync | Resign | Register | Registered
+    Message | Assigned | InSyncRefused | ProposeInSync | Resign | Register | RegisterReply
 )
 
 
@@ -168,7 +168,7 @@ class ModelController:
                 self.elect()
             self.publish()
         if event.life == self.lives[node]:
-            answer = Registered(event.life, self.node_epochs[node])
+            answer = RegisterReply(event.life, self.node_epochs[node])
             self.send(node, answer)
             self.send(node, self.row())
 

@@ -4,7 +4,7 @@ Disks lag and lose unsynced writes, the network is a list, and the controller co
 `replication_controller`. There is no clock or event loop: the caller chooses each step. Any node
 can be fenced at any time, so nothing here can rely on leases.
 
-`Truth` observes all nodes, and so knows the shard's true commit position.
+`CommitHistory` observes all nodes, and so knows the shard's true commit position.
 """
 
 from __future__ import annotations
@@ -47,9 +47,10 @@ from ssgovern.sim.cores.replication_controller import (
     ModelController,
     Parcel,
     Register,
-    Registered,
+    RegisterReply,
     Resign,
 )
+from ssgovern.sim.cores.walks import ViolationError
 from ssgovern.wire.pb import log_pb2
 
 RECORD: Final = log_pb2.Record()
@@ -57,25 +58,21 @@ VALIDATE_EVERY: Final = 8
 LEASE_FOREVER: Final = 1 << 60
 
 
-class ViolationError(AssertionError):
-    """An invariant does not hold."""
-
-
-class Nobody:
+class NullWaiter:
     """A waiter that ignores the outcome of its proposal."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         """Ignore the outcome."""
 
 
-NOBODY: Final = Nobody()
+NOBODY: Final = NullWaiter()
 
 
 def digest_of(before: int, entry: LogItem) -> int:
     return zlib.crc32(entry.body, zlib.crc32(b"%d/%d" % (entry.epoch, entry.revision), before))
 
 
-class Truth:
+class CommitHistory:
     """All committed entries. `lossy`: not all replicas acknowledge, so commits may be lost."""
 
     def __init__(self, lossy: bool) -> None:
@@ -165,7 +162,7 @@ class Cores:
 class ModelNode:
     """One node: its cores as a driver would run them."""
 
-    def __init__(self, node: NodeId, cluster: Cluster) -> None:
+    def __init__(self, node: NodeId, cluster: ModelCluster) -> None:
         self.node = node
         self.cluster = cluster
         self.disk = ModelDisk()
@@ -195,7 +192,7 @@ class ModelNode:
 
     def on_parcel(self, parcel: Parcel) -> None:
         core = self.core
-        if isinstance(parcel, Registered):
+        if isinstance(parcel, RegisterReply):
             if parcel.life == self.life and core is None:
                 self.node_epoch = parcel.node_epoch
                 self.intact = True
@@ -205,11 +202,11 @@ class ModelNode:
         elif isinstance(parcel, Assigned):
             self._on_row(parcel)
         elif isinstance(parcel, AppendEntries | InstallSnapshot):
-            self._on_primary_speaks(parcel)
+            self._on_primary_message(parcel)
         elif isinstance(core, ReplicatedPrimary):
             self._on_answer(core, parcel)
 
-    def _on_primary_speaks(self, parcel: AppendEntries | InstallSnapshot) -> None:
+    def _on_primary_message(self, parcel: AppendEntries | InstallSnapshot) -> None:
         core = self.core
         if isinstance(core, ReplicatedPrimary):
             if parcel.epoch < core.epoch:
@@ -347,7 +344,7 @@ class ModelNode:
     def step_down(self, reason: str) -> None:
         core = self.core
         assert isinstance(core, ReplicatedPrimary)
-        self.cluster.tell(f"{self.node} steps down from shard {SHARD}: {reason}")
+        self.cluster.trace(f"{self.node} steps down from shard {SHARD}: {reason}")
         self.run_queue(len(self.queue))
         self._follow(core.committed)
 
@@ -429,10 +426,10 @@ class ModelNode:
             self.cluster.send(self.node, CONTROLLER, Register(self.node, self.life, self.intact))
 
 
-class Cluster:
+class ModelCluster:
     """Nodes, controller, network and truth of one shard.
 
-    `choose` picks the node to promote; `tell` receives trace messages.
+    `choose` picks the node to promote; `trace` receives trace messages.
     """
 
     def __init__(
@@ -443,13 +440,13 @@ class Cluster:
         cores: Cores,
         controller: type[ModelController],
         choose: Callable[[Sequence[NodeId]], NodeId],
-        tell: Callable[[str], None],
+        trace: Callable[[str], None],
     ) -> None:
         self.settings = settings
         self.cores = cores
-        self.tell = tell
+        self.trace = trace
         self.now_ms = 0
-        self.truth = Truth(lossy=settings.acks != ACKS_ALL)
+        self.truth = CommitHistory(lossy=settings.acks != ACKS_ALL)
         self.parcels: list[tuple[NodeId, NodeId, Parcel]] = []
         self.cut: list[tuple[NodeId, NodeId]] = []
         ids = [NodeId(number) for number in range(1, count + 1)]

@@ -24,12 +24,12 @@ from ssgovern.sim.cores.replication_model import Cores
 from ssgovern.wire.records import Record
 
 
-class Mutant(NamedTuple):
+class ReplicationMutant(NamedTuple):
     cores: Cores = Cores()
     controller: type[ModelController] = ModelController
 
 
-HONEST: Final = Mutant()
+HONEST: Final = ReplicationMutant()
 
 
 class _IgnoresEpoch(ReplicaLog):
@@ -161,16 +161,16 @@ class _NoCompareAndSet(ModelController):
 
 
 MUTANTS: Final = {
-    "replica-ignores-epoch": Mutant(Cores(replica=_IgnoresEpoch)),
-    "truncate-to-committed": Mutant(Cores(replica=_TruncatesToCommitted)),
-    "majority-acknowledges": Mutant(Cores(primary=_MajorityAcknowledges)),
-    "minimum-ignored": Mutant(Cores(primary=_IgnoresMinimum)),
-    "no-maximal-set": Mutant(Cores(primary=_NoMaximalSet)),
-    "counts-itself-before-sync": Mutant(Cores(primary=_CountsItselfEarly)),
-    "serves-before-epoch-start": Mutant(Cores(primary=_ServesEarly)),
-    "joins-before-epoch-start": Mutant(Cores(primary=_JoinsEarly)),
-    "unclean-election": Mutant(controller=_ElectsAnybody),
-    "rejoin-without-node-epoch": Mutant(controller=_ForgetsLives),
-    "restart-keeps-membership": Mutant(controller=_KeepsMembership),
-    "no-compare-and-set": Mutant(controller=_NoCompareAndSet),
+    "replica-ignores-epoch": ReplicationMutant(Cores(replica=_IgnoresEpoch)),
+    "truncate-to-committed": ReplicationMutant(Cores(replica=_TruncatesToCommitted)),
+    "majority-acknowledges": ReplicationMutant(Cores(primary=_MajorityAcknowledges)),
+    "minimum-ignored": ReplicationMutant(Cores(primary=_IgnoresMinimum)),
+    "no-maximal-set": ReplicationMutant(Cores(primary=_NoMaximalSet)),
+    "counts-itself-before-sync": ReplicationMutant(Cores(primary=_CountsItselfEarly)),
+    "serves-before-epoch-start": ReplicationMutant(Cores(primary=_ServesEarly)),
+    "joins-before-epoch-start": ReplicationMutant(Cores(primary=_JoinsEarly)),
+    "unclean-election": ReplicationMutant(controller=_ElectsAnybody),
+    "rejoin-without-node-epoch": ReplicationMutant(controller=_ForgetsLives),
+    "restart-keeps-membership": ReplicationMutant(controller=_KeepsMembership),
+    "no-compare-and-set": ReplicationMutant(controller=_NoCompareAndSet),
 }

@@ -21,9 +21,9 @@ from ssgovern.model import NodeId
 from ssgovern.replication.messages import ACKS_ALL
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.sim.cores.replication_controller import CONTROLLER
-from ssgovern.sim.cores.replication_model import Cluster, ModelNode, ViolationError
-from ssgovern.sim.cores.replication_mutants import HONEST, MUTANTS, Mutant
-from ssgovern.sim.cores.walks import WalkReport, Walks
+from ssgovern.sim.cores.replication_model import ModelCluster, ModelNode
+from ssgovern.sim.cores.replication_mutants import HONEST, MUTANTS, ReplicationMutant
+from ssgovern.sim.cores.walks import ViolationError, WalkReport, Walks
 
 STEPS_PER_WALK: Final = 1_000
 HEAL_ROUNDS_MAX: Final = 2_000
@@ -32,10 +32,10 @@ CALM_PARCELS_MAX: Final = 100
 STORY_LINES: Final = 60
 
 
-class Walk:
+class ReplicationWalk:
     """One walk; all its choices come from its seed."""
 
-    def __init__(self, seed: int, mutant: Mutant = HONEST) -> None:
+    def __init__(self, seed: int, mutant: ReplicationMutant = HONEST) -> None:
         self._rng = rng = random.Random(seed)
         self.report = WalkReport(seed)
         self._story: deque[str] = deque(maxlen=STORY_LINES)
@@ -56,13 +56,13 @@ class Walk:
         self._loses_disk = rng.random() < 0.3
         self._snapshots = rng.random() < 0.6
         self._written = 0
-        self.cluster = Cluster(
+        self.cluster = ModelCluster(
             self._count,
             settings,
             cores=mutant.cores,
             controller=mutant.controller,
             choose=rng.choice,
-            tell=self._story.append,
+            trace=self._story.append,
         )
         self._ids = list(self.cluster.nodes)
         self._paused: list[NodeId] = []
@@ -116,25 +116,25 @@ class Walk:
         parcel = parcels[index] if chance < 0.03 else parcels.pop(index)
         source, target, message = parcel
         if chance > 0.97:
-            self._tell("loss", parcel)
+            self._trace("loss", parcel)
             return
         if target in self._paused:
             parcels.append(parcel)
             return
-        self._tell("delivery", parcel)
+        self._trace("delivery", parcel)
         self.cluster.deliver(source, target, message)
 
     def _maybe_write(self, node: ModelNode) -> None:
         core = node.core
         if isinstance(core, ReplicatedPrimary) and core.refusal(self.cluster.now_ms) is None:
             self._written += 1
-            self._tell("write", node.node)
+            self._trace("write", node.node)
             node.propose(b"%d" % self._written)
 
     def _trouble(self, node: ModelNode) -> None:
         rng, controller = self._rng, self.cluster.controller
         what = rng.choices(_TROUBLES, _WEIGHTS)[0]
-        self._tell(what, node.node)
+        self._trace(what, node.node)
         if what == "suspicion":
             controller.fence(node.node)
         elif what == "double failover":
@@ -166,7 +166,7 @@ class Walk:
         rng = self._rng
         lost = rng.randint(1, 5) if self._loses_disk and rng.random() < 0.3 else 0
         if lost:
-            self._tell("lost entries", node.node)
+            self._trace("lost entries", node.node)
         node.crash(rng.randint(0, 3), lost)
 
     def _cut(self) -> None:
@@ -178,7 +178,7 @@ class Walk:
                 source, target = rng.sample(ends, 2)
                 self.cluster.cut.append((source, target))
 
-    def _tell(self, event: str, detail: object) -> None:
+    def _trace(self, event: str, detail: object) -> None:
         self.report.counts[event] += 1
         self._story.append(f"{event} {detail}")
 
@@ -200,7 +200,7 @@ class Walk:
             if round_number > 20 and len(cluster.parcels) > CALM_PARCELS_MAX:
                 raise ViolationError(f"{len(cluster.parcels)} messages in an idle cluster")
             if self._converged():
-                self._tell("convergence", "")
+                self._trace("convergence", "")
                 return
         raise ViolationError(
             f"no convergence after all healed: {cluster.controller.row()} "
@@ -243,7 +243,7 @@ class Walk:
 
     def _check_hopeless(self) -> None:
         """Allow a shard to end without a primary only if disks lost synced data in this walk."""
-        self._tell("nobody left", "")
+        self._trace("nobody left", "")
         if not self._loses_disk:
             raise ViolationError("no primary, though no disk lost anything")
 
@@ -271,7 +271,7 @@ _WEIGHTS: Final = tuple(_TROUBLE_WEIGHTS.values())
 
 WALKS = Walks(
     "ssgovern.sim.cores.replication_walk",
-    lambda seed, mutant: Walk(seed, mutant).run(),
+    lambda seed, mutant: ReplicationWalk(seed, mutant).run(),
     HONEST,
     MUTANTS,
     count=1000,

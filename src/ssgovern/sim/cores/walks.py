@@ -15,6 +15,10 @@ from typing import Generic, TypeVar
 Bug = TypeVar("Bug")
 
 
+class ViolationError(AssertionError):
+    """An invariant does not hold."""
+
+
 @dataclass(slots=True)
 class WalkReport:
     """The result of one walk."""
@@ -79,7 +83,9 @@ class Walks(Generic[Bug]):
         parser = argparse.ArgumentParser(prog=f"python -m {self.module}")
         parser.add_argument("--walks", type=int, default=self._count, help="number of walks")
         parser.add_argument("--seed", type=int, default=0, help="seed of the first walk")
-        parser.add_argument("--mutant", choices=sorted(self.mutants), default="", help="bug to plant")
+        parser.add_argument(
+            "--mutant", choices=sorted(self.mutants), default="", help="bug to plant"
+        )
         options = parser.parse_args(arguments)
         total: Counter[str] = Counter()
         failed = self.search(

@@ -1,25 +1,24 @@
 """Crash fuzz of the WAL and the snapshots alone: ALICE in miniature.
 
-No event loop: a process is a few coroutines, driven by hand, and every await is a place where
-it may die or the disk may fail. One run is one machine that lives, crashes and recovers several
-times; a run is its seed, and repeats exactly.
+There is no event loop: the fuzzer steps a few coroutines itself, and at every await the process may
+die or the disk may fail. A run is one machine that crashes and recovers several times; its seed
+reproduces it exactly.
 
-Half of the runs live the life of a replica: entries are replaced (also by such of an older
-epoch), the log is cut, and snapshots from elsewhere take its place.
+Half of the runs behave like a replica: entries are replaced (even by entries of an older epoch),
+the log is truncated, and snapshots from other nodes are installed.
 
-In half of them shards cannot commit for a while, and what they have behind their snapshots is
-written again at the end of the log, so that old segments can go (as `node.shards.snapshot_driver`
-does).
+In half of the runs, shards temporarily cannot commit. Their entries after the snapshot are
+rewritten at the end of the log so that old segments can be deleted, as the snapshot driver does.
 
-What must hold after each recovery (`storage_truth`):
-- per shard, what is recovered (snapshot and log together) is what was appended, replaced and cut,
-  in order, up to a point not before the last durable acknowledgement (after a mere kill: not
-  before the last append that returned);
-- a batch that was refused for lack of space never comes back;
-- the highest promised epoch is not forgotten;
-- a bit that rots below an offset proven durable is reported, and nothing else ever is.
+Invariants after each recovery (checked by `sim.storage.truth`):
 
-`storage_mutants` holds planted bugs, each of which this fuzz has to find.
+- each shard's snapshot and log equal a prefix of its changes that includes the last durable one
+  (after only a process kill: the last append that returned);
+- a batch rejected for lack of space never reappears;
+- the highest promised epoch survives;
+- bit rot below an offset proven durable is reported, and there are no false reports.
+
+The fuzz must find each planted bug in `sim.storage.mutants`.
 
     python -m ssgovern.sim.storage.fuzz --walks 1000 [--seed 0] [--mutant NAME]
 """
@@ -35,17 +34,10 @@ from typing import Final, NamedTuple
 from ssgovern.errors import CorruptionError, DiskFullError, StorageFailedError
 from ssgovern.model import ORIGIN, LogPosition
 from ssgovern.runtime import Disk
-from ssgovern.sim.cores.walks import WalkReport, Walks
-from ssgovern.sim.storage.mutants import HONEST, MUTANTS, Mutant
+from ssgovern.sim.cores.walks import ViolationError, WalkReport, Walks
+from ssgovern.sim.storage.mutants import HONEST, MUTANTS, StorageMutant
 from ssgovern.sim.storage.pauses import pause
-from ssgovern.sim.storage.truth import (
-    Fact,
-    ShardTruth,
-    Truth,
-    ViolationError,
-    chunks_of,
-    facts_of,
-)
+from ssgovern.sim.storage.truth import Fact, ShardTruth, StorageTruth, chunks_of, facts_of
 from ssgovern.sim.world.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
 from ssgovern.storage import (
     EPOCH,
@@ -75,11 +67,11 @@ _DEADLY_MOMENTS: Final = (
     ("sync_directory", "remove"),
     ("remove", "sync_directory"),
 )
-"""Between these two operations a process of a run is likely to die: most bugs are there."""
+"""Each run picks one pair and crashes more often between its operations, where most bugs are."""
 
 
 class _Task:
-    """A coroutine of a process, and the disk operation it stands before."""
+    """A coroutine and the disk operation that it will perform next."""
 
     __slots__ = ("coroutine", "operation")
 
@@ -99,36 +91,36 @@ class _SmallChunkRecovery(WalRecovery):
 
 
 class _SmallChunkWal(Wal):
-    """Reads back in so small chunks that records, proofs and tails cross their borders.
+    """Recovers in tiny chunks, so that records, proofs and tails cross chunk boundaries.
 
-    And does not rewrite whole segments, so that they are continued in new ones.
+    Its low rewrite limit also forces recovery to continue in a new segment.
     """
 
     recovery = _SmallChunkRecovery
 
 
 class _Batch(NamedTuple):
-    """`before`: per shard that changes, how many changes there were and what they made."""
+    """A batch to append. `before`: each changed shard's change count and facts, for rollback."""
 
     entries: list[LogEntry]
     before: dict[int, tuple[int, list[Fact]]]
     promises: dict[int, int]
 
 
-class Machine:
+class CrashRun:
     """One run: disks that outlive the processes on them, and a checker that outlives both."""
 
-    def __init__(self, seed: int, mutant: Mutant = HONEST) -> None:
+    def __init__(self, seed: int, mutant: StorageMutant = HONEST) -> None:
         self._rng = rng = random.Random(f"storage {seed}")
         self._mutant = mutant
-        self._truth = Truth(SHARDS)
+        self._truth = StorageTruth(SHARDS)
         self._branching = branching = random.Random(f"storage branches {seed}")
         self._branch_chance = branching.choice((0.0, 0.0, 0.1, 0.3))
         self._install_chance = branching.choice((0.02, 0.1)) if self._branch_chance else 0.0
         self._noting = random.Random(f"storage notes {seed}")
         self._busy: dict[int, None] = {}
-        """Shards of which a snapshot is being written."""
-        self._repeating = mutant.repeating(seed, self._truth, self._busy, self._tell)
+        """Shards with a snapshot write in progress."""
+        self._repeating = mutant.repeating(seed, self._truth, self._busy, self._trace)
         self._log_image = DiskImage()
         self._snapshot_image = DiskImage()
         self._power_cut = rng.choice(list(PowerCut))
@@ -153,7 +145,7 @@ class Machine:
         self._snapshot_disk: Disk = SimDisk(self._snapshot_image, pause)
         self._snapshotted: dict[int, LogPosition] = {}
         self._proven_lsn = 0
-        """What a later record or header, itself durable, proves to have been durable."""
+        """The LSN that a later durable record or header proves to be durable."""
         self._must_refuse = False
         # A killed process runs no cleanup: its tasks are kept until the run is over.
         self._dead: list[_Task] = []
@@ -163,7 +155,7 @@ class Machine:
     def run(self) -> WalkReport:
         try:
             for _ in range(LIVES_PER_RUN):
-                if not self._live():
+                if not self._run_process():
                     break
         except ViolationError as violation:
             self.report.violation = str(violation)
@@ -173,10 +165,10 @@ class Machine:
         self.report.story = list(self._story)
         return self.report
 
-    # --- life and death --------------------------------------------------------------------
+    # --- crashes ---------------------------------------------------------------------------
 
-    def _live(self) -> bool:
-        """Run one process until it dies. Return whether the machine goes on."""
+    def _run_process(self) -> bool:
+        """Run one process until it dies. Return whether the run continues."""
         rng = self._rng
         self._log_disk = self._mutant.disk(SimDisk(self._log_image, pause))
         self._snapshot_disk = self._mutant.disk(SimDisk(self._snapshot_image, pause))
@@ -195,16 +187,16 @@ class Machine:
                 tasks = [_Task(self._write()), _Task(self._snapshot())]
                 self._dead += tasks
             except CorruptionError as error:
-                self._tell("corruption reported", error)
+                self._trace("corruption reported", error)
                 if not (self._must_refuse or self._truth.bit_rotted_anywhere):
                     raise ViolationError(f"false report of corruption: {error}") from error
                 return False
             except DiskFullError:
-                self._tell("disk full at the first start")
+                self._trace("disk full at the first start")
                 self._give_space()
                 break
             except StorageFailedError as error:
-                self._tell("storage failed", error)
+                self._trace("storage failed", error)
                 break
         self._die()
         return True
@@ -212,9 +204,9 @@ class Machine:
     def _chance_to_die(self, moment: tuple[str, str]) -> float:
         self._at_deadly_moment = moment == self._deadly
         if self._wal is None:
-            # Small, or no life would get beyond its recovery.
+            # Keep it low, or recovery would never finish.
             return 0.1 if self._at_deadly_moment else self._crash_chance
-        # A second accident soon after the first shows what the first recovery took for granted.
+        # A second crash soon after the first exposes state that recovery assumed was durable.
         usual = 0.3 if self._shaken else self._crash_chance
         return 0.5 if self._at_deadly_moment else usual
 
@@ -224,19 +216,19 @@ class Machine:
         kill_chance = 0.1 if self._shaken else self._kill_chance
         self._shaken = False
         if rng.random() < kill_chance:
-            self._tell("kill")
+            self._trace("kill")
             self._shaken = self._at_deadly_moment
             if rng.random() < 0.3:
-                self._tell("eviction of clean pages")
+                self._trace("eviction of clean pages")
                 self._log_image.evict_clean_pages()
                 self._snapshot_image.evict_clean_pages()
                 truth.only_killed = False
             return
-        self._tell("power cut", self._power_cut.value)
+        self._trace("power cut", self._power_cut.value)
         self._log_image.cut_power(rng, self._power_cut)
         self._snapshot_image.cut_power(rng, self._power_cut)
         truth.only_killed = False
-        # Only now: what is not durable may vanish, and the damage with it.
+        # Inject bit rot only after a power cut, or it could vanish with the unsynced data.
         rotten = self._must_refuse or truth.bit_rotted_anywhere
         if not rotten and rng.random() < self._bit_rot_chance:
             self._rot_a_bit()
@@ -251,7 +243,7 @@ class Machine:
         self._snapshot_image.capacity_bytes = UNLIMITED
 
     def _rot_a_bit(self) -> None:
-        """Flip a bit that recovery has to notice, or (last) one that it may mistake for a tear."""
+        """Flip a bit that recovery must detect or, for "anything", may treat as a torn tail."""
         rng = self._rng
         what = rng.choice(("log", "log", "snapshot", "anything"))
         if what == "snapshot":
@@ -263,7 +255,7 @@ class Machine:
         try:
             files = find_segments(self._log_disk)
         except CorruptionError:
-            # Only with a planted bug; the next recovery will say it.
+            # Happens only with a planted bug; the next recovery reports it.
             return
         if not files:
             return
@@ -282,13 +274,13 @@ class Machine:
     def _flip(self, image: DiskImage, name: str, start: int, stop: int | None) -> None:
         end = image.size(name) if stop is None else min(stop, image.size(name))
         offset, bit = start + self._rng.randrange(end - start), self._rng.randrange(8)
-        self._tell("bit rot", f"bit {bit} of {name} at {offset}")
+        self._trace("bit rot", f"bit {bit} of {name} at {offset}")
         image.flip_bit(name, offset, bit)
 
     def _snapshots(self) -> list[str]:
         return [name for name in self._snapshot_image.names() if name.endswith(".snap")]
 
-    def _tell(self, event: str, detail: object = "") -> None:
+    def _trace(self, event: str, detail: object = "") -> None:
         self.report.counts[event] += 1
         self._story.append(f"{event} {detail}")
 
@@ -323,14 +315,14 @@ class Machine:
                 Fact(record.epoch, record.revision, zlib.crc32(record.body))
                 for record in replay.entries()
             ]
-        self._tell("recovery", f"{wal!r} {[len(facts) for facts in found.values()]}")
+        self._trace("recovery", f"{wal!r} {[len(facts) for facts in found.values()]}")
         if self._must_refuse:
-            raise ViolationError("damage to what was proven durable was not reported")
+            raise ViolationError("corruption of proven-durable data was not reported")
         committed = {replay.shard: replay.committed() for replay in replays}
         self._truth.check_and_adopt(found, promises, snapshotted, committed)
         cuts = [cut for replay in replays if (cut := replay.missing_cut()) is not None]
         if cuts:
-            self._tell("missing cut")
+            self._trace("missing cut")
             await wal.append_first(cuts)
         self._truth.only_killed = True
         self._truth.bit_rotted_anywhere = False
@@ -338,7 +330,7 @@ class Machine:
         self._snapshotted = snapshotted
         self._proven_lsn = wal.proven_lsn
         if wal.proven_lsn < wal.last_synced_lsn:
-            self._tell("disk full at recovery")
+            self._trace("disk full at recovery")
         self._repeating.begin(wal, snapshotted)
 
     async def _write(self) -> None:
@@ -370,11 +362,11 @@ class Machine:
         claimed_lsn = wal.last_synced_lsn
         # Other tasks may write while a batch waits for its turn.
         await self._repeating.write()
-        self._tell("append", f"{len(batch.entries)} at {wal.end_lsn} sync={sync}")
+        self._trace("append", f"{len(batch.entries)} at {wal.end_lsn} sync={sync}")
         try:
             await wal.append(batch.entries, sync=sync)
         except DiskFullError:
-            self._tell("batch refused")
+            self._trace("batch refused")
             for shard, before in batch.before.items():
                 shards[shard].take_back(*before)
             return
@@ -394,7 +386,7 @@ class Machine:
         try:
             await wal.mark()
         except DiskFullError:
-            self._tell("mark refused")
+            self._trace("mark refused")
 
     def _note_durable(self) -> None:
         for truth in self._truth.shards.values():
@@ -434,20 +426,20 @@ class Machine:
         return entry
 
     def _committed(self, shard: int) -> LogEntry:
-        """Say of some of what is durable that it is committed, which it is from now on."""
+        """Commit a random durable prefix of a shard, and return the record for that."""
         truth = self._truth.shards[shard]
         truth.committed = revision = self._noting.randint(truth.committed, truth.settled())
         position = LogPosition(truth.epoch_of(revision), revision)
         truth.noted[position] = None
-        self._tell("committed", f"shard {shard} up to {position!r}")
+        self._trace("committed", f"shard {shard} up to {position!r}")
         return committed_record(shard, position)
 
     def _branch(self, shard: int, truth: ShardTruth) -> list[LogEntry]:
-        """Leave the log for another branch: by a cut, by an entry that replaces one, or both."""
+        """Make the log diverge: by truncation, by a replacing entry, or both."""
         rng = self._branching
         keep = rng.randint(truth.committed, len(truth.facts))
         how = rng.choice(("cut", "replacement", "both"))
-        self._tell(how, f"shard {shard} after {keep}")
+        self._trace(how, f"shard {shard} after {keep}")
         records: list[LogEntry] = []
         if how != "replacement":
             records.append(cut_record(shard, truth.epoch_of(keep), keep))
@@ -459,9 +451,10 @@ class Machine:
         return records
 
     async def _install(self, wal: Wal) -> None:
-        """Put a snapshot from elsewhere in the place of a shard's log: the snapshot, then the cut.
+        """Install another node's snapshot: write the snapshot, then the cut record.
 
-        Between the two nothing else of the shard is written and no segment goes for its sake.
+        In between, the shard gets no other writes, and no segment is released because of the
+        snapshot.
         """
         rng = self._branching
         shard = rng.randrange(self._shards_used)
@@ -475,14 +468,14 @@ class Machine:
             keep, *(Fact(epoch, keep + 1 + number, rng.getrandbits(32)) for number in range(count))
         )
         position = LogPosition(epoch, keep + count)
-        self._tell("install", f"shard {shard} at {position!r}")
+        self._trace("install", f"shard {shard} at {position!r}")
         self._busy[shard] = None
         try:
             await write_snapshot(
                 self._snapshot_disk, IDENTITY, shard, position, chunks_of(truth.facts)
             )
         except DiskFullError:
-            self._tell("install refused")
+            self._trace("install refused")
             truth.take_back(*before)
             del self._busy[shard]
             return
@@ -502,7 +495,7 @@ class Machine:
         del self._busy[shard]
 
     def _next_body(self) -> bytes:
-        """Return a body that no other has; now and then one that contains records."""
+        """Return a unique body, which occasionally embeds raw WAL records."""
         rng = self._rng
         self._bodies += 1
         length = rng.choice((0, 1, 10, 90, 600, 2500))
@@ -525,7 +518,7 @@ class Machine:
             facts = truth.facts[: self._repeating.committed(shard, truth.settled())]
             if facts and shard not in self._busy:
                 position = LogPosition(facts[-1].epoch, facts[-1].revision)
-                self._tell("snapshot", f"shard {shard} at {position!r}")
+                self._trace("snapshot", f"shard {shard} at {position!r}")
                 truth.committed = position.revision
                 self._busy[shard] = None
                 try:
@@ -533,7 +526,7 @@ class Machine:
                         self._snapshot_disk, IDENTITY, shard, position, chunks_of(facts)
                     )
                 except DiskFullError:
-                    self._tell("snapshot refused")
+                    self._trace("snapshot refused")
                     continue
                 finally:
                     self._busy.pop(shard, None)
@@ -541,7 +534,7 @@ class Machine:
             if rng.random() < 0.3:
                 continue
             if freed_bytes := await wal.release(self._snapshotted):
-                self._tell("release", f"{freed_bytes} bytes")
+                self._trace("release", f"{freed_bytes} bytes")
             await self._repeating.release()
 
 
@@ -551,7 +544,7 @@ async def _on_progress(progress: RecoveryProgress) -> None:
 
 WALKS = Walks(
     "ssgovern.sim.storage.fuzz",
-    lambda seed, mutant: Machine(seed, mutant).run(),
+    lambda seed, mutant: CrashRun(seed, mutant).run(),
     HONEST,
     MUTANTS,
     count=1000,

@@ -1,7 +1,7 @@
 """Planted bugs of storage, each a mistake that a real system has made.
 
-Production code has no switches for them: a mutant is a disk that quietly does something else
-than it was told (as if its caller had not told it), or an override of one well-named method.
+Production code has no switches for them: a mutant either overrides one method, or wraps the disk to
+skip or alter an operation as a buggy caller would.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ssgovern.storage.recovery import WalRecovery, WalSegment
 from ssgovern.storage.replay import ShardReplay
 
 
-class Mutant(NamedTuple):
+class StorageMutant(NamedTuple):
     wal: type[Wal] = Wal
     disk: Callable[[Disk], Disk] = lambda disk: disk
     load_snapshots: Callable[[Disk, bytes], Awaitable[list[SnapshotFile]]] = load_snapshots
@@ -31,7 +31,7 @@ class Mutant(NamedTuple):
     repeating: type[Repeating] = Repeating
 
 
-HONEST: Final = Mutant()
+HONEST: Final = StorageMutant()
 
 
 class _RenameWithoutDirectorySync(PassingDisk):
@@ -83,14 +83,14 @@ class _SyncNoRemoval(PassingDisk):
 
 
 class _TrustPagesInCache(PassingDisk):
-    """Syncs a log that there is no space to copy, and does not write it again."""
+    """Skips the in-place rewrite that recovery needs when there is no space to copy the log."""
 
     async def rewrite(self, name: str, offset: int, chunks: Sequence[bytes]) -> None:
         pass
 
 
 class _TailTrustingRecovery(WalRecovery):
-    """Cuts the old file at the last good record and goes on writing there."""
+    """Truncates the old segment at the last good record and keeps appending to it."""
 
     async def _settle_end(self) -> None:
         state = self._state
@@ -108,7 +108,7 @@ class _TailTrustingRecovery(WalRecovery):
 
 
 class _ProvenEndTrustingRecovery(WalRecovery):
-    """Goes on in the old file if that ends where it is proven to be durable."""
+    """Keeps appending to the old segment if it ends at the proven-durable offset."""
 
     async def _settle_end(self) -> None:
         state = self._state
@@ -130,7 +130,7 @@ class _TailTrustingWal(Wal):
 
 
 class _SilentRecovery(WalRecovery):
-    """Takes every damage for a torn write."""
+    """Treats all corruption as a torn write."""
 
     def _check_end(self, reader: SegmentReader) -> None:
         pass
@@ -141,21 +141,21 @@ class _SilentWal(Wal):
 
 
 class _HalfTakingBackWal(Wal):
-    """Cuts a batch that did not fit, but only in the page cache."""
+    """Truncates a batch that did not fit, but does not sync the truncation."""
 
     async def _take_back(self, segment: WalSegment, cause: OSError) -> None:
         await self._disk.truncate(segment.name, segment.file_bytes)
 
 
 class _NotTakingBackWal(Wal):
-    """Leaves a part of a batch that did not fit in the file."""
+    """Leaves a partially written batch in the file when the disk is full."""
 
     async def _take_back(self, segment: WalSegment, cause: OSError) -> None:
         pass
 
 
 async def _load_only_good_snapshots(disk: Disk, identity: bytes) -> list[SnapshotFile]:
-    """Takes a damaged snapshot for an empty state."""
+    """Treat a damaged snapshot as an empty state."""
     good: list[SnapshotFile] = []
     for snapshot in await load_snapshots(disk, identity):
         try:
@@ -167,14 +167,14 @@ async def _load_only_good_snapshots(disk: Disk, identity: bytes) -> list[Snapsho
 
 
 class _CutIgnoringReplay(ShardReplay):
-    """Takes a cut for a note."""
+    """Ignores cut records."""
 
     def _on_cut(self, position: LogPosition) -> None:
         pass
 
 
 class _FirstComeReplay(ShardReplay):
-    """Takes an entry at a revision that is there already for one it has seen before."""
+    """Treats a replacing entry as a duplicate."""
 
     def _truncate(self, keep: int) -> None:
         pass
@@ -196,14 +196,14 @@ class _OneForOneReplay(ShardReplay):
 
 
 class _LogTrustingReplay(ShardReplay):
-    """Believes a log that contradicts the shard's snapshot."""
+    """Trusts a log that contradicts the shard's snapshot."""
 
     def entries(self) -> list[WalRecord]:
         return self._kept if self.tail.revision > self.snapshot.revision >= self._base else []
 
 
 class _LogBelowIgnoringReplay(ShardReplay):
-    """Does not look at what the snapshot covers, though it replaces what follows, too."""
+    """Skips entries that the snapshot covers, although they also truncate later entries."""
 
     def _on_entry(self, record: WalRecord) -> None:
         if record.revision > self.snapshot.revision:
@@ -211,14 +211,14 @@ class _LogBelowIgnoringReplay(ShardReplay):
 
 
 class _ForgetfulReplay(ShardReplay):
-    """Does not write down that a snapshot had begun the log anew when the process died."""
+    """Omits the cut record after a crash in the middle of a snapshot install."""
 
     def missing_cut(self) -> LogEntry | None:
         return None
 
 
 class _RepetitionCutsReplay(ShardReplay):
-    """Takes an entry that was written again for one that replaces what follows."""
+    """Treats a rewritten entry as a replacement that truncates later entries."""
 
     def _on_entry(self, record: WalRecord) -> None:
         if self._begun and self._base < record.revision <= self.tail.revision:
@@ -227,10 +227,10 @@ class _RepetitionCutsReplay(ShardReplay):
 
 
 class _EarlyGathering(Repeating):
-    """Writes again what was there when that was asked for, not what is there when it is done."""
+    """Collects the entries when the rewrite is requested instead of when it runs."""
 
-    def _ask(self) -> None:
-        super()._ask()
+    def _request(self) -> None:
+        super()._request()
         self._early = super()._gather()
 
     def _gather(self) -> dict[int, list[LogEntry]]:
@@ -238,14 +238,14 @@ class _EarlyGathering(Repeating):
 
 
 class _CutIgnoringRepeating(Repeating):
-    """Writes again what a cut on its way will leave, though others of its log come before it."""
+    """Rewrites a shard's entries while a truncation of its log is still pending."""
 
     def _is_cut(self, truth: ShardTruth) -> bool:
         return False
 
 
 class _LazilyRepeatingWal(Wal):
-    """Lets go of old segments before what was written again is durable."""
+    """Deletes old segments before the rewritten entries are durable."""
 
     async def write_again(self, entries: Sequence[LogEntry]) -> int:
         sequence = self.segments[-1].sequence
@@ -254,26 +254,26 @@ class _LazilyRepeatingWal(Wal):
 
 
 MUTANTS: Final = {
-    "ack-before-sync": Mutant(disk=AckBeforeSyncDisk),
-    "retry-failed-sync": Mutant(disk=RetrySyncDisk),
-    "rename-without-directory-sync": Mutant(disk=_RenameWithoutDirectorySync),
-    "trust-names-in-cache": Mutant(disk=_TrustNamesInCache),
-    "trust-pages-in-cache": Mutant(disk=_TrustPagesInCache),
-    "remove-without-directory-sync": Mutant(disk=_SyncNoRemoval),
-    "trust-old-tail": Mutant(wal=_TailTrustingWal),
-    "trust-proven-end": Mutant(wal=_ProvenEndTrustingWal),
-    "cut-proven-loss": Mutant(wal=_SilentWal),
-    "refused-batch-half-cut": Mutant(wal=_HalfTakingBackWal),
-    "refused-batch-not-cut": Mutant(wal=_NotTakingBackWal),
-    "damaged-snapshot-is-empty": Mutant(load_snapshots=_load_only_good_snapshots),
-    "cut-ignored": Mutant(replay=_CutIgnoringReplay),
-    "replacement-ignored": Mutant(replay=_FirstComeReplay),
-    "replaced-alone": Mutant(replay=_OneForOneReplay),
-    "missing-cut-not-written": Mutant(replay=_ForgetfulReplay),
-    "log-over-snapshot": Mutant(replay=_LogTrustingReplay),
-    "replacement-below-snapshot-ignored": Mutant(replay=_LogBelowIgnoringReplay),
-    "repetition-cuts": Mutant(replay=_RepetitionCutsReplay),
-    "repetition-not-synced": Mutant(wal=_LazilyRepeatingWal),
-    "replaced-written-again": Mutant(repeating=_EarlyGathering),
-    "repetition-before-cut": Mutant(repeating=_CutIgnoringRepeating),
+    "ack-before-sync": StorageMutant(disk=AckBeforeSyncDisk),
+    "retry-failed-sync": StorageMutant(disk=RetrySyncDisk),
+    "rename-without-directory-sync": StorageMutant(disk=_RenameWithoutDirectorySync),
+    "trust-names-in-cache": StorageMutant(disk=_TrustNamesInCache),
+    "trust-pages-in-cache": StorageMutant(disk=_TrustPagesInCache),
+    "remove-without-directory-sync": StorageMutant(disk=_SyncNoRemoval),
+    "trust-old-tail": StorageMutant(wal=_TailTrustingWal),
+    "trust-proven-end": StorageMutant(wal=_ProvenEndTrustingWal),
+    "cut-proven-loss": StorageMutant(wal=_SilentWal),
+    "refused-batch-half-cut": StorageMutant(wal=_HalfTakingBackWal),
+    "refused-batch-not-cut": StorageMutant(wal=_NotTakingBackWal),
+    "damaged-snapshot-is-empty": StorageMutant(load_snapshots=_load_only_good_snapshots),
+    "cut-ignored": StorageMutant(replay=_CutIgnoringReplay),
+    "replacement-ignored": StorageMutant(replay=_FirstComeReplay),
+    "replaced-alone": StorageMutant(replay=_OneForOneReplay),
+    "missing-cut-not-written": StorageMutant(replay=_ForgetfulReplay),
+    "log-over-snapshot": StorageMutant(replay=_LogTrustingReplay),
+    "replacement-below-snapshot-ignored": StorageMutant(replay=_LogBelowIgnoringReplay),
+    "repetition-cuts": StorageMutant(replay=_RepetitionCutsReplay),
+    "repetition-not-synced": StorageMutant(wal=_LazilyRepeatingWal),
+    "replaced-written-again": StorageMutant(repeating=_EarlyGathering),
+    "repetition-before-cut": StorageMutant(repeating=_CutIgnoringRepeating),
 }

@@ -1,9 +1,8 @@
-"""Shards of the crash fuzz that cannot commit, and what lets go of the log before them.
+"""Models shards that cannot commit, and the rewrites that free their old WAL segments.
 
-What such a shard has behind its snapshot is written again at the end of the log, by the rules of
-`SnapshotDriver` and `HostedShards.uncommitted_of`: the task that takes snapshots asks for
-it,
-and it is done between two writes, while other changes may wait for their turn.
+Such a shard's entries after its snapshot are rewritten at the end of the log, by the same rules as
+in a node's snapshot driver: the snapshot task requests the rewrite, and the writer performs it
+between two writes, possibly with other changes queued.
 """
 
 from __future__ import annotations
@@ -15,44 +14,48 @@ from typing import Final
 from ssgovern.errors import DiskFullError
 from ssgovern.model import ORIGIN, LogPosition
 from ssgovern.sim.storage.pauses import pause
-from ssgovern.sim.storage.truth import ShardTruth, Truth
+from ssgovern.sim.storage.truth import ShardTruth, StorageTruth
 from ssgovern.storage import LogEntry, Wal
 
 _EVERYTHING: Final = LogPosition(1 << 32, 1 << 64)
 
 
 class Repeating:
-    """Says what commits, and writes again what does not."""
+    """Chooses which entries commit, and rewrites the uncommitted ones."""
 
     def __init__(
-        self, seed: int, truth: Truth, busy: dict[int, None], tell: Callable[[str, object], None]
+        self,
+        seed: int,
+        truth: StorageTruth,
+        busy: dict[int, None],
+        trace: Callable[[str, object], None],
     ) -> None:
-        """`busy`: shards that a snapshot from elsewhere is about to replace."""
+        """`busy`: shards whose log an installed snapshot is about to replace."""
         self._rng = random.Random(f"storage repetitions {seed}")
         self._chance = self._rng.choice((0.0, 0.0, 0.3, 1.0))
         self._truth = truth
         self._busy = busy
-        self._tell = tell
+        self._trace = trace
         self._bodies: dict[tuple[int, int, int], bytes] = {}
         self._stuck: dict[int, bool] = {}
         self._wal: Wal | None = None
         self._snapshotted: dict[int, LogPosition] = {}
-        self._asked = False
+        self._requested = False
         self._covered: dict[int, LogPosition] = {}
-        """Of these shards nothing before the segment `_before` is needed."""
+        """Shards that need no segment older than `_before`."""
         self._before = 0
 
     def begin(self, wal: Wal, snapshotted: dict[int, LogPosition]) -> None:
-        """Begin another life."""
+        """Attach to the recovered WAL after a restart."""
         self._wal = wal
         self._snapshotted = snapshotted
-        self._asked = False
+        self._requested = False
 
     def on_entry(self, entry: LogEntry) -> None:
         self._bodies[entry.shard, entry.epoch, entry.revision] = entry.body
 
     def committed(self, shard: int, settled: int) -> int:
-        """Return up to which revision a shard is committed now, if it could be up to `settled`."""
+        """Choose a shard's commit revision, at most `settled`."""
         if not self._chance:
             return settled
         rng = self._rng
@@ -63,40 +66,40 @@ class Repeating:
         return rng.choice((settled, rng.randint(self._truth.shards[shard].committed, settled)))
 
     async def release(self) -> None:
-        """Let go of segments that are only kept for what cannot be committed."""
+        """Free segments that only uncommitted entries still pin."""
         wal = self._wal
         assert wal is not None, "there is nothing to release before the recovery"
         if self._rng.random() >= self._chance or not wal.holding(self._snapshotted):
             return
-        self._ask()
-        while self._asked:
+        self._request()
+        while self._requested:
             await pause("idle")
         covered = {**self._snapshotted, **self._covered}
         if freed_bytes := await wal.release(covered, before=self._before):
-            self._tell("release of what was held", f"{freed_bytes} bytes")
+            self._trace("release of what was held", f"{freed_bytes} bytes")
 
     async def write(self) -> None:
-        """Write again what was asked for. To be called when nothing is on its way to the disk."""
+        """Perform a requested rewrite. Call only when no write is in flight."""
         wal = self._wal
-        if not self._asked or wal is None or self._rng.random() < 0.5:
+        if not self._requested or wal is None or self._rng.random() < 0.5:
             return
         gathered = self._gather()
         self._covered = dict.fromkeys(gathered, _EVERYTHING)
         entries = [entry for behind in gathered.values() for entry in behind]
-        self._tell("written again", {shard: len(behind) for shard, behind in gathered.items()})
+        self._trace("written again", {shard: len(behind) for shard, behind in gathered.items()})
         try:
             self._before = await wal.write_again(entries)
         except DiskFullError:
-            self._tell("repetition refused", "")
+            self._trace("repetition refused", "")
             self._covered = {}
-        self._asked = False
+        self._requested = False
 
-    def _ask(self) -> None:
-        self._asked = True
+    def _request(self) -> None:
+        self._requested = True
 
     def _gather(self) -> dict[int, list[LogEntry]]:
-        """Return, per shard that holds segments, all that the disk has behind its snapshot."""
-        assert self._wal is not None, "nobody asks before the recovery"
+        """Return the written entries after the snapshot, for each shard that pins segments."""
+        assert self._wal is not None, "rewrites are requested only after recovery"
         gathered: dict[int, list[LogEntry]] = {}
         for shard in sorted(self._wal.holding(self._snapshotted)):
             truth = self._truth.shards[shard]
@@ -110,5 +113,5 @@ class Repeating:
         return gathered
 
     def _is_cut(self, truth: ShardTruth) -> bool:
-        """Tell whether a change on its way cuts what the disk has."""
+        """Return whether a pending change truncates entries that are already written."""
         return truth.written() < truth.returned_count

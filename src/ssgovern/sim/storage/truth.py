@@ -1,9 +1,9 @@
-"""What the crash fuzz of storage knows to have been written, and what of it has to survive.
+"""The crash fuzz's reference model: all writes, and which of them must survive a crash.
 
-The checker's own memory, apart from anything that is tested. A shard's log is the sum of its
-changes: each keeps the entries up to some revision and adds others behind them, so growing,
-replacing, cutting and taking over a snapshot are one thing. Whatever a crash leaves is the sum of
-the first of these changes, and of no fewer than were acknowledged.
+Independent of the code under test. A shard's log is a sequence of changes, each of which keeps the
+entries up to some revision and appends others. That covers appends, replacements, truncations and
+snapshot installs. A recovered log must equal a prefix of the changes that includes every
+acknowledged one.
 """
 
 from __future__ import annotations
@@ -14,13 +14,10 @@ from random import Random
 from typing import Final, NamedTuple
 
 from ssgovern.model import ORIGIN, LogPosition
+from ssgovern.sim.cores.walks import ViolationError
 from ssgovern.storage import SnapshotFile
 
 _FACT: Final = struct.Struct(">IQI")
-
-
-class ViolationError(AssertionError):
-    """An invariant does not hold."""
 
 
 class Fact(NamedTuple):
@@ -31,15 +28,15 @@ class Fact(NamedTuple):
     checksum: int
 
 
-class Change(NamedTuple):
-    """One change of a log: `keep` entries stay, others follow."""
+class LogChange(NamedTuple):
+    """One change of a log: keep the first `keep` entries, then append `added`."""
 
     keep: int
     added: tuple[Fact, ...]
 
 
 class ShardTruth:
-    """What was appended to one shard, and how much of it has to survive what."""
+    """One shard's changes, and how many must survive a kill or a power cut."""
 
     __slots__ = (
         "_durable_count",
@@ -58,34 +55,33 @@ class ShardTruth:
 
     def __init__(self) -> None:
         self.facts: list[Fact] = []
-        """The sum of all changes."""
-        self.changes: list[Change] = []
+        """The log after all changes."""
+        self.changes: list[LogChange] = []
         self.returned = 0
-        """Changes whose append returned."""
+        """Number of changes whose append has returned."""
         self.returned_count = 0
-        """Entries in their sum."""
+        """Length of the log after the returned changes."""
         self.durable = 0
-        """Changes that are durable."""
+        """Number of durable changes."""
         self._durable_count = 0
-        """Entries in their sum."""
+        """Length of the log after the durable changes."""
         self.committed = 0
-        """Entries up to this revision are in a snapshot, or about to be, or the log says that they
-        are committed: nothing cuts them."""
+        """Revision covered by a (pending) snapshot or commit record; never truncated."""
         self.noted: dict[LogPosition, None] = {}
-        """Positions of which the log was to say that they are committed."""
+        """Positions for which a commit record was submitted."""
         self.epoch = 1
         self.epoch_max = 1
         self.promised = 0
         """The highest epoch whose promise is durable."""
         self._spare: list[int] = []
-        """Epochs below `epoch_max` that nothing was written in."""
+        """Unused epochs below `epoch_max`."""
 
     def change(self, keep: int, *added: Fact) -> None:
-        self.changes.append(Change(keep, added))
+        self.changes.append(LogChange(keep, added))
         self.facts[keep:] = added
 
     def take_back(self, count: int, facts: list[Fact]) -> None:
-        """Forget all but `count` changes, whose sum is `facts`."""
+        """Roll back to the first `count` changes, which produce `facts`."""
         del self.changes[count:]
         self.facts = facts
 
@@ -94,16 +90,16 @@ class ShardTruth:
         self.returned_count = len(self.facts)
 
     def note_durable(self) -> None:
-        """What returned is durable. To be called when no change is on its way."""
+        """Mark all returned changes as durable. Call only when no change is in flight."""
         self.durable = self.returned
         self._durable_count = len(self.facts)
 
     def settled(self) -> int:
-        """Return up to which revision the log is durable and no change on its way cuts it."""
+        """Return the highest durable revision that no pending change truncates."""
         return min([self._durable_count, *(change.keep for change in self.changes[self.durable :])])
 
     def written(self) -> int:
-        """Return up to which revision the disk has the log and no change on its way cuts it."""
+        """Return the highest written revision that no pending change truncates."""
         return min(
             [self.returned_count, *(change.keep for change in self.changes[self.returned :])]
         )
@@ -112,7 +108,7 @@ class ShardTruth:
         return self.facts[keep - 1].epoch if keep else 0
 
     def begin_epoch(self, rng: Random) -> int:
-        """Return an epoch above all others, and leave some out now and then."""
+        """Return a new highest epoch, occasionally skipping some."""
         skipped = rng.choice((0, 0, 1, 2))
         self._spare += range(self.epoch_max + 1, self.epoch_max + 1 + skipped)
         self.epoch_max += skipped + 1
@@ -120,10 +116,10 @@ class ShardTruth:
         return self.epoch
 
     def branch_epoch(self, keep: int, rng: Random) -> int:
-        """Return an epoch that a log with these entries may go on in, on another branch.
+        """Return an epoch for a log that diverges after `keep` entries.
 
-        Never one that was used: equal positions mean equal prefixes. What came from a primary
-        before the last one may be of an older epoch than what it replaces.
+        It is always unused, because equal positions must mean equal prefixes. It may be older than
+        the entries it replaces, as happens with entries from an earlier primary.
         """
         older = [epoch for epoch in self._spare if epoch >= self.epoch_of(keep)]
         epoch = rng.choice(older) if older and rng.random() < 0.5 else self.begin_epoch(rng)
@@ -133,7 +129,7 @@ class ShardTruth:
         return epoch
 
     def survivors(self, facts: list[Fact]) -> int | None:
-        """Return how many changes (at most) make these facts, None if no number does."""
+        """Return the length of the longest prefix of changes that yields `facts`, or None."""
         summed: list[Fact] = []
         found = None if facts else 0
         for number, change in enumerate(self.changes, 1):
@@ -143,7 +139,7 @@ class ShardTruth:
         return found
 
     def adopt(self, facts: list[Fact], count: int, promised: int, committed: int) -> None:
-        """After a recovery, what was found is durable, and what was not is gone."""
+        """Adopt a recovered log as the durable state, discarding the lost changes."""
         del self.changes[count:]
         self.facts = facts
         self.note_returned()
@@ -154,13 +150,13 @@ class ShardTruth:
         self.epoch_max = max(self.epoch_max, self.epoch)
 
 
-class Truth:
-    """Of all shards; checks what a recovery found against it."""
+class StorageTruth:
+    """The reference model of all shards; checks each recovery against it."""
 
     def __init__(self, shards: int) -> None:
         self.shards = {shard: ShardTruth() for shard in range(shards)}
         self.only_killed = False
-        """Since the last recovery the process died, but no byte was lost with it."""
+        """True if no written data can have been lost since the last recovery."""
         self.bit_rotted_anywhere = False
 
     def check_and_adopt(
@@ -175,8 +171,8 @@ class Truth:
             count = truth.survivors(facts)
             if count is None:
                 raise ViolationError(
-                    f"shard {shard}: recovered what was not appended, or out of order, "
-                    f"or what was gone: {facts[-3:]}"
+                    f"shard {shard}: recovered entries that were never appended, out of order or "
+                    f"already removed: {facts[-3:]}"
                 )
             at_least = truth.returned if self.only_killed else truth.durable
             if count < at_least and not self.bit_rotted_anywhere:
@@ -191,7 +187,7 @@ class Truth:
             revision = committed[shard]
             position = LogPosition(facts[revision - 1].epoch, revision) if revision else ORIGIN
             if position not in truth.noted and position != snapshotted.get(shard, ORIGIN):
-                raise ViolationError(f"shard {shard}: {position!r} taken for committed")
+                raise ViolationError(f"shard {shard}: {position!r} wrongly recovered as committed")
             truth.adopt(facts, count, promises[shard], revision)
 
 
