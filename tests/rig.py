@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from builders import session_of, sole_primary
 
-from ssgovern.capabilities.configuration.service import Configuration
+from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capability import with_entries
 from ssgovern.errors import (
     DiskFullError,
@@ -160,7 +160,7 @@ class Rig:
             self.states, self.sessions, self, lambda: self.wall_ms, self.places
         )
         self.push = PushService(self.registry)
-        self.configuration = Configuration(self.registry)
+        self.configuration = ConfigService(self.registry)
         self.queue: list[Proposal] = []
         self.records: list[tuple[ShardId, log_pb2.Record]] = []
         self.full = False

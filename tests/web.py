@@ -17,8 +17,8 @@ from ssgovern.api.http.port.app import Front
 from ssgovern.api.native import replies
 from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.api.remote_changes import RemoteChanges
-from ssgovern.capabilities.configuration.native import encoded_changes, published, step_taken
-from ssgovern.capabilities.configuration.service import Configuration
+from ssgovern.capabilities.configuration.native import encoded_changes, published, step_response
+from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validation import validate
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.connecting.retries import Tries
@@ -194,7 +194,7 @@ class FarNodes:
                 wanted = configuration_pb2.ListConfigRequest.FromString(body)
                 return configuration.list_items(wanted, checks.reach(wanted.reach))
 
-    def _step(self, configuration: Configuration, step: str, body: bytes) -> Any:
+    def _step(self, configuration: ConfigService, step: str, body: bytes) -> Any:
         """Take a step of a release."""
         heard = Answer()
         match step:
@@ -215,7 +215,7 @@ class FarNodes:
         [(proposal, outcome)] = heard.outcomes
         if outcome.error is not None:
             raise outcome.error
-        return step_taken(proposal, outcome)
+        return step_response(proposal, outcome)
 
     def _publish(
         self, request: configuration_pb2.PublishConfigRequest

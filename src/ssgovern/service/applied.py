@@ -43,13 +43,13 @@ class PushQueue(Protocol):
 
     subscriptions: SubscriptionTable[PushReceiver]
 
-    def is_untold(self, key: ServiceKey) -> bool:
+    def is_unsent(self, key: ServiceKey) -> bool:
         """Whether a change of a service is queued or being pushed."""
 
     def lacks(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
         """Whether a subscriber has missed a push of a service."""
 
-    def tell_again(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
+    def resend(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
         """Push a service to a subscriber again, starting at `known`."""
 
 
@@ -137,7 +137,7 @@ class AppliedPositions:
 
     # --- pushes and reports ----------------------------------------------------------------
 
-    def on_telling(self, key: ServiceKey, position: LogPosition, offered_s: float) -> None:
+    def on_push(self, key: ServiceKey, position: LogPosition, offered_s: float) -> None:
         """Record that a change is being pushed."""
         changes = self._recent.get(key)
         if changes is None:
@@ -360,7 +360,7 @@ class AppliedPositions:
     def _prompt(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
         """Ask lagging subscribers to report; push again to those whose position is unknown."""
         push, key, asked = self._push, wait.key, wait.asked
-        if push.is_untold(key):
+        if push.is_unsent(key):
             return
         exists = self._registry.state_of(key).topic(key) is not None
         for subscriber in laggards.connected:
@@ -377,7 +377,7 @@ class AppliedPositions:
             # The subscriber's report was evicted or is inconclusive. A new push makes it report a
             # position at least as new as the previous one.
             asked[subscriber] = math.inf
-            push.tell_again(subscriber, key, known or ORIGIN)
+            push.resend(subscriber, key, known or ORIGIN)
             self._asking[subscriber] = None
 
     def ask_some(self) -> bool:

@@ -102,7 +102,7 @@ class PushService:
             if audience:
                 self._in_flight = change
                 position = position_at(self._registry.state_of(service.key), change.revision)
-                self.applied.on_telling(service.key, position, change.offered_s)
+                self.applied.on_push(service.key, position, change.offered_s)
                 return change, self._encode_change(change), audience
         self._in_flight = None
         return None
@@ -119,7 +119,7 @@ class PushService:
         for frame in frames:
             subscriber.take(frame)
 
-    def is_untold(self, key: ServiceKey) -> bool:
+    def is_unsent(self, key: ServiceKey) -> bool:
         """Whether a change of a topic is queued or being fanned out."""
         in_flight = self._in_flight
         return (in_flight is not None and in_flight.topic.key == key) or any(
@@ -130,7 +130,7 @@ class PushService:
         """Whether a subscriber is behind on a topic, or has a partly sent message."""
         return key in subscriber.behind or subscriber in self._unsent_frames
 
-    def tell_again(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
+    def resend(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
         """Resend a topic from a position; from ORIGIN, as a snapshot."""
         subscriber.behind.setdefault(key, known)
         subscriber.lacks()

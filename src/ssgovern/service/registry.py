@@ -71,10 +71,10 @@ class Proposer(Protocol):
 class Followers(Protocol):
     """A consumer of shard changes that must be notified when a shard's state is replaced."""
 
-    def suspend(self, state: ShardState, untold: list[TopicChange]) -> None:
+    def suspend(self, state: ShardState, unsent: list[TopicChange]) -> None:
         """Stop pushing a shard, whose state is being discarded, until `resume`.
 
-        `untold` holds its last changes, which have not been queued for pushing.
+        `unsent` holds its last changes, which have not been queued for pushing.
         """
 
     def resume(self, state: ShardState) -> None:
@@ -496,9 +496,9 @@ class RegistryService:
     def _replace(self, state: ShardState) -> None:
         shard = state.shard
         before = self._states[shard]
-        untold = self.take_changes((shard,))
+        unsent = self.take_changes((shard,))
         if self.followers is not None:
-            self.followers.suspend(before, untold)
+            self.followers.suspend(before, unsent)
         # Discard the new state's pending changes: the directory is updated from its full content.
         state.take_changes()
         state.events = self.events

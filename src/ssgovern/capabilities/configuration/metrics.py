@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
-from ssgovern.capabilities.configuration.service import Configuration
+from ssgovern.capabilities.configuration.service import ConfigService
 
 
-def families(configuration: Configuration) -> Iterator[Metric]:
+def families(configuration: ConfigService) -> Iterator[Metric]:
     """Yield the metric families. The item count covers this node's shards only."""
     yield GaugeMetricFamily(
         "ssgovern_config_items",

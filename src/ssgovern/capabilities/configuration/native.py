@@ -251,7 +251,7 @@ def _item(
 # --- releases -----------------------------------------------------------------------------
 
 
-def step_taken(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse:
+def step_response(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse:
     """Return the response to an accepted release step."""
     return pb.ReleaseConfigResponse(
         epoch=proposal.epoch,
@@ -264,7 +264,7 @@ def _begin(call: NativeRequest[pb.ConfigBegun]) -> None:
     request = call.request
     call.propose(
         lambda waiter: call.service.releases.begin(request, waiter),
-        step_taken,
+        step_response,
         _audit_target(request.release),
     )
 
@@ -275,7 +275,7 @@ def _prepare(call: NativeRequest[pb.PrepareConfigRequest]) -> None:
     def propose(_call: NativeRequest[Any], draft: VersionDraft) -> None:
         call.propose(
             lambda waiter: call.service.prepare(request, draft, waiter),
-            step_taken,
+            step_response,
             _audit_target(request.publish.item),
         )
 
@@ -291,7 +291,7 @@ def _decide_release(call: NativeRequest[pb.ConfigReleaseDecided]) -> None:
         if request.members:
             items = ", ".join(f"{each.item} version {each.version}" for each in request.members)
             call.note(target, action="release", detail=items)
-        return step_taken(proposal, outcome)
+        return step_response(proposal, outcome)
 
     call.propose(
         lambda waiter: call.service.releases.decide(request, author, waiter),
@@ -305,7 +305,7 @@ def _settle(call: NativeRequest[pb.ConfigSettled]) -> None:
     request = call.request
     call.propose(
         lambda waiter: call.service.releases.settle(request, waiter),
-        step_taken,
+        step_response,
         _audit_target(request.item),
     )
 

@@ -84,7 +84,7 @@ class Resealing(NamedTuple):
     resealed: pb.ConfigResealed
 
 
-class Configuration:
+class ConfigService:
     """The configuration centre of one node."""
 
     def __init__(self, registry: RegistryService) -> None:
@@ -502,7 +502,7 @@ class Configuration:
 
 
 def configure(
-    service: Configuration, config: ServerConfig, runtime: Runtime, access: Access
+    service: ConfigService, config: ServerConfig, runtime: Runtime, access: Access
 ) -> None:
     """Set the service's retention, keys and approval rule, and log any missing keys."""
     service.is_protected = lambda key: access.is_granted("config-approve", key)

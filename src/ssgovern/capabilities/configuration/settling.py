@@ -15,7 +15,7 @@ from ssgovern import limits
 from ssgovern.api.gateway import Gateway
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.releases import Attempt, attempt_from_wire, attempt_to_wire
-from ssgovern.capabilities.configuration.service import Configuration
+from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
@@ -32,7 +32,7 @@ _SETTLE_AFTER_S = 2.0
 """A live publisher normally settles an item within this time."""
 
 
-async def settle_releases(service: Configuration, gateway: Gateway) -> None:
+async def settle_releases(service: ConfigService, gateway: Gateway) -> None:
     """Scan for unfinished releases until cancelled."""
     loop = asyncio.get_running_loop()
     since: dict[Hashable, float] = {}
@@ -59,7 +59,7 @@ async def settle_releases(service: Configuration, gateway: Gateway) -> None:
                 _logger.info("%s waits for release %s: %s", key, attempt, error)
 
 
-def _abandon(service: Configuration, key: ServiceKey, attempt: Attempt) -> None:
+def _abandon(service: ConfigService, key: ServiceKey, attempt: Attempt) -> None:
     _logger.warning("release %s is abandoned: it was not decided in time", attempt)
     abandoned = pb.ConfigReleaseDecided(release=key_to_wire(key), attempt=attempt_to_wire(attempt))
     try:
@@ -69,7 +69,7 @@ def _abandon(service: Configuration, key: ServiceKey, attempt: Attempt) -> None:
 
 
 async def _settle(
-    service: Configuration, gateway: Gateway, key: ServiceKey, attempt: Attempt
+    service: ConfigService, gateway: Gateway, key: ServiceKey, attempt: Attempt
 ) -> None:
     """Look up the release that an item is prepared for, and settle the item if it is decided."""
     release = key._replace(service=attempt.release)

@@ -1,4 +1,4 @@
-"""The configuration in the simulator: a client that publishes, and what its entries mean."""
+"""Configuration in the simulator: a publishing client and a model of the state machine."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ssgovern.sim.plans import ClientPlan
 
 
 def _plans(seed: int) -> tuple[ClientPlan, ...]:
-    """Draw how many publish: from a stream of their own."""
+    """Draw the publishers from their own random stream, so that other draws are unaffected."""
     rng = random.Random(f"{seed}/publishers of a cluster")
     return tuple(
         ClientPlan(

@@ -1,7 +1,7 @@
-"""A client that publishes configuration and runs with it.
+"""A simulated client that publishes and follows configuration.
 
-What it is acknowledged has to be in the log as it said it; what it runs with never goes back, and
-is the newest version once all is well. Of what was published as one it runs with all or nothing.
+It checks that acknowledged versions are in the log, that followed versions never go backwards and
+converge on the newest after faults end, and that releases appear atomically.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from ssgovern.sim.clients.workload import EXCUSES, Stage
 from ssgovern.sim.plans import ClientPlan
 from ssgovern.sim.world.runtime import SimRuntime
 
-SOME = Audience(percent=50)
-"""With whom versions are on trial."""
+TRIAL_AUDIENCE = Audience(percent=50)
+"""The audience of every trial."""
 ITEMS = ("orders.txt", "@orders/rules.txt", "shop/limits.txt")
 
 
 class Publisher(RawClient):
-    """Publishes, restores and deletes a few items, also on condition, and follows each."""
+    """Follows a few items, and publishes, restores and deletes them, sometimes conditionally."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         super().__init__(plan, stage, runtime)
@@ -51,8 +51,8 @@ class Publisher(RawClient):
                         self._all = await self._registry.config_prefix(
                             "", str, key=self.plan.name, timeout=10.0
                         )
-                        self._all.on_change(lambda _change: self._check_whole())
-                        self._check_whole()
+                        self._all.on_change(lambda _change: self._check_atomic())
+                        self._check_atomic()
                     elif name not in self._followed:
                         await self._follow(name)
                     elif self.stage.is_writing:
@@ -73,7 +73,7 @@ class Publisher(RawClient):
         number = 0 if version is None else version.version
         before = self._newest.get(name, 0)
         if version is not None and version.audience is not None:
-            # A trial may end for some while it goes on for others.
+            # A program may leave a trial and return to an older version.
             number = 0
         if 0 < number < before and not self.checker.ledger.losses:
             self.checker.fail(f"W1: {self.plan.name} had {name} {before} and then {number}")
@@ -102,7 +102,7 @@ class Publisher(RawClient):
         self._number += 1
         content = f"{self.plan.name}.{self.runtime.process.incarnation} {self._number}"
         condition = number if draw < 0.6 else None
-        audience = SOME if draw > 0.8 and number else None
+        audience = TRIAL_AUDIENCE if draw > 0.8 and number else None
         version = await configuration.publish(
             name, content, if_version=condition, audience=audience
         )
@@ -113,7 +113,7 @@ class Publisher(RawClient):
             self._check_published(name, content, version, condition)
 
     async def _release(self) -> None:
-        """Publish some items as one; sometimes die before it is done."""
+        """Publish a release, and sometimes cancel it midway to imitate a crash."""
         configuration, rng = self._registry.configuration, self.rng
         losses = self.checker.ledger.losses
         self._number += 1
@@ -125,9 +125,9 @@ class Publisher(RawClient):
             contents[item] = None if known is not None and rng.random() < 0.1 else f"{name} {item}"
             if known is not None and rng.random() < 0.2:
                 conditions[item] = known.version
-        lives_s = None if self.stage.is_calm or rng.random() < 0.7 else rng.expovariate(50.0)
+        cancel_after_s = None if self.stage.is_calm or rng.random() < 0.7 else rng.expovariate(50.0)
         try:
-            async with asyncio.timeout(lives_s):
+            async with asyncio.timeout(cancel_after_s):
                 release = await configuration.release(name, contents, if_versions=conditions)
         except TimeoutError:
             self.stage.counts["releases left"] += 1
@@ -141,39 +141,39 @@ class Publisher(RawClient):
             versions = self._items(member.item).items.get(_key(member.item), [])
             found = versions[member.version - 1] if member.version <= len(versions) else None
             content = contents[member.item]
-            right = content.encode() if isinstance(content, str) else content
-            if found is None or found.content != right:
+            expected = content.encode() if isinstance(content, str) else content
+            if found is None or found.content != expected:
                 self.checker.fail(
                     f"D1: {self.plan.name} was acknowledged release {name} with {member}; there is "
                     f"{found!r}"
                 )
 
-    def _check_whole(self) -> None:
-        """W3: of a release that was decided it sees every item, or a later version, or none."""
-        assert self._all is not None, "it is followed"
+    def _check_atomic(self) -> None:
+        """W3: if one item shows a release, all its members show that release or a later version."""
+        assert self._all is not None, "the prefix is open"
         if self.checker.ledger.losses:
             return
         seen = self._all.versions
         for name, version in seen.items():
             versions = self._items(name).items.get(_key(name), [])
-            there = versions[version.version - 1] if version.version <= len(versions) else None
-            if there is None or there.content != version.content:
-                self.checker.fail(f"W3: {self.plan.name} sees {name} {version!r}, not {there!r}")
-            elif there.release:
-                release = self._items(there.release).releases.get(_key(there.release))
+            logged = versions[version.version - 1] if version.version <= len(versions) else None
+            if logged is None or logged.content != version.content:
+                self.checker.fail(f"W3: {self.plan.name} sees {name} {version!r}, not {logged!r}")
+            elif logged.release:
+                release = self._items(logged.release).releases.get(_key(logged.release))
                 members = {} if release is None else release.versions
                 if members.get(name) != version.version:
                     self.checker.fail(f"W3: {name} {version!r} is of a release that is {release!r}")
                 for other, number in members.items():
-                    self._check_part(there.release, other, number, seen.get(other))
+                    self._check_part(logged.release, other, number, seen.get(other))
 
     def _check_part(self, release: str, item: str, number: int, seen: ConfigVersion | None) -> None:
         if seen is None:
             later = self._items(item).items.get(_key(item), [])[number - 1 :]
-            is_there = any(each.content is None for each in later)
+            is_applied = any(each.content is None for each in later)
         else:
-            is_there = seen.version >= number
-        if not is_there:
+            is_applied = seen.version >= number
+        if not is_applied:
             self.checker.fail(
                 f"W3: {self.plan.name} sees a part of release {release}: {item} is {seen!r}, not "
                 f"version {number}"
@@ -182,7 +182,7 @@ class Publisher(RawClient):
     def _check_published(
         self, name: str, content: str, version: ConfigVersion, condition: int | None
     ) -> None:
-        """D1: what was acknowledged is in the log, behind the version that it named."""
+        """D1: an acknowledged version is in the log, directly after its `if_version`."""
         versions = self._items(name).items.get(_key(name), [])
         found = versions[version.version - 1] if version.version <= len(versions) else None
         if found is None or found.content != content.encode():
@@ -203,7 +203,7 @@ class Publisher(RawClient):
         return ledger
 
     def check_converged(self) -> None:
-        """W2: it runs with the newest version; of an item that was deleted with the last one."""
+        """W2: the client uses the newest version of every item that is not deleted."""
         for shard in self.checker.ledger.shards:
             ledger = shard.parts.get("config")
             if isinstance(ledger, ItemsLedger):
@@ -211,15 +211,15 @@ class Publisher(RawClient):
                 if ledger.waiting or undecided:
                     self.checker.fail(f"W4: {ledger.waiting} wait, {undecided} are undecided")
         if self._all is not None:
-            self._check_whole()
+            self._check_atomic()
         for name, config in self._followed.items():
             ledger = self._items(name)
             versions = ledger.items.get(_key(name), [])
             if not versions or versions[-1].content is None:
                 continue
             identity = Identity(self.plan.name, (), "", {})
-            tries = versions[-1].to_some and is_in(SOME, identity, name)
-            number = len(versions) if tries else ledger.present(_key(name))
+            is_in_trial = versions[-1].is_trial and is_in(TRIAL_AUDIENCE, identity, name)
+            number = len(versions) if is_in_trial else ledger.present(_key(name))
             version = config.version
             if version is None or version.version != number:
                 self.checker.fail(
