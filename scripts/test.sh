@@ -1,13 +1,17 @@
 #!/usr/bin/env bash
-# The stages of `make lint`, `make check` and `make test`, cheap ones first. Each says what it
-# does and how long it took; the first that fails ends the run.
+# The stages of `make lint`, `make check` and `make test`, cheap ones first. Each prints its
+# duration. After a failure, stages that are already running finish and no further group starts.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 bin=.venv/bin
 workers=${WORKERS:-2}
-slow_folders=(tests/integration tests/bench tests/console)
+real_folders=(tests/integration tests/console)
+without_real=("${real_folders[@]/#/--ignore=}")
 power_cut=tests/integration/test_power_cut.py
+
+# Without the bytecode cache every worker compiles the package and rewrites all tests again.
+unset PYTHONDONTWRITEBYTECODE
 
 stage() {
     local title=$1 began=$SECONDS
@@ -15,34 +19,10 @@ stage() {
     echo "==> $title"
     if ! "$@"; then
         echo "==> FAILED: $title"
-        echo "    again: ${*#quietly }"
+        echo "    again: ${*#quietly}"
         exit 1
     fi
     echo "    ok, $((SECONDS - began)) s"
-}
-
-folders() {
-    for folder in "$@"; do
-        [ -n "$(find "$folder" -name 'test_*.py' 2>/dev/null | head -1)" ] && echo "$folder"
-    done
-    return 0
-}
-
-# pytest says 5 where a selection holds no test; for "the slow ones" that is no failure.
-pytest_slow() {
-    local code=0
-    "$bin/pytest" -q -m slow -n "$workers" "${fast_only[@]}" || code=$?
-    [ "$code" = 0 ] || [ "$code" = 5 ]
-}
-
-lint() {
-    stage "lint: style (ruff check)" "$bin/ruff" check --quiet .
-    stage "lint: format (ruff format)" "$bin/ruff" format --check --quiet .
-    stage "lint: types (mypy --strict)" "$bin/mypy" --no-error-summary
-    stage "lint: import contracts (lint-imports)" quietly "$bin/lint-imports"
-    stage "lint: generated code is current" "$bin/python" scripts/generate_protobuf.py --check
-    stage "lint: the lock fits pyproject.toml" "$bin/python" scripts/lock.py --check
-    stage "lint: links in the documents" "$bin/python" scripts/check_docs.py
 }
 
 quietly() {
@@ -50,34 +30,65 @@ quietly() {
     output=$("$@" 2>&1) || { echo "$output"; return 1; }
 }
 
-fast_only=()
-for folder in "${slow_folders[@]}"; do fast_only+=("--ignore=$folder"); done
-
-fast() {
-    stage "tests: unit, property, conformance, simulation smoke" \
-        "$bin/pytest" -q -m "not slow" -n "$workers" "${fast_only[@]}"
+# Run two functions concurrently, and print the output of the second after that of the first.
+# A pipeline, unlike `&`, lets Ctrl-C reach both; its `cat` ends when the first function does.
+concurrently() {
+    {
+        "$1" 4>&1 >&3 | {
+            code=0
+            output=$("$2" 2>&1 </dev/null) || code=$?
+            cat
+            echo "$output"
+            exit "$code"
+        }
+    } 3>&1
 }
 
-rest() {
-    stage "tests: the slow ones" pytest_slow
-    local present
-    present=$(folders "${slow_folders[@]}")
-    if [ -n "$present" ]; then
-        # A file's tests one after the other; most of their time is spent waiting.
-        # shellcheck disable=SC2086
-        stage "tests: real processes" \
-            "$bin/pytest" -q -n "$workers" --dist loadfile --ignore=$power_cut $present
-        # It cuts the power of disks, as a file of that stage does: not both at once.
-        stage "tests: power cuts of a node" "$bin/pytest" -q $power_cut
-    fi
-    stage "simulation: fixed seeds" "$bin/python" -m ssgovern.sim --seeds "${SMOKE_SEEDS:-0-49}"
+types() {
+    stage "lint: types (mypy --strict)" "$bin/mypy" --no-error-summary
+}
+
+other_lint() {
+    stage "lint: style (ruff check)" "$bin/ruff" check --quiet .
+    stage "lint: format (ruff format)" "$bin/ruff" format --check --quiet .
+    stage "lint: import contracts (lint-imports)" quietly "$bin/lint-imports"
+    stage "lint: generated code is current" "$bin/python" scripts/generate_protobuf.py --check
+    stage "lint: the lock matches pyproject.toml" "$bin/python" scripts/lock.py --check
+    stage "lint: links in the documents" "$bin/python" scripts/check_docs.py
+}
+
+lint() {
+    concurrently other_lint types
+}
+
+fast() {
+    # The extra worker uses the CPU while others wait for real sockets and timers.
+    stage "tests: unit, property, conformance, simulation smoke" \
+        "$bin/pytest" -q -m "not slow" -n "$((workers + 1))" --dist worksteal "${without_real[@]}"
+}
+
+real_processes() {
+    # The tests of a file share nodes and browsers, so they stay on one worker.
+    stage "tests: real processes" \
+        "$bin/pytest" -q -n "$workers" --dist loadfile --ignore=$power_cut "${real_folders[@]}"
+    # The stage above also cuts the power of loop devices; the two must not overlap.
+    stage "tests: power cuts of a node" "$bin/pytest" -q $power_cut
+}
+
+# These run in virtual time, so they can use the CPU that the real processes leave idle. The low
+# priority protects the deadlines of those processes, and is the reason for the longer time-out.
+simulations() {
+    stage "tests: long simulations and planted bugs" nice -n 15 \
+        "$bin/pytest" -q -m slow -n "$workers" --dist worksteal --timeout 1200 "${without_real[@]}"
+    stage "simulation: fixed seeds" nice -n 15 \
+        "$bin/python" -m ssgovern.sim --seeds "${SMOKE_SEEDS:-0-49}" --jobs "$workers"
 }
 
 began=$SECONDS
 case ${1:-all} in
     lint) lint ;;
     check) lint; fast ;;
-    all) lint; fast; rest ;;
+    all) lint; fast; concurrently real_processes simulations ;;
     *) echo "usage: $0 lint|check|all" >&2; exit 2 ;;
 esac
 echo "==> all passed, $((SECONDS - began)) s"

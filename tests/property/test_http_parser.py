@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from web import Site, in_loop
@@ -39,7 +38,6 @@ _PIECES = st.sampled_from(
 )
 
 
-@pytest.mark.slow
 @given(st.lists(st.one_of(_PIECES, st.binary(max_size=40)), max_size=12), st.booleans())
 def test_no_bytes_are_a_fault_of_ours(pieces: list[bytes], at_once: bool) -> None:
     """In one piece or in many: an answer or a close, and the next client is served."""
