@@ -27,10 +27,9 @@ from ssgovern.sim.world.world import World
 
 async def _idle(runtime: SimRuntime) -> None:
     disk = runtime.open_disk("data")
-    while True:
-        with contextlib.suppress(OSError, SsGovernError):
-            await disk.append("file", [b"x"], sync=False)
-        await asyncio.sleep(0.5)
+    with contextlib.suppress(OSError, SsGovernError):
+        await disk.append("file", [b"x"], sync=False)
+    await asyncio.Event().wait()
 
 
 class Setting:

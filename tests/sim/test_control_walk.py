@@ -11,14 +11,13 @@ from ssgovern.sim.control.walk import WALKS
 
 def test_walks_find_nothing() -> None:
     """Whatever fails: no lease outlives its session's fencing, and all comes to rest."""
-    check_clean(WALKS, 4)
+    check_visits(WALKS, 4, {"fenced": 10, "election": 10})
 
 
 @pytest.mark.slow
-def test_many_walks_find_nothing_and_see_enough() -> None:
-    """The same, longer, with nodes that are fenced and controllers that are replaced."""
+def test_many_walks_find_nothing() -> None:
+    """The same with more seeds."""
     check_clean(WALKS, 40, first_seed=1000)
-    check_visits(WALKS, 4, {"fenced": 10, "election": 10})
 
 
 @pytest.mark.slow

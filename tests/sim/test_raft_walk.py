@@ -32,12 +32,7 @@ WALKS_TO_FIND = {
 
 def test_no_violation_without_planted_bugs() -> None:
     """One leader per term, one entry per index, no stale read, and agreement after healing."""
-    check_clean(WALKS, 200)
-
-
-@pytest.mark.slow
-def test_the_walk_visits_every_kind_of_trouble() -> None:
-    """A walk that never changes its members proves nothing about changes of members."""
+    # A walk that never changes its members proves nothing about changes of members.
     expected = {
         "applied": 1000,
         "calm": 15,
@@ -51,10 +46,10 @@ def test_the_walk_visits_every_kind_of_trouble() -> None:
         "transfer": 50,
     }
     check_visits(WALKS, 150, expected)
+    check_clean(WALKS, 50, first_seed=150)
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", sorted(WALKS.mutants))
 def test_planted_bugs_of_raft_are_found(name: str, search: SeedSearch) -> None:
     """Each planted bug is found within its stated number of walks."""

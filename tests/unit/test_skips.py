@@ -38,8 +38,14 @@ def run(folder: Path, ci: str) -> tuple[int, str]:
     (folder / "test_some.py").write_text(SKIPPED)
     (folder / "test_module.py").write_text(MODULE)
     (folder / "pytest.ini").write_text("[pytest]")
-    # Schemathesis takes seconds to load, and nothing here needs it.
-    options = ("-q", "-p", "conftest", "-p", "no:schemathesis", "--continue-on-collection-errors")
+    # The installed plugins take seconds to load, and nothing here needs them.
+    options = (
+        "-q",
+        "-p",
+        "conftest",
+        "--disable-plugin-autoload",
+        "--continue-on-collection-errors",
+    )
     done = subprocess.run(
         [sys.executable, "-m", "pytest", *options, "."],
         cwd=folder,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable
 
@@ -159,7 +160,9 @@ class FakeNode:
     def delta(self, key: ServiceKey, since: int) -> native_pb2.Delta:
         """Return what changed in a service since a revision."""
         instances = self.services.get(key, {})
-        ids = dict.fromkeys(i for revision, i in self.changed.get(key, []) if revision > since)
+        changed = self.changed.get(key, [])
+        first = bisect_right(changed, since, key=lambda change: change[0])
+        ids = dict.fromkeys(i for _, i in changed[first:])
         return native_pb2.Delta(
             service=key_to_wire(key),
             epoch=self.epoch_of(key),
