@@ -126,9 +126,8 @@ class SegmentReader:
         """Return `leftover_bytes` without trailing zeros, which are preallocated space."""
         for start in range(self._end_offset, self.offset, -self._chunk_bytes):
             first = max(start - self._chunk_bytes, self.offset)
-            seen = self._disk.read(self._name, first, start - first).rstrip(b"\0")
-            if seen:
-                return first + len(seen) - self.offset
+            if written := _written_bytes(self._disk.read(self._name, first, start - first)):
+                return first + written - self.offset
         return 0
 
     def next_piece(self) -> Piece | None:
@@ -185,7 +184,7 @@ class SegmentReader:
             seen = self._disk.read(self._name, start, self._chunk_bytes + _LSN_BYTES - 1)
             # Skip preallocated zeros: low LSNs start with zeros, so every byte would match. Keep a
             # few, because an LSN may also end with zeros.
-            seen = seen[: len(seen.rstrip(b"\0")) + _LSN_BYTES - 1]
+            seen = seen[: _written_bytes(seen) + _LSN_BYTES - 1]
             for match in may_be_proof.finditer(seen):
                 at = match.start()
                 offset = start + at - SYNCED_LSN_OFFSET
@@ -212,6 +211,12 @@ class SegmentReader:
         if length > limits.WAL_RECORD_BYTES_MAX + RECORD_HEADER_BYTES or offset + length > end:
             return b""
         return self._disk.read(self._name, offset, length)
+
+
+def _written_bytes(chunk: bytes) -> int:
+    """Return the length without trailing zeros."""
+    # Most chunks are all zeros, and comparing is far faster than stripping.
+    return 0 if chunk == bytes(len(chunk)) else len(chunk.rstrip(b"\0"))
 
 
 def _above(lsn: int, *, upto: int) -> re.Pattern[bytes]:
