@@ -1,7 +1,7 @@
 """The search for a seed that finds a planted bug, starting with the seed that found it last time.
 
 A test demands that some seed of a range finds the bug. `finding_seeds.json` only changes the order
-of the attempts, so a stale or missing entry costs time but never changes the verdict. After a
+of the attempts, so a stale or missing entry costs time but does not fail the test. After a
 change to the simulator, `pytest tests/sim -k 'bug and found' --rewrite` refreshes the file.
 """
 

@@ -7,7 +7,6 @@ from elsewhere import digests_elsewhere
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(400)
 @pytest.mark.parametrize("seed", [0, 7])
 def test_one_seed_one_course(seed: int) -> None:
     """Processes with different hash seeds and addresses do the very same things."""

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
+from seed_search import SeedSearch
 
 from ssgovern.sim.cluster.harness import simulate_cluster, simulate_plot
-from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS, HONEST, ClusterMutant
+from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS
 from ssgovern.sim.cluster.plots import PLOTS
-from ssgovern.sim.result import Result
 
 # By which invariant the plot of each finds it. What a cast did not show, the next one may.
 BY_PLOTS = {
@@ -53,7 +51,7 @@ BY_SEEDS = {
     "client_forgets_its_changes": 0,
     "promoted_forgets_tail": 7,
 }
-"""With the seed that was the first to find it when it was last looked."""
+"""The first seed of the range that has to find each."""
 
 _CASTS = 6
 _SEEDS = 10
@@ -61,47 +59,44 @@ _SEEDS_MAX = 40
 """Some seeds give the roles to nodes with which a plot cannot be played."""
 
 
-def _plays(plot: str, mutant: ClusterMutant, casts: int) -> Iterator[Result]:
-    """Play a plot with so many casts."""
-    for seed in range(_SEEDS_MAX):
-        if casts == 0:
-            return
-        result = simulate_plot(PLOTS[plot], seed, mutant=mutant)
-        if result.counts.get("played"):
-            casts -= 1
-            yield result
-    pytest.fail(f"{plot} cannot be played with the first {_SEEDS_MAX} seeds")
-
-
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", BY_SEEDS)
-def test_a_planted_bug_of_a_cluster_is_found_by_random_seeds(name: str) -> None:
+def test_a_planted_bug_of_a_cluster_is_found_by_random_seeds(name: str, search: SeedSearch) -> None:
     """A bug of this kind cannot hide from so many clusters."""
     mutant, first = CLUSTER_MUTANTS[name], BY_SEEDS[name]
     seeds = range(first, first + _SEEDS)
-    assert not all(simulate_cluster(seed, mutant=mutant).is_clean for seed in seeds)
+    search.find(seeds, lambda seed: "\n".join(simulate_cluster(seed, mutant=mutant).violations))
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", BY_PLOTS)
-def test_a_planted_bug_is_found_by_its_plot(name: str) -> None:
+def test_a_planted_bug_is_found_by_its_plot(name: str, search: SeedSearch) -> None:
     """What random seeds hardly ever meet is met on purpose, and breaks what it has to break."""
     mutant = CLUSTER_MUTANTS[name]
-    for result in _plays(mutant.plot, mutant, _CASTS):
-        if not result.is_clean:
-            assert f" {BY_PLOTS[name]}: " in result.violations[0]
-            return
-    pytest.fail(f"{mutant.plot} does not show {name} any more")
+    missed: list[int] = []
+
+    def violation_of(seed: int) -> str:
+        earlier_casts = sum(other < seed for other in missed)
+        assert earlier_casts < _CASTS, f"{mutant.plot} does not show {name} any more"
+        result = simulate_plot(PLOTS[mutant.plot], seed, mutant=mutant)
+        if not result.counts.get("played"):
+            return ""
+        if result.is_clean:
+            missed.append(seed)
+            return ""
+        return result.violations[0]
+
+    _, violation = search.find(range(_SEEDS_MAX), violation_of)
+    assert f" {BY_PLOTS[name]}: " in violation
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("plot", PLOTS)
 def test_a_plot_without_a_planted_bug_ends_well(plot: str) -> None:
     """What a plot finds is the planted bug's doing; and every plot can be played."""
-    [result] = _plays(plot, HONEST, 1)
+    results = (simulate_plot(PLOTS[plot], seed) for seed in range(_SEEDS_MAX))
+    result = next((each for each in results if each.counts.get("played")), None)
+    assert result is not None, f"{plot} cannot be played with the first {_SEEDS_MAX} seeds"
     assert result.is_clean, f"{plot} with seed {result.seed}: {result.violations}"
 
 

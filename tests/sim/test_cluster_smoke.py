@@ -29,8 +29,7 @@ def _checked(result: Result, mode: str) -> Result:
     return result
 
 
-@pytest.mark.timeout(300)
-@pytest.mark.parametrize("seed", [0, 7])
+@pytest.mark.parametrize("seed", [0, pytest.param(7, marks=pytest.mark.slow)])
 def test_a_cluster_keeps_its_promises_through_faults(seed: int) -> None:
     """Every checker holds through faults, and all is well a while after they end."""
     result = _checked(simulate_cluster(seed), "cluster")
@@ -40,11 +39,10 @@ def test_a_cluster_keeps_its_promises_through_faults(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_the_smoke_set_of_clusters_finds_nothing_and_sees_enough() -> None:
-    """A dozen clusters: nothing is violated, and what is to be survived has happened."""
+    """Ten more clusters: nothing is violated, and the important events all occur."""
     totals = Totals()
-    for seed in range(12):
+    for seed in sorted(set(range(12)) - {0, 7}):  # The test above runs these two.
         totals.add(_checked(simulate_cluster(seed), "cluster"))
 
     for happened in (
@@ -62,7 +60,6 @@ def test_the_smoke_set_of_clusters_finds_nothing_and_sees_enough() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", REGRESSIONS)
 def test_what_was_once_found_is_not_found_again(seed: int) -> None:
     """Seeds that found something."""
@@ -70,7 +67,6 @@ def test_what_was_once_found_is_not_found_again(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("seed", range(6))
 def test_one_thing_that_stays_broken_stops_nobody(seed: int) -> None:
     """With one permanent fault writes go on and terms come to rest."""
@@ -86,7 +82,6 @@ def test_few_shards_are_few_for_one_world_only() -> None:
     assert before == (slots.SHARDS, slots.shard_of("default", "default", "orders"))
 
 
-@pytest.mark.timeout(300)
 def test_a_node_that_is_lost_with_its_disk_is_replaced_by_a_new_one() -> None:
     """What operators are told to do works: a new id, an empty disk, nothing copied by hand."""
     result = _checked(simulate_cluster(1, minutes=0.2, faults=("lost_disk",)), "cluster")

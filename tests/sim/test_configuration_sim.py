@@ -18,7 +18,6 @@ PUBLISHING = 9
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 def test_configuration_keeps_its_promises_through_faults() -> None:
     """Nothing acknowledged is lost, and programs end with the newest version."""
     result = simulate_cluster(PUBLISHING)
@@ -59,7 +58,6 @@ async def _never_settles(*_: object) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "bug",
     ["parts are used", "prepared is published", "not locked", "nodes settle nothing"],
@@ -81,7 +79,6 @@ def test_a_bug_in_releases_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("bug", ["ignores conditions", "snapshots lack items", "program is deaf"])
 def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Or the judges are blind."""

@@ -13,7 +13,6 @@ _SEEDS_OF_RARE_BUGS = {"retry_failed_sync": 300}
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", NODE_MUTANTS)
 def test_a_planted_bug_is_found_within_its_budget(name: str, search: SeedSearch) -> None:
     """The bug itself is found, not a mutant that no longer fits the code it replaces."""

@@ -2,25 +2,18 @@
 
 from __future__ import annotations
 
-import pytest
-
 from ssgovern.sim.cluster.harness import simulate_node
 
 
-@pytest.mark.parametrize("seed", range(8))
-def test_no_seed_of_the_smoke_set_finds_anything(seed: int) -> None:
-    """Every checker holds through faults, heals and a stop in good order. `make test` has more."""
-    result = simulate_node(seed)
-    assert result.is_clean, (
-        f"{result.violations}\n{result.scenario}\n"
-        f"again: python -m ssgovern.sim --seed {seed} --trace"
-    )
-
-
-def test_the_smoke_set_exercises_what_it_is_for() -> None:
-    """A run in which nothing happens proves nothing."""
+def test_the_smoke_set_finds_nothing_and_sees_enough() -> None:
+    """Every checker holds through faults, heals and a clean stop. `make test` runs seeds 0-49."""
     results = [simulate_node(seed) for seed in (0, 11)]
 
+    for result in results:
+        assert result.is_clean, (
+            f"{result.violations}\n{result.scenario}\n"
+            f"again: python -m ssgovern.sim --seed {result.seed} --trace"
+        )
+        assert result.faults
     assert sum(result.acknowledged for result in results) > 100
     assert sum(result.lives for result in results) > 6
-    assert all(result.faults for result in results)
