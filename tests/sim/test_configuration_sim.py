@@ -15,6 +15,8 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 PUBLISHING = 9
 """A seed with two publishers, and nodes that lose their power."""
+CONTENDED = 8
+"""A seed with two fast publishers that collide on a prepared item."""
 
 
 @pytest.mark.slow
@@ -73,7 +75,7 @@ def test_a_bug_in_releases_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -
             monkeypatch.setattr(PreparedItems, "find_prepared", lambda *_: None)
         case _:
             monkeypatch.setattr(settling, "settle_releases", _never_settles)
-    result = simulate_cluster(PUBLISHING)
+    result = simulate_cluster(CONTENDED if bug == "not locked" else PUBLISHING)
 
     assert not result.is_clean
 
