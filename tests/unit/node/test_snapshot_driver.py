@@ -251,3 +251,27 @@ def test_nothing_is_written_again_while_a_cut_is_on_its_way() -> None:
         assert [(entry.epoch, entry.revision) for entry in behind] == [(1, 2), (2, 3)]
 
     simulate(body)
+
+
+def test_log_written_during_a_pass_starts_the_next() -> None:
+    """Otherwise a node that goes idle after a burst replays the burst at every restart."""
+
+    class GrowingLog(FakeLog):
+        wal_size = (1_000, 1)
+        free_bytes = 1 << 40
+        passes = 0
+
+        async def release(self, snapshotted: Mapping[int, LogPosition]) -> int:
+            self.passes += 1
+            freed_bytes = self.wal_size[0]
+            self.wal_size = (5_000 if self.passes == 1 else 0, 1)
+            return freed_bytes
+
+    async def body(_node: Hosting) -> None:
+        log, disk = GrowingLog(), StoppedMachine().open_disk(DATA)
+        driver = SnapshotDriver(disk, IDENTITY, [], {}, cast("LogDriver", log), wal_bytes=1_000)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(driver.run(), 10.0)
+        assert log.passes == 2
+
+    simulate(body)

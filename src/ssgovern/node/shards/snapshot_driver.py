@@ -89,7 +89,8 @@ class SnapshotDriver:
             size_bytes, _ = self._log.wal_size
             grown_bytes = size_bytes - self._left_bytes
             state_bytes = sum(self._sizes.values())
-            usual_bytes = max(self._wal_bytes, state_bytes)
+            # A byte of log takes several times as long to replay as a byte of snapshot to load.
+            usual_bytes = max(self._wal_bytes, state_bytes // 4)
             # For less than this it is not worth to write all that changed again.
             least_bytes = max(limits.WAL_RESERVE_BYTES, state_bytes // 8)
             if grown_bytes < min(usual_bytes, max(self._log.free_bytes // 2, least_bytes)):
@@ -112,6 +113,7 @@ class SnapshotDriver:
         Raises DiskFullError if one did not fit, when all others are done.
         """
         async with self._pass:
+            before_bytes, _ = self._log.wal_size
             taken = 0
             refused: DiskFullError | None = None
             for shard in range(len(self._states)):
@@ -126,7 +128,8 @@ class SnapshotDriver:
                 await self._list()
                 freed_bytes = await self._log.release(self._covered())
                 freed_bytes += await self._release_held()
-            self._left_bytes, _ = self._log.wal_size
+            # Log written during a long pass counts as growth: most of it is in no snapshot.
+            self._left_bytes = max(0, min(self._log.wal_size[0], before_bytes - freed_bytes))
             log.info("%d snapshots taken, %d bytes of log removed", taken, freed_bytes)
             if refused is not None:
                 raise refused
