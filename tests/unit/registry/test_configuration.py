@@ -242,3 +242,19 @@ def test_young_versions_are_kept_beyond_their_number() -> None:
     assert [version for version, _ in log.contents] == [3, 4, 5, 6]
     log.publish("7", kept=2, time_ms=1_000, kept_after_ms=965)
     assert [version for version, _ in log.contents] == [6, 7]
+
+
+@pytest.mark.parametrize("kept", [1, 4, 5, 7, 100])
+def test_packed_versions_read_as_published(kept: int) -> None:
+    """Whatever is trimmed, restored from a snapshot, or too long to be packed."""
+    log, published = Log(), []
+    for version in range(1, 24):
+        content = f"{version}," * (20_000 if version == 10 else version)
+        log.publish(content, kept=kept)
+        published.append((version, content))
+        if version == 15:
+            before, log.state = log.state, ShardState(ShardId(0))
+            restore(log.state, before.position, encode_chunks(capture(before)))
+        assert log.contents == published[-kept:]
+    if kept == 100:
+        assert len(set(map(id, log.item.stored[12:20]))) == 2

@@ -15,6 +15,10 @@ from types import MappingProxyType
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration.packing import (
+    unpack,
+    unpack_all,
+)
 from ssgovern.model import ServiceKey, ShardId, shard_of, valid_key
 from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.registry.topics import Topic
@@ -76,12 +80,12 @@ class PushedVersion(NamedTuple):
 class Item(Topic[PushedVersion]):
     """An item. It has no versions if it was only ever prepared for a release."""
 
-    __slots__ = ("is_secret", "key_ids", "last", "versions")
+    __slots__ = ("is_secret", "key_ids", "last", "stored")
 
     def __init__(self, key: ServiceKey) -> None:
         super().__init__(key)
-        self.versions: list[bytes] = []
-        """Encoded ConfigVersions, oldest first. Bare bytes, because a node holds millions."""
+        self.stored: list[bytes] = []
+        """Encoded ConfigVersions, oldest first. All but the last may be packed (`packing`)."""
         self.last = 0
         """Number of the newest version, or 0."""
         self.key_ids = _UNENCRYPTED
@@ -90,16 +94,21 @@ class Item(Topic[PushedVersion]):
         """Whether the next version is secret by default."""
 
     def __repr__(self) -> str:
-        return f"<Item {self.key} versions={len(self.versions)} revision={self.revision}>"
+        return f"<Item {self.key} versions={len(self.stored)} revision={self.revision}>"
 
     @property
     def is_needed(self) -> bool:
-        return bool(self.versions or self.documents or self.history)
+        return bool(self.stored or self.documents or self.history)
+
+    @property
+    def versions(self) -> list[bytes]:
+        """All kept versions, encoded, oldest first."""
+        return list(unpack_all(self.stored, self.oldest))
 
     @property
     def oldest(self) -> int:
         """Number of the oldest kept version."""
-        return self.last - len(self.versions) + 1
+        return self.last - len(self.stored) + 1
 
     @property
     def present(self) -> pb.ConfigVersion | None:
@@ -119,7 +128,7 @@ class Item(Topic[PushedVersion]):
     def encoded(self, number: int) -> bytes:
         """Return a version, or empty bytes if it is not kept."""
         age = self.last - number
-        return self.versions[-1 - age] if 0 <= age < len(self.versions) else b""
+        return unpack(self.stored[-1 - age], number) if 0 <= age < len(self.stored) else b""
 
     def decoded(self, number: int) -> pb.ConfigVersion | None:
         """Return a version, or None if it is not kept."""
@@ -128,7 +137,7 @@ class Item(Topic[PushedVersion]):
 
     def append(self, version: pb.ConfigVersion, encoded: bytes) -> None:
         """Store the next version. The caller updates the documents."""
-        self.versions.append(encoded)
+        self.stored.append(encoded)
         self.last = version.version
         self.is_secret = version.secret
         if self.is_secret and version.key_id:
@@ -136,7 +145,7 @@ class Item(Topic[PushedVersion]):
 
     def replace(self, version: pb.ConfigVersion) -> None:
         """Store a kept version again, encrypted with another key."""
-        self.versions[version.version - self.oldest] = encode(version)
+        self.stored[version.version - self.oldest] = encode(version)
         self.key_ids = {**self.key_ids, version.version: version.key_id}
 
     def restore(self, versions: Sequence[bytes]) -> int:
@@ -157,13 +166,14 @@ class Item(Topic[PushedVersion]):
 
     def trim(self, kept: int, kept_after_ms: int) -> None:
         """Drop old versions, except the last `kept`, those after a time, and the present one."""
-        versions = self.versions
+        versions = self.stored
         if TRIAL in self.documents and PRESENT in self.documents:
             kept = max(kept, self.last - self.number_of(PRESENT) + 1)
         count = len(versions) - kept
         if kept_after_ms:
             for index in range(count):
-                if pb.ConfigVersion.FromString(versions[index]).published_at_ms > kept_after_ms:
+                encoded = self.encoded(self.oldest + index)
+                if pb.ConfigVersion.FromString(encoded).published_at_ms > kept_after_ms:
                     count = index
                     break
         del versions[: max(0, count, len(versions) - limits.CONFIG_VERSIONS_MAX)]

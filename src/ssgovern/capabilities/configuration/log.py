@@ -29,6 +29,11 @@ from ssgovern.capabilities.configuration.item import (
     topics_of,
     without_content,
 )
+from ssgovern.capabilities.configuration.packing import (
+    BLOCK_VERSIONS,
+    pack_superseded,
+    unpack_all,
+)
 from ssgovern.capabilities.configuration.preparing import (
     FrozenReleases,
     PreparedItems,
@@ -132,6 +137,8 @@ class Items(Part):
 
         item.append(version, encoded)
         item.trim(entry.versions_kept or 1, entry.kept_after_ms)
+        if item.last % BLOCK_VERSIONS == 1:
+            pack_superseded(item.stored)
         clear_content(version)
         return Outcome(encoded=version.SerializeToString(), before=previous)
 
@@ -145,7 +152,7 @@ class Items(Part):
     def _item(self, key: ServiceKey) -> Item | None:
         """Return an item that has been published."""
         item = self.topics.get(key)
-        return item if item is not None and item.versions else None
+        return item if item is not None and item.stored else None
 
     def _early_outcome(
         self,
@@ -156,8 +163,8 @@ class Items(Part):
     ) -> Outcome | None:
         """Return the outcome of a publish that is rejected or changes nothing, else None."""
         item = self.topics.get(key)
-        if item is not None and item.versions:
-            last = item.versions[-1]
+        if item is not None and item.stored:
+            last = item.stored[-1]
             # Searching for the checksum is cheaper than decoding, and usually settles it.
             if (version.restores or version.checksum in last) and item.newest:
                 existing = pb.ConfigVersion.FromString(last)
@@ -334,9 +341,9 @@ class Items(Part):
 
     def freeze(self) -> FrozenItems:
         items = tuple(
-            (each.key, tuple(each.versions), each.revision)
+            (each.key, tuple(each.stored), each.oldest, each.revision)
             for each in self.topics.values()
-            if each.versions
+            if each.stored
         )
         return FrozenItems(items, self.proposals.freeze(), self.preparing.freeze())
 
@@ -357,7 +364,7 @@ class Items(Part):
         super().validate(now)
         self.preparing.validate(now)
         for item in self.topics.values():
-            if not item.versions:
+            if not item.stored:
                 continue
             kept = [pb.ConfigVersion.FromString(each) for each in item.versions]
             assert [each.version for each in kept] == list(range(item.oldest, item.last + 1)), item
@@ -370,17 +377,17 @@ class Items(Part):
 class FrozenItems(NamedTuple):
     """A point-in-time view of a shard's items."""
 
-    items: tuple[tuple[ServiceKey, tuple[bytes, ...], int], ...]
-    """Key, encoded versions and last revision of each item."""
+    items: tuple[tuple[ServiceKey, tuple[bytes, ...], int, int], ...]
+    """Key, stored versions, oldest version number and last revision of each item."""
     proposals: FrozenProposals
     releases: FrozenReleases
 
     def pieces(self) -> Iterator[bytes]:
         """Yield snapshot pieces: items (split if large), then proposals, then releases."""
-        for key, versions, revision in self.items:
+        for key, stored, oldest, revision in self.items:
             piece = pb.SnapshotConfigItem(item=_name_of(key), revision=revision)
             filled_bytes = 0
-            for version in versions:
+            for version in unpack_all(stored, oldest):
                 if filled_bytes and filled_bytes + len(version) > _PIECE_BYTES:
                     yield encode(piece)
                     del piece.versions[:]

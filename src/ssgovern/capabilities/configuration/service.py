@@ -259,7 +259,7 @@ class ConfigService:
         self._registry.placement.check_read(shard, replica_too=False)
         item = self._items(shard).get(key)
         name = key.service
-        if item is None or not item.versions:
+        if item is None or not item.stored:
             raise NotFoundError(f"there is no {name}", name=name)
         state = self._registry.state_at(shard)
         response = pb.ReadConfigResponse(
