@@ -1,9 +1,8 @@
-"""Measure ss-govern beside etcd and ZooKeeper: `make bench`, or `python -m benchmarks`.
+"""Benchmarks of ss-govern against etcd and ZooKeeper: `make bench`, or `python -m benchmarks`.
 
-Every server runs on one core with the load on the other, durable, on the disk that holds
-this checkout; every figure is the median of rounds in which the servers take turns, so
-that what the machine does meanwhile falls on all of them alike.
+A single server runs on one core and the load generator on another, with durable writes to the disk
+of this checkout. Each figure is the median of interleaved rounds, so background noise affects all
+servers equally.
 
-Knows nothing of the package `ssgovern`: what measures our own node is plugged in
-(see `benchmarks.plugins`).
+The harness does not depend on `ssgovern`; `benchmarks.plugins` plugs our own node in.
 """

@@ -1,7 +1,7 @@
 """Run the benchmark: `python -m benchmarks [--cluster] [--quick] [--only NAME,...] [--write FILE]`.
 
-Progress goes to stderr while it works, the table to stdout when it is done. A run is of single
-nodes or of clusters: a case that is named says which.
+Progress goes to stderr and the final table to stdout. A run measures either single nodes or
+clusters; naming a cluster case implies `--cluster`.
 """
 
 import argparse
@@ -45,7 +45,7 @@ def main() -> int:
     if section is CLUSTER:
         server_cores = load_cores = cores
     if len(cores) == 1:
-        say("this machine has one core: server and load share it, ratios say little")
+        say("this machine has one core: server and load share it, so ratios are unreliable")
     missing = {c.name: report.NotMeasured(why) for c in contenders if (why := c.absent())}
     for name, left_out in missing.items():
         say(f"{name} is left out: {left_out.why}")
@@ -116,7 +116,7 @@ def _arguments() -> argparse.Namespace:
             ]
         ),
     )
-    parser.add_argument("--cluster", action="store_true", help="the cases of a cluster")
+    parser.add_argument("--cluster", action="store_true", help="run the cluster cases")
     parser.add_argument("--quick", action="store_true", help="one short round: a smoke test")
     parser.add_argument(
         "--only",
@@ -129,8 +129,8 @@ def _arguments() -> argparse.Namespace:
         "--rounds",
         type=int,
         default=0,
-        help=f"rounds of each comparison (default {_ROUNDS}), or how often what is provoked"
-        f" is provoked (default {_REPEATS})",
+        help=f"rounds of each comparison (default {_ROUNDS}), or repetitions of each fault "
+        f"(default {_REPEATS})",
     )
     parser.add_argument(
         "--write", type=Path, metavar="FILE", help="put the figures into this Markdown file"
@@ -144,14 +144,14 @@ def _arguments() -> argparse.Namespace:
     asked = names[NODE.title].intersection(arguments.only)
     arguments.cluster |= bool(names[CLUSTER.title].intersection(arguments.only))
     if asked and arguments.cluster:
-        parser.error(f"--only: {', '.join(sorted(asked))} is of a single node; run it by itself")
+        parser.error(f"--only: {', '.join(sorted(asked))} is for one node; run it separately")
     if not 0 <= arguments.rounds <= _ROUNDS_MAX:
         parser.error(f"--rounds: 1 to {_ROUNDS_MAX}")
     return arguments
 
 
 def _selected(only: Sequence[str], section: plugins.Section) -> tuple[list[Case], list[Contender]]:
-    """Return the cases and servers named; all of a sort of which none is named."""
+    """Return the named cases and servers; each list defaults to all if none is named."""
     some_cases = [case for case in section.cases if case.name in only]
     some_contenders = [c for c in section.contenders if c.name.lower() in only]
     return some_cases or list(section.cases), some_contenders or list(section.contenders)

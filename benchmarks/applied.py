@@ -1,8 +1,8 @@
-"""What it costs that subscribers say what they have applied: fan-out with and without it.
+"""Measures the cost of subscribers' "applied" reports: fan-out with and without them.
 
-`python -m benchmarks.applied [subscribers] [changes]`: one node, one change after the other to
-everybody who follows a service, one a second, while everybody sends a heartbeat a second. With
-every other change those heartbeats say, too, what was applied. The ratio is of one run, in turns.
+`python -m benchmarks.applied [subscribers] [changes]`: one node pushes one change per second to all
+subscribers of a service, each of which sends one heartbeat per second. For every other change the
+heartbeats also report the applied revision, so both variants are measured in the same run.
 """
 
 import asyncio
@@ -34,18 +34,18 @@ from ssgovern.wire.pb import applied_pb2
 _ANNOUNCED = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
 
 
-def _said(revision: int) -> bytes:
-    said = applied_pb2.Applied()
-    said.services.add(service=service_key(1), epoch=1, revision=revision, age_ms=300)
-    return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, said.SerializeToString())
+def _applied_frame(revision: int) -> bytes:
+    report = applied_pb2.Applied()
+    report.services.add(service=service_key(1), epoch=1, revision=revision, age_ms=300)
+    return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, report.SerializeToString())
 
 
 _BEAT = [HEARTBEAT]
-"""What a subscriber sends once a second, at present."""
+"""The frames that each subscriber currently sends once per second."""
 
 
 async def _beat(listeners: list[Listener]) -> None:
-    """Let each send once a second, evenly, for ever."""
+    """Send one heartbeat per second from each listener, evenly spread, until cancelled."""
     began, sent = time.perf_counter(), 0
     while True:
         due = int((time.perf_counter() - began) * len(listeners))
@@ -56,7 +56,7 @@ async def _beat(listeners: list[Listener]) -> None:
 
 
 async def measure(pid: int, port: int, count: int, changes: int) -> None:
-    """Print seconds until the last was told, and the node's CPU time, of both kinds."""
+    """Print the fan-out latency and the node's CPU time for both variants."""
     arrived: list[float] = []
     writer = Listener([], no_push)
     await open_one(("127.0.0.1", port), writer)
@@ -69,27 +69,27 @@ async def measure(pid: int, port: int, count: int, changes: int) -> None:
         listener.send(_ANNOUNCED)
     while len(arrived) < count:
         await asyncio.sleep(0.001)
-    told: dict[bool, list[float]] = {False: [], True: []}
+    delays: dict[bool, list[float]] = {False: [], True: []}
     cpu: dict[bool, list[float]] = {False: [], True: []}
     beating = asyncio.get_running_loop().create_task(_beat(listeners))
     for number in range(changes):
-        saying = number % 2 == 1
+        reporting = number % 2 == 1
         arrived.clear()
-        _BEAT[0] = (_said(number + 2) if saying else b"") + HEARTBEAT
+        _BEAT[0] = (_applied_frame(number + 2) if reporting else b"") + HEARTBEAT
         before_s, began = process_cpu_s(pid), time.perf_counter()
         writer.send(registration(1, f"10.0.0.1-{number % 10}"))
         while len(arrived) < count:
             await asyncio.sleep(0.001)
-        told[saying].append(arrived[-1] - began)
-        # Everybody beats once.
+        delays[reporting].append(arrived[-1] - began)
+        # Wait for one full round of heartbeats.
         await asyncio.sleep(max(0.0, began + 1.0 - time.perf_counter()))
-        cpu[saying].append(process_cpu_s(pid) - before_s)
+        cpu[reporting].append(process_cpu_s(pid) - before_s)
         writer.send(HEARTBEAT)
     beating.cancel()
     close_all([*listeners, writer])
-    for name, values in (("last one told, median s", told), ("CPU a change, median s", cpu)):
-        silent, saying_s = (statistics.median(values[each]) for each in (False, True))
-        print(f"{name}: {silent:.4f} without, {saying_s:.4f} with; ratio {saying_s / silent:.3f}")
+    for name, values in (("last push, median s", delays), ("CPU per change, median s", cpu)):
+        silent, with_s = (statistics.median(values[each]) for each in (False, True))
+        print(f"{name}: {silent:.4f} without, {with_s:.4f} with; ratio {with_s / silent:.3f}")
 
 
 def _await_port(port: int) -> None:

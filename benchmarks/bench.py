@@ -1,7 +1,7 @@
-"""What a case of the benchmark is given, and what it gives back.
+"""The interface of a benchmark case.
 
-A case is a name and a callable; it returns rows of the table. It decides what to run; how
-long, on which cores, on which disk and for how many rounds is decided once, here.
+A case is a name and a callable that returns table rows. It chooses the workload; `Bench` fixes the
+duration, cores, disk and number of rounds for all cases.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -13,7 +13,7 @@ from benchmarks.load import Timing
 from benchmarks.report import NotMeasured, Result
 
 OURS = "ss-govern"
-"""The name our own node goes by, as a contender and in `Result.figures`."""
+"""Our own node's name, as a contender and in `Result.figures`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,7 +21,7 @@ class Bench:
     """One invocation. `missing` names the contenders that cannot be started, and why.
 
     `directory` is on the disk of the checkout; whatever a case leaves in it is removed.
-    `repeats` is how often a case that provokes something does so.
+    `repeats` is the number of times a fault case injects its fault.
     """
 
     directory: Path
@@ -38,11 +38,11 @@ class Bench:
 
     @property
     def is_shared(self) -> bool:
-        """Whether servers and load have the same cores, as several servers must on two."""
+        """Whether the servers and the load generator share cores, as in cluster runs."""
         return self.server_cores == self.load_cores
 
     def place(self, name: str) -> Place:
-        """Return where a server of this name runs; its directory is not made yet."""
+        """Return the directory (not yet created) and cores for a server."""
         return Place(self.directory / name.lower(), self.server_cores, self.load_cores)
 
     def warmed(self, contender: Contender) -> Timing:

@@ -1,4 +1,4 @@
-"""Rows without peers: what our own node promises beyond throughput."""
+"""Single-node cases with no etcd or ZooKeeper counterpart: sessions, fan-out, memory, restart."""
 
 import asyncio
 import contextlib
@@ -68,21 +68,21 @@ async def idle(bench: Bench) -> list[Result]:
 
 
 async def fan_out(bench: Bench) -> list[Result]:
-    """One change of one service to everybody who follows it."""
+    """Push one change to all subscribers of a service."""
     count = 500 if bench.quick else _SUBSCRIBERS
-    last_told = await told(
+    delays = await push_delays(
         bench, count, subscription(1), lambda number: registration(1, f"10.0.0.1-{number}")
     )
-    p99 = percentile(last_told, 0.99)
+    p99 = percentile(delays, 0.99)
     return [
         Result(
             f"one change to {count:,} subscribers on as many connections, last one told: p99",
-            {OURS: Figure(p99, "s", last_told[0], last_told[-1])},
+            {OURS: Figure(p99, "s", delays[0], delays[-1])},
             wanted="≤ 300 ms",
             met=p99 <= 0.3,
             notes=[
                 (
-                    f"{len(last_told)} changes, p50 {statistics.median(last_told) * 1e3:.0f} ms,"
+                    f"{len(delays)} changes, p50 {statistics.median(delays) * 1e3:.0f} ms,"
                     " from sending the registration to the last push read; includes the fdatasync"
                 )
             ],
@@ -90,35 +90,35 @@ async def fan_out(bench: Bench) -> list[Result]:
     ]
 
 
-async def told(
+async def push_delays(
     bench: Bench, count: int, subscribe: bytes, change: Callable[[int], bytes]
 ) -> list[float]:
-    """Return how long it took until the last of so many followers was told, for each change."""
+    """Return the sorted times from each change until the last subscriber received it."""
     arrived: list[float] = []
-    last_told: list[float] = []
+    delays: list[float] = []
 
     def on_push(_: Listener) -> None:
         arrived.append(time.perf_counter())
 
-    def all_told() -> bool:
+    def all_received() -> bool:
         return len(arrived) >= count
 
     async with OurNode().start(bench.place(OURS)) as server:
         listeners = await open_many(server.address, count, lambda _: Listener([subscribe], on_push))
-        # The last one: it would expire while so many others come.
+        # Connect the writer last, or its session would expire while the subscribers connect.
         writer = Listener([], no_push)
         await open_one(server.address, writer)
         for number in range(5 if bench.quick else 40):
-            await until(all_told, listeners)
+            await until(all_received, listeners)
             arrived.clear()
             began = time.perf_counter()
             writer.send(change(number))
-            await until(all_told, None)
-            last_told.append(arrived[-1] - began)
+            await until(all_received, None)
+            delays.append(arrived[-1] - began)
             for listener in [*listeners, writer]:
                 listener.send(HEARTBEAT)
         close_all([*listeners, writer])
-    return sorted(last_told)
+    return sorted(delays)
 
 
 async def until(reached: Callable[[], bool], keep: list[Listener] | None) -> None:
@@ -134,7 +134,7 @@ async def until(reached: Callable[[], bool], keep: list[Listener] | None) -> Non
 
 
 async def memory(bench: Bench) -> list[Result]:
-    """A million instances: memory, restart after kill -9, and what snapshots do to the loop."""
+    """A million instances: memory, restart after kill -9, and loop stalls during snapshots."""
     count = 20_000 if bench.quick else _INSTANCES
     place = bench.place(OURS)
     async with node(bench, []) as server:
@@ -182,7 +182,7 @@ async def memory(bench: Bench) -> list[Result]:
             {OURS: Figure(restart_s, "s")},
             wanted="≤ 45 s",
             met=restart_s <= 45 and complete,
-            notes=[f"{at_start.instances:,} of {count:,} instances are there"],
+            notes=[f"{at_start.instances:,} of {count:,} instances were recovered"],
         ),
         Result(
             "longest stall of the loop while snapshots are taken",
@@ -248,13 +248,13 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2]))) as connection:
 
 
 async def crash(bench: Bench) -> list[Result]:
-    """A process is killed; how long until who follows its service is told."""
+    """Measure the time from killing a client until a subscriber is notified."""
     rounds = 2 if bench.quick else 10
     delays: list[float] = []
-    told = asyncio.Event()
+    notified = asyncio.Event()
 
     def on_push(_: Listener) -> None:
-        told.set()
+        notified.set()
 
     async with OurNode().start(bench.place(OURS)) as server:
         watcher = Listener([subscription(1)], on_push)
@@ -268,11 +268,11 @@ async def crash(bench: Bench) -> list[Result]:
                 watcher.send(HEARTBEAT)
                 await asyncio.sleep(0.05)
             await asyncio.sleep(0.2)
-            told.clear()
+            notified.clear()
             victim.kill()
             began = time.perf_counter()
             async with asyncio.timeout(10):
-                await told.wait()
+                await notified.wait()
             delays.append(time.perf_counter() - began)
             victim.wait()
             watcher.send(HEARTBEAT)
@@ -289,7 +289,7 @@ async def crash(bench: Bench) -> list[Result]:
 
 
 async def delta(bench: Bench) -> list[Result]:
-    """What one change of a large service costs each subscriber in bytes."""
+    """Measure the bytes pushed per subscriber for one change of a large service."""
     async with OurNode().start(bench.place(OURS)) as server:
         batch = native_pb2.RegisterRequest()
         for number in range(_BATCH):
@@ -326,7 +326,7 @@ async def delta(bench: Bench) -> list[Result]:
 
 
 async def path(bench: Bench) -> list[Result]:
-    """Our own share of a registration: decode, check, propose, commit, answer."""
+    """Measure a registration without I/O: decode, check, propose, commit, answer."""
     count = 4_000 if bench.quick else 64_000
     costs = [await micro.registrations_us(count) for _ in range(bench.rounds)]
     seconds = [cost * 1e-6 for cost in costs]

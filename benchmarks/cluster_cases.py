@@ -1,6 +1,6 @@
-"""What a cluster of ours promises when its nodes are killed, paused, stopped and moved.
+"""Cluster cases: throughput, failover, and planned transfers, restarts and removals.
 
-All servers, the writers and the measuring share the machine's cores.
+The servers, the writers and the harness share the machine's cores.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ from benchmarks.compare import registering
 from benchmarks.nodes import NODES, Nodes, cluster, is_balanced
 from benchmarks.ours_cluster import OurCluster
 from benchmarks.report import Figure, Result, humane
-from benchmarks.writers import Seen, Writer, Writers, some_errors, writing
+from benchmarks.writers import Writer, Writers, WriteStats, some_errors, writing
 from ssgovern.errors import SsGovernError
 
 _PER_NODE = 12
@@ -27,7 +27,7 @@ _SETTLE_S = 1.0
 
 
 async def registrations(bench: Bench) -> list[Result]:
-    """Three nodes beside three etcds and three ZooKeepers."""
+    """Compare three-node clusters of ss-govern, etcd and ZooKeeper."""
     return [
         await registering(
             bench,
@@ -39,7 +39,7 @@ async def registrations(bench: Bench) -> list[Result]:
 
 
 async def spread(bench: Bench) -> list[Result]:
-    """Each connection writes to many services, so that a batch is of many shards."""
+    """Each connection writes to many services, so that a batch spans many shards."""
     ours = replace(bench, contenders=[OurCluster(_SPREAD_SERVICES)], missing={})
     what = f"{NODES} nodes: registrations of {_SPREAD_SERVICES} services by each connection"
     return [await registering(ours, what, wanted="", factors={})]
@@ -50,17 +50,17 @@ async def spread(bench: Bench) -> list[Result]:
 
 @dataclass(slots=True)
 class Kill:
-    """What one kill did. Times in seconds since it."""
+    """The effects of one kill. Times are seconds since the kill."""
 
     victim: int
     was_controller: bool
     fenced_s: float
     served_s: float
-    theirs: Seen
+    theirs: WriteStats
     """Seen by writers of the victim's shards."""
-    others: Seen
+    others: WriteStats
     balanced_s: float = 0.0
-    """After its restart."""
+    """Seconds from the victim's restart until the cluster was balanced."""
 
     def __str__(self) -> str:
         who = f"node {self.victim}{' (controller)' if self.was_controller else ''}"
@@ -98,7 +98,7 @@ async def failover(bench: Bench) -> list[Result]:
 
 
 async def controller(bench: Bench) -> list[Result]:
-    """The controller is killed: who writes to a shard with a live primary must not notice."""
+    """Kill the controller; writes to shards with a live primary must not be interrupted."""
     kills, lost = await _kills(bench, controller_only=True)
     gaps = [kill.others.gap_s for kill in kills]
     errors = [error for kill in kills for error in kill.others.errors]
@@ -151,7 +151,7 @@ async def _kill(nodes: Nodes, writers: Writers, victim: int, *, was_controller: 
 
 
 async def _reassigned(nodes: Nodes, victim: int) -> tuple[float, float]:
-    """Return when the cluster says that a node is fenced, and when none of its shards is its."""
+    """Return the seconds until the victim is fenced, and until all its shards have failed over."""
     began = time.monotonic()
     fenced_s = served_s = 0.0
     while not served_s and time.monotonic() - began < _RECOVER_S_MAX:
@@ -169,11 +169,11 @@ async def _reassigned(nodes: Nodes, victim: int) -> tuple[float, float]:
     return fenced_s, served_s
 
 
-# --- what is done on purpose ----------------------------------------------------------------
+# --- planned operations ---------------------------------------------------------------------
 
 
 async def clean(bench: Bench) -> list[Result]:
-    """Shards are transferred, every node is restarted in turn, one leaves for good."""
+    """Measure shard transfers, a rolling restart, and the removal of a node."""
     async with cluster(bench.place(OURS)) as nodes, writing(nodes, per_node=_PER_NODE) as writers:
         results = [
             await _transfers(bench, nodes, writers),
@@ -187,19 +187,19 @@ async def clean(bench: Bench) -> list[Result]:
     ]
 
 
-def _clean_result(what: str, seen: Seen, notes: Sequence[str]) -> Result:
-    said = f"{seen.writes:,} writes, p99 {humane(seen.p99_s, 's')}; {some_errors(seen.errors)}"
+def _clean_result(what: str, seen: WriteStats, notes: Sequence[str]) -> Result:
+    summary = f"{seen.writes:,} writes, p99 {humane(seen.p99_s, 's')}; {some_errors(seen.errors)}"
     return Result(
         f"{what}: longest gap in acknowledged writes",
         {OURS: Figure(seen.gap_s, "s")},
         wanted="≤ 500 ms, no error",
         met=seen.gap_s <= 0.5 and not seen.errors,
-        notes=[said, *notes],
+        notes=[summary, *notes],
     )
 
 
 async def _transfers(bench: Bench, nodes: Nodes, writers: Writers) -> Result:
-    """Each shard that is written goes to another node, one after the other."""
+    """Transfer the shards under load to other nodes, one at a time."""
     writers.begin()
     gaps: list[float] = []
     for writer in writers.every[: bench.repeats * 2]:
@@ -217,7 +217,7 @@ async def _transfer(nodes: Nodes, writers: Writers, writer: Writer, target: int)
     began = time.monotonic()
     while (await nodes.primaries())[writer.shard] != target:
         if time.monotonic() - began > _RECOVER_S_MAX:
-            writer.errors.append(f"shard {writer.shard} is not node {target}'s")
+            writer.errors.append(f"shard {writer.shard} did not move to node {target}")
             break
         await asyncio.sleep(0.02)
     await writers.until_acked([writer], within_s=_RECOVER_S_MAX)
@@ -226,7 +226,7 @@ async def _transfer(nodes: Nodes, writers: Writers, writer: Writer, target: int)
 
 async def _rolling(bench: Bench, nodes: Nodes, writers: Writers) -> Result:
     await nodes.until(is_balanced, "balanced", within_s=_BALANCE_S_MAX)
-    every = Seen()
+    every = WriteStats()
     notes: list[str] = []
     for node in nodes.all():
         was = (await nodes.status()).controller_id
@@ -272,9 +272,7 @@ async def _leave(bench: Bench, nodes: Nodes, writers: Writers) -> Result:
     )
     await writers.until_acked(writers.every, within_s=_RECOVER_S_MAX)
     seen = writers.seen()
-    note = (
-        f"a fourth node, balanced in {joined_s:.1f} s, was gone {left_s:.1f} s after it was asked"
-    )
+    note = f"a fourth node, balanced in {joined_s:.1f} s, was removed in {left_s:.1f} s"
     bench.say(f"    {note}; longest gap {seen.gap_s:.3f} s")
     await joined.end(signal.SIGTERM)
     return _clean_result("a node leaves for good", seen, [note])

@@ -1,4 +1,4 @@
-"""What a cluster of ours promises when it grows, and when a node slept through its own end."""
+"""Cluster cases: adding a node under load, and pausing a node until it is fenced."""
 
 import asyncio
 import signal
@@ -36,7 +36,7 @@ _OUR_OWN_SESSIONS = 6
 
 
 async def grow(bench: Bench) -> list[Result]:
-    """A fourth node is started under load and takes its share."""
+    """Add a fourth node under load, and time the rebalancing."""
     count = 20_000 if bench.quick else _INSTANCES
     async with cluster(bench.place(OURS)) as nodes:
         names = Names(await nodes.primaries(), _FILL)
@@ -46,7 +46,7 @@ async def grow(bench: Bench) -> list[Result]:
         await _until_quiet(nodes)
         filled = await _held(nodes)
         if filled != count:
-            raise LoadError(f"{count} instances were registered and {filled} are there")
+            raise LoadError(f"{count} instances were registered and {filled} found")
         async with writing(nodes, per_node=_PER_NODE) as writers:
             await asyncio.sleep(2.0 if bench.quick else _BEFORE_S)
             before = writers.seen()
@@ -124,14 +124,14 @@ async def _fill_from(address: tuple[str, int], services: list[int]) -> None:
 
 
 async def _until_quiet(nodes: Nodes) -> None:
-    """Wait until what the end of the filling sessions changes is written."""
+    """Wait until the sessions that loaded the data have ended, since that causes writes."""
     for node in nodes.all():
         while (await status_of(node.address)).sessions > _OUR_OWN_SESSIONS:
             await asyncio.sleep(0.5)
 
 
 async def _held(nodes: Nodes) -> int:
-    """Count the instances that were filled in, as the cluster answers."""
+    """Count the preloaded instances that the cluster reports."""
     services = await nodes.registry.services(f"{_FILL}-", group=GROUP, timeout=30.0)
     return sum(service.instances for service in services)
 
@@ -140,23 +140,23 @@ async def _held(nodes: Nodes) -> int:
 
 
 class Stale(Listener):
-    """Writes to one node without following the map, and keeps what it was acknowledged."""
+    """A client that ignores the shard map, writes to one node, and records acknowledgements."""
 
     def __init__(self, services: list[str]) -> None:
         super().__init__([], no_push)
         self._services = services
         self._reader = FrameReader()
-        self._asked: dict[int, tuple[str, str]] = {}
+        self._pending: dict[int, tuple[str, str]] = {}
         self._number = 10
         self.acked: list[Ack] = []
         self.refused: Counter[str] = Counter()
 
     def write_all(self) -> None:
-        """Ask for one registration in each service; nobody waits for the answers."""
+        """Send one registration per service without waiting for the responses."""
         for service in self._services:
             self._number += 1
             instance_id = f"i-{self._number}"
-            self._asked[self._number] = (service, instance_id)
+            self._pending[self._number] = (service, instance_id)
             request = native_pb2.RegisterRequest()
             added = request.registrations.add()
             added.service.CopyFrom(ServiceKey(namespace=NAMESPACE, group=GROUP, service=service))
@@ -170,8 +170,8 @@ class Stale(Listener):
             kind, _, type_, request_id, body = frame
             if type_ == MessageType.HELLO and not self.ready.done():
                 self.ready.set_result(None)
-            asked = self._asked.pop(request_id, None)
-            if asked is None:
+            pending = self._pending.pop(request_id, None)
+            if pending is None:
                 continue
             if kind == Kind.ERROR:
                 self.refused[_code(native_pb2.Error.FromString(body))] += 1
@@ -180,7 +180,7 @@ class Stale(Listener):
             if result.HasField("error"):
                 self.refused[_code(result.error)] += 1
             else:
-                self.acked.append(Ack(*asked, result.epoch))
+                self.acked.append(Ack(*pending, result.epoch))
 
 
 class Ack(NamedTuple):
@@ -231,8 +231,8 @@ async def paused(bench: Bench) -> list[Result]:
             met=before == _PROBES and not old and not gone and not lost,
             notes=[
                 (
-                    f"in sync again {back_s:.1f} s after it went on, balanced after"
-                    f" {balanced_s:.1f} s; asked while it was stopped: {len(acked)} acknowledged,"
+                    f"in sync again {back_s:.1f} s after it resumed, balanced after"
+                    f" {balanced_s:.1f} s; sent while it was stopped: {len(acked)} acknowledged,"
                     f" of these {len(gone)} gone; refused: {refused or 'none'}"
                 ),
                 (

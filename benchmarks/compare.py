@@ -1,8 +1,7 @@
-"""The two rows that have peers: registrations under load, and the latency of a single one.
+"""The comparisons with etcd and ZooKeeper: write throughput and single-write latency.
 
-In each round every contender is started afresh on an empty directory, one after the other,
-never two at once; the figure is the median over the rounds. A contender that fails is left
-out with the reason, and the others go on.
+Each round starts every contender on an empty directory, one at a time; the figure is the median
+over the rounds. A contender that fails is reported with the reason and skipped.
 """
 
 import statistics
@@ -25,12 +24,12 @@ _DEEPER_TIMING = Timing(1.0, 4.0)
 _NEVER_IDLE = 0.95
 _GAIN_MAX = 0.10
 _LOAD_SHARE_MAX = 0.80
-_STRANGERS_MAX = 0.10
+_OTHER_LOAD_MAX = 0.10
 
 
 @dataclass(slots=True)
 class Rounds:
-    """What one contender did in all rounds so far."""
+    """One contender's measurements in all rounds so far."""
 
     contender: Contender
     loaded: list[Measurement] = field(default_factory=list)
@@ -52,7 +51,7 @@ class Loader:
         self.first_timing = bench.warmed(contender)
 
     async def run(self, shape: Shape, timing: Timing) -> Measurement:
-        """Load the server once, then have it prove that it holds what it acknowledged."""
+        """Run the load once, then verify that the server has every acknowledged write."""
         bench, server = self._bench, self._server
         place = bench.place(self.contender.name)
         services = range(self._services, self._services + shape.connections)
@@ -102,13 +101,13 @@ async def registrations(bench: Bench) -> list[Result]:
 async def registering(
     bench: Bench, what: str, *, wanted: str, factors: Mapping[str, float]
 ) -> Result:
-    """Load every contender with `LOADED`; `factors` is what ours has to be times the others."""
+    """Run `LOADED` against every contender; `factors` are our target ratios to each peer."""
 
     async def turn(loader: Loader, rounds: Rounds) -> None:
         rounds.loaded.append(await loader.run(LOADED, loader.first_timing))
         rounds.deeper.append(await loader.run(DEEPER, _DEEPER_TIMING))
 
-    every = await _take_turns(bench, turn)
+    every = await _run_rounds(bench, turn)
     figures = {rounds.contender.name: _figure(rounds, "/s") for rounds in every}
     cores = len(bench.server_cores) if bench.is_shared else 0
     result = Result(
@@ -130,7 +129,7 @@ async def latency(bench: Bench) -> list[Result]:
         prepared.append(fsync.measure(bench.directory, growing=False, seconds_max=1.0))
         rounds.loaded.append(await loader.run(ALONE, loader.first_timing))
 
-    every = await _take_turns(bench, turn)
+    every = await _run_rounds(bench, turn)
     if not costs:
         costs.append(fsync.measure(bench.directory))
         prepared.append(fsync.measure(bench.directory, growing=False))
@@ -159,7 +158,7 @@ async def latency(bench: Bench) -> list[Result]:
 CASES = (Case("registrations", registrations), Case("latency", latency))
 
 
-async def _take_turns(bench: Bench, turn: Turn) -> list[Rounds]:
+async def _run_rounds(bench: Bench, turn: Turn) -> list[Rounds]:
     every = [Rounds(contender) for contender in bench.contenders]
     for number in range(bench.rounds):
         for rounds in every:
@@ -193,7 +192,7 @@ def _left_out(bench: Bench) -> dict[str, NotMeasured]:
 
 
 def _judged(result: Result, factors: Mapping[str, float], *, more: bool) -> Result:
-    """Return the row with `met` set; it stays open while any of the figures is missing."""
+    """Return the row with `met` set, unless a figure is missing."""
     ratios = result.ratios()
     if not factors or any(name not in ratios for name in factors):
         return result
@@ -202,74 +201,74 @@ def _judged(result: Result, factors: Mapping[str, float], *, more: bool) -> Resu
 
 
 def _evidence(rounds: Rounds, shared_cores: int) -> list[str]:
-    """Say who was at the limit: the server, its disk, or (then it must be said) the load.
+    """Describe the bottleneck: the server, its disk, or the load generator.
 
     `shared_cores`: how many cores servers and load had together, 0 if each had its own.
     """
     name = rounds.contender.name
     typical = sorted(rounds.loaded, key=lambda m: m.rate)[len(rounds.loaded) // 2]
-    taken = typical.shares
-    # Paired, because a round's two runs had the same server and much the same machine.
+    usage = typical.shares
+    # Compare within each round, where both runs had the same server and similar conditions.
     gain = statistics.median(
         deeper.rate / loaded.rate - 1
         for loaded, deeper in zip(rounds.loaded, rounds.deeper, strict=True)
     )
     deeper = humane(statistics.median(m.rate for m in rounds.deeper), "/s")
     if shared_cores:
-        total = shared_cores * taken.server_core
-        strangers = total - taken.server - taken.load
-        whose = {f"{shared_cores} cores": strangers}
+        total = shared_cores * usage.server_core
+        other_load = total - usage.server - usage.load
+        whose = {f"{shared_cores} cores": other_load}
         shares = (
-            f"Servers {_percent(taken.server)} and load {_percent(taken.load)} of one core, of"
-            f" {shared_cores} that were {_percent(taken.server_core)} busy and"
-            f" {_percent(taken.server_core_waiting)} waiting for the disk; servers"
-            f" {humane(taken.server / typical.rate, 's')} of processor time a write;"
+            f"Servers {_percent(usage.server)} and load {_percent(usage.load)} of one core, of"
+            f" {shared_cores} that were {_percent(usage.server_core)} busy and"
+            f" {_percent(usage.server_core_waiting)} waiting for the disk; servers"
+            f" {humane(usage.server / typical.rate, 's')} of processor time a write;"
             f" {_disk(typical)}"
         )
     else:
         whose = {
-            "server's core": taken.server_core - taken.server,
-            "load's core": taken.load_core - taken.load,
+            "server's core": usage.server_core - usage.server,
+            "load's core": usage.load_core - usage.load,
         }
         shares = (
-            f"Server {_percent(taken.server)} of its core, which was"
-            f" {_percent(taken.server_core)} busy and {_percent(taken.server_core_waiting)}"
-            f" waiting for the disk; {_disk(typical)}; load {_percent(taken.load)} of its core"
+            f"Server {_percent(usage.server)} of its core, which was"
+            f" {_percent(usage.server_core)} busy and {_percent(usage.server_core_waiting)}"
+            f" waiting for the disk; {_disk(typical)}; load {_percent(usage.load)} of its core"
         )
     lines = [
         (
-            f"{name}, {rounds.contender.operation}: {_verdict(taken, gain)}. {shares};"
+            f"{name}, {rounds.contender.operation}: {_verdict(usage, gain)}. {shares};"
             f" twice the depth {deeper} ({gain:+.0%}); p50 {humane(typical.p50_s, 's')},"
             f" p99 {humane(typical.p99_s, 's')}"
         )
     ]
     lines += [
-        f"{name}: others used {_percent(share)} of the {cores} meanwhile"
+        f"{name}: other processes used {_percent(share)} of the {cores} meanwhile"
         for cores, share in whose.items()
-        if share > _STRANGERS_MAX
+        if share > _OTHER_LOAD_MAX
     ]
     return lines
 
 
-def _verdict(taken: Shares, gain: float) -> str:
-    if taken.load > _LOAD_SHARE_MAX:
+def _verdict(usage: Shares, gain: float) -> str:
+    if usage.load > _LOAD_SHARE_MAX:
         return "NOT saturated, the load generator had little to spare"
     if gain > _GAIN_MAX:
         return "NOT saturated at this depth"
-    if taken.server_core + taken.server_core_waiting >= _NEVER_IDLE:
+    if usage.server_core + usage.server_core_waiting >= _NEVER_IDLE:
         return "saturated, its cores were never idle"
-    if taken.disk is not None and taken.disk >= _NEVER_IDLE:
+    if usage.disk is not None and usage.disk >= _NEVER_IDLE:
         return "saturated, the disk was never idle"
     return "more load does not help, though neither cores nor disk are at their limit"
 
 
 def _disk(measurement: Measurement) -> str:
-    taken = measurement.shares
-    if taken.disk is None or taken.flushes is None:
+    usage = measurement.shares
+    if usage.disk is None or usage.flushes is None:
         return "disk unknown"
-    batch = measurement.rate / taken.flushes if taken.flushes else 0.0
+    batch = measurement.rate / usage.flushes if usage.flushes else 0.0
     return (
-        f"disk {_percent(taken.disk)} busy, {taken.flushes:,.0f} flushes/s"
+        f"disk {_percent(usage.disk)} busy, {usage.flushes:,.0f} flushes/s"
         f" ({batch:,.0f} writes each)"
     )
 
@@ -278,4 +277,4 @@ def _percent(share: float) -> str:
     return f"{share * 100:.0f} %"
 
 
-assert Result.__dataclass_fields__["ours"].default == OURS, "report and bench name us alike"
+assert Result.__dataclass_fields__["ours"].default == OURS, "Result.ours must default to OURS"

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 import ssgovern
 from benchmarks.bench import OURS, Bench, Case
-from benchmarks.cases import node, told
+from benchmarks.cases import node, push_delays
 from benchmarks.compare import registering
 from benchmarks.contender import Address, Place
 from benchmarks.cpu import Observer, resident_bytes
@@ -169,7 +169,7 @@ async def followers(bench: Bench) -> list[Result]:
             Kind.REQUEST, MessageType.CAPABILITY, 2, _publish(_item(1), str(number))
         )
 
-    last_told = await told(bench, count, subscribe, change)
+    last_told = await push_delays(bench, count, subscribe, change)
     p99 = percentile(last_told, 0.99)
     return [
         Result(

@@ -1,8 +1,8 @@
-"""What a server must offer to be measured, and how one is started and stopped.
+"""The interface of a server under test, and functions to start and stop one.
 
-A contender is one process or, in a cluster, several. It is started with an empty directory on
-the cores it is given, prepared, loaded through connections it builds itself, asked whether it
-really holds what it acknowledged, stopped by its own process ids, and its directory is removed.
+A contender is one process, or several in a cluster. The harness starts it on an empty directory and
+given cores, prepares it, loads it through its own client, verifies the acknowledged writes, stops
+it by process id, and removes the directory.
 """
 
 import asyncio
@@ -31,14 +31,14 @@ class StartError(RuntimeError):
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a server runs: an own directory, and the cores of the server and of the load."""
+    """A server's directory, and the cores for the server and for the load generator."""
 
     directory: Path
     server_cores: Sequence[int]
     load_cores: Sequence[int]
 
     def member(self, number: int) -> "Place":
-        """Return where one process of several runs."""
+        """Return the place of one cluster member."""
         return Place(self.directory / str(number), self.server_cores, self.load_cores)
 
 
@@ -50,15 +50,15 @@ class Server(Protocol):
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """Where clients connect; several take turns."""
+        """Client addresses, used round-robin."""
 
     async def prepare(self, services: Sequence[int], /) -> None:
-        """Do what has to exist before the first request, parents of keys for instance."""
+        """Create prerequisites of the load, such as parent keys."""
 
     def client(
         self, address: Address, service: int, tally: Tally, in_flight: int, value: bytes
     ) -> ClosedLoop:
-        """Build a connection to `address` that writes new keys of this service for ever."""
+        """Build a connection to `address` that keeps writing new keys of this service."""
 
     async def confirm(self, services: Sequence[int], acked: int, /) -> None:
         """Raise `LoadError` unless the server holds exactly what it acknowledged."""
@@ -72,18 +72,18 @@ class Contender(Protocol):
 
     @property
     def operation(self) -> str:
-        """One durable write, in the server's own words."""
+        """The server's own name for one durable write."""
 
     @property
     def settings(self) -> str:
-        """Everything that is not the server's default and may bear on the figures."""
+        """Non-default settings that may affect the figures."""
 
     @property
     def warm_up_s(self) -> float:
-        """Least time under load before figures mean something (compilers at run time)."""
+        """Minimum time under load before measuring, for example for JIT compilation."""
 
     def absent(self) -> str | None:
-        """Say what is missing and which package has it; None if it can be started."""
+        """Return an installation hint if the server is missing, else None."""
 
     def version(self) -> str: ...
 
@@ -102,8 +102,8 @@ def free_port() -> int:
 def on_cores(cores: Sequence[int]) -> Iterator[None]:
     """Run the calling thread on these cores; a process started meanwhile inherits them.
 
-    Set before the start and not after it: runtimes count their cores once, at the start,
-    and threads that already run keep the mask they were born with.
+    Affinity must be set before the start: runtimes count their cores only once, and running threads
+    keep their original mask.
     """
     mine = os.sched_getaffinity(0)
     os.sched_setaffinity(0, cores)
@@ -119,9 +119,7 @@ async def running(
 ) -> AsyncIterator["Process"]:
     """Run a command on the server's cores in a directory that holds just `files`.
 
-    Stops it and removes the directory after.
-
-    The process is asked to stop and, if it does not, killed: always by its own id.
+    On exit, terminates the process (killing it after a timeout) and removes the directory.
     """
     shutil.rmtree(place.directory, ignore_errors=True)
     place.directory.mkdir(parents=True)
@@ -179,9 +177,9 @@ class Process:
 
 
 def dying_with_us() -> list[str]:
-    """Return what makes a server stop if this process is killed, where the system has it.
+    """Return a command prefix that stops a server when this process dies, if available.
 
-    It replaces itself by the server, so the process id is the server's.
+    `setpriv` execs the server, so the process id is the server's.
     """
     return ["setpriv", "--pdeathsig", "TERM"] if shutil.which("setpriv") else []
 

@@ -1,11 +1,10 @@
-"""Who was busy: CPU seconds of processes, of cores, and the time a disk had work.
+"""Utilization of processes, cores and disks.
 
-A throughput says nothing about a server unless it was the server that had no more to give.
-Read before and after an interval, `shares` tells who was at the limit: the server's core,
-the disk, or the load generator (then the figure is the generator's, not the server's).
+Throughput describes a server only if the server was the bottleneck. From two readings, `shares`
+shows whether that was the server's core, the disk, or the load generator.
 
-Linux only (/proc, /sys). Process times have the kernel's tick as resolution (10 ms), so
-intervals of less than a second mean little.
+Linux only (/proc, /sys). Process times have a resolution of one kernel tick (10 ms), so intervals
+under a second are unreliable.
 """
 
 import asyncio
@@ -28,7 +27,7 @@ class CoreTimes:
 
 @dataclass(frozen=True, slots=True)
 class DiskTimes:
-    """Since boot: seconds with a request in flight, and cache flushes (what a sync ends in)."""
+    """Since boot: seconds with a request in flight, and cache flushes (caused by syncs)."""
 
     busy_s: float
     flushes: int
@@ -48,9 +47,8 @@ class Reading:
 class Shares:
     """Shares of an interval, 0 to 1, and disk flushes per second.
 
-    `server` and `load` are of one core, however many the processes used. A core's own share
-    holds the kernel's work for it too, and whatever strangers ran there; that of several cores
-    is their mean.
+    `server` and `load` are in units of one core. A core's utilization also includes kernel work and
+    unrelated processes; for several cores it is the mean.
     """
 
     seconds: float
@@ -98,7 +96,7 @@ def _sum(times: Iterable[CoreTimes]) -> CoreTimes:
 
 
 def disk_times(directory: Path) -> DiskTimes | None:
-    """Return what the directory's disk did since boot; None if it has no counters.
+    """Return the counters of the directory's disk since boot, or None if it has none.
 
     A file system without a block device of its own (overlay, tmpfs) has none.
     """
@@ -113,9 +111,9 @@ def disk_times(directory: Path) -> DiskTimes | None:
 
 
 class Observer:
-    """Reads all the clocks that concern servers under load, at one moment.
+    """Samples the CPU and disk counters of the servers and the load generator.
 
-    Servers and load may share cores; several cores are read as one.
+    The two may share cores; the times of several cores are summed.
     """
 
     def __init__(
@@ -143,7 +141,7 @@ class Observer:
 
 
 def shares(before: Reading, after: Reading) -> Shares:
-    """Return what each took of the interval between two readings."""
+    """Return the utilization between two readings."""
     seconds = after.at_s - before.at_s
     server_core, waiting = _core_shares(before.server_core, after.server_core)
     load_core, _ = _core_shares(before.load_core, after.load_core)

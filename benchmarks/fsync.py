@@ -1,7 +1,7 @@
-"""What one durable append costs on this disk: the baseline of every latency here.
+"""Measures one durable append on this disk, the baseline for all latencies.
 
-An append that makes the file longer also makes the file system commit the new size; one
-into space that was written before does not. Both are measured, because a log may choose.
+An append that grows the file also commits the new size; overwriting prewritten space does not. Both
+are measured, because a log can use either.
 """
 
 import os

@@ -1,7 +1,7 @@
-"""The HTTP port: how often one service is read over it, and how long an answer takes.
+"""HTTP cases: throughput and latency of reading one service.
 
-The load is bytes on sockets: requests are written as they are, and of an answer no more is read
-than its length, so that the figure is the node's and not a client library's.
+The client sends pre-encoded requests and parses only the status and length of responses, so the
+figures measure the node and not an HTTP library.
 """
 
 import asyncio
@@ -33,25 +33,25 @@ _TARGETS = (
 )
 
 
-class _Asking(asyncio.Protocol):
-    """One kept connection that asks again as soon as it is answered."""
+class _GetLoop(asyncio.Protocol):
+    """A keep-alive connection that sends the next request as soon as it has a response."""
 
     def __init__(self, target: str, spent: list[float]) -> None:
         self._request = f"GET {target} HTTP/1.1\r\nhost: {HOST}\r\n\r\n".encode()
         self._spent = spent
         self._rest = b""
-        self._asked = 0.0
+        self._sent_at = 0.0
         self.transport: asyncio.Transport | None = None
         self.failed: bytes | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's is none of asyncio's own classes.
+        # uvloop's transports do not inherit from asyncio's.
         self.transport = cast("asyncio.Transport", transport)
-        self._ask()
+        self._send()
 
-    def _ask(self) -> None:
+    def _send(self) -> None:
         assert self.transport is not None
-        self._asked = time.perf_counter()
+        self._sent_at = time.perf_counter()
         self.transport.write(self._request)
 
     def data_received(self, data: bytes) -> None:
@@ -64,14 +64,14 @@ class _Asking(asyncio.Protocol):
             at = rest.index(b"content-length: ") + 16
             whole = end + 4 + int(rest[at : rest.index(b"\r\n", at)])
             if len(rest) >= whole:
-                self._spent.append(time.perf_counter() - self._asked)
+                self._spent.append(time.perf_counter() - self._sent_at)
                 rest = rest[whole:]
-                self._ask()
+                self._send()
         self._rest = rest
 
 
 async def http(bench: Bench) -> list[Result]:
-    """64 kept connections, each with one request at a time."""
+    """64 keep-alive connections, each with one request at a time."""
     place = bench.place(OURS)
     port, http_port = free_port(), free_port()
     argv = [sys.executable, "-m", "ssgovern.cli.main", "server", "--listen-port", str(port)]
@@ -81,7 +81,7 @@ async def http(bench: Bench) -> list[Result]:
         await process.until_serving(server.open)
         owner = Listener([_registrations()], no_push)
         await open_one(server.address, owner)
-        # What is persistent stays without it.
+        # Persistent instances outlive their session.
         close_all([owner])
         return [
             result
@@ -103,12 +103,12 @@ def _registrations() -> bytes:
 async def _measure(bench: Bench, pid: int, port: int, what: str, target: str) -> Sequence[Result]:
     loop = asyncio.get_running_loop()
     spent: list[float] = []
-    asking = []
+    clients = []
     for _ in range(_CONNECTIONS):
-        _, protocol = await loop.create_connection(lambda: _Asking(target, spent), HOST, port)
-        asking.append(protocol)
+        _, protocol = await loop.create_connection(lambda: _GetLoop(target, spent), HOST, port)
+        clients.append(protocol)
     await asyncio.sleep(bench.timing.warm_up_s)
-    for each in asking:
+    for each in clients:
         if each.failed is not None:
             raise LoadError(f"{target}: {each.failed!r}")
     rates: list[float] = []
@@ -120,7 +120,7 @@ async def _measure(bench: Bench, pid: int, port: int, what: str, target: str) ->
         used_s = process_cpu_s(pid) - cpu_s
         rates.append(len(spent) / used_s)
         late.append(percentile(sorted(spent), 0.99))
-    for each in asking:
+    for each in clients:
         assert each.transport is not None
         each.transport.abort()
     rates.sort()

@@ -1,11 +1,10 @@
 """Closed-loop load: connections that each keep a fixed number of requests in flight.
 
-One process, one core, plain protocols: no task, future or stream per request, because the
-generator has to be several times cheaper than what it measures. It refuses to guess: a
-request counts when its answer was checked, and any answer but success ends the run.
+Uses one process and plain protocols, with no task, future or stream per request, because the
+generator must be several times cheaper than the server. A request counts only once its response is
+checked, and any error ends the run.
 
-Every run is bounded three ways: by its time, by `REQUESTS_MAX`, and by a deadline for the
-answers still outstanding at its end.
+A run is bounded by its duration, by `REQUESTS_MAX`, and by a deadline for its last responses.
 """
 
 import asyncio
@@ -25,7 +24,7 @@ DRAIN_S_MAX = 20.0
 
 
 class LoadError(RuntimeError):
-    """The server answered something else than success, or not at all."""
+    """The server returned an error or did not respond."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +57,7 @@ class Measurement:
 
 
 class Tally:
-    """What all connections of a run have done so far; they write it, the driver reads it."""
+    """Counters of a run, written by all connections and read by the driver."""
 
     __slots__ = ("_failed", "acked", "in_flight", "latencies", "left", "sampling")
 
@@ -71,7 +70,7 @@ class Tally:
         self._failed: LoadError | None = None
 
     def fail(self, why: str) -> None:
-        """Remember the first failure and let nobody send any more."""
+        """Record the first failure and stop all sending."""
         self.left = 0
         if self._failed is None:
             self._failed = LoadError(why)
@@ -82,10 +81,10 @@ class Tally:
 
 
 class ClosedLoop(asyncio.Protocol):
-    """One connection. A subclass knows the bytes: it sends in `issue` and counts answers.
+    """One load connection; subclasses implement the wire protocol.
 
-    `issue(n)` must send n requests at once; the subclass calls `answered` once per read
-    with all answers found in it, which issues as many again.
+    `issue(n)` must send n requests immediately. The subclass calls `answered` once per read with
+    the number of responses, which issues that many new requests.
     """
 
     def __init__(self, tally: Tally, in_flight: int) -> None:
@@ -115,12 +114,12 @@ class ClosedLoop(asyncio.Protocol):
             self.issue(count)
 
     def leave(self) -> None:
-        """Close the connection: there is no more to ask."""
+        """Close the connection at the end of a run."""
         if self.transport is not None:
             self.transport.close()
 
     def refuse(self, why: str) -> None:
-        """Give up the run: the server said what it must not say."""
+        """Fail the run and abort the connection."""
         self.tally.fail(why)
         if not self.ready.done():
             self.ready.set_exception(LoadError(why))
@@ -159,9 +158,7 @@ async def drive(
 ) -> Measurement:
     """Load servers for warm-up and measurement; `make(i, tally)` builds connection i.
 
-    Connection i goes to the address whose turn it is.
-
-    All requests sent have been answered when this returns.
+    Connections are assigned to addresses round-robin. Every request has been answered on return.
     """
     tally = Tally()
     clients: list[ClosedLoop] = []

@@ -1,8 +1,8 @@
 """The path of a registration without sockets and disk: decode, check, propose, commit, answer.
 
-A figure for profiling, and for telling our own cost from that of the kernel and the disk:
-`python -m benchmarks.micro`. Beside it runs a fixed piece of pure Python, so that two runs on a
-noisy machine can be compared.
+For profiling, and for separating our own cost from the kernel's and the disk's: `python -m
+benchmarks.micro`. A fixed pure-Python workload is timed too, so that runs on a noisy machine can be
+compared.
 """
 
 import asyncio
@@ -56,7 +56,7 @@ class NoDiskWal:
 
 
 class Sink(asyncio.Transport):
-    """A transport that counts what is written to it."""
+    """A transport that keeps only the last write."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -120,7 +120,7 @@ class Path:
 
 
 async def registrations_us(count: int, depth: int = 16) -> float:
-    """Return microseconds of one registration, over `count` of them."""
+    """Return the mean microseconds per registration over `count` of them."""
     path = Path()
     task = asyncio.create_task(path.host.run_log())
     await path.host.lead_all(1)
@@ -144,7 +144,7 @@ async def registrations_us(count: int, depth: int = 16) -> float:
 
 
 def reference_us() -> float:
-    """Return microseconds of a fixed piece of Python: a yardstick of this machine, now."""
+    """Time a fixed Python workload in microseconds, to calibrate for the machine's speed."""
     before = time.perf_counter()
     table: dict[str, tuple[int, str]] = {}
     for number in range(20_000):

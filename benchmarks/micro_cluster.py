@@ -1,9 +1,8 @@
-"""The path of a replicated registration without sockets and disks, in three nodes at once.
+"""The path of a replicated registration through three nodes, without sockets and disks.
 
-Cores, drivers and codecs are the real ones; links hand bytes over in this process and logs encode
-their batches and keep nothing. What clients cost is not in it: that is `benchmarks.micro`. Counted
-is CPU time, so that runs on a busy machine can be compared:
-`python -m benchmarks.micro_cluster`.
+Cores, drivers and codecs are real; links are in-process, and logs encode and discard their batches.
+Client handling is excluded (see `benchmarks.micro`). Measures CPU time, so that runs on a busy
+machine can be compared: `python -m benchmarks.micro_cluster`.
 """
 
 import asyncio
@@ -53,7 +52,7 @@ LEASE_MS = 1e12
 
 
 class SlowWal(NoDiskWal):
-    """A log that lets others have a turn while it writes, as a disk does."""
+    """A log that yields to the event loop on each write, as real disk I/O does."""
 
     async def append(self, entries: Sequence[LogEntry], *, sync: bool = True) -> None:
         await super().append(entries, sync=sync)
@@ -61,7 +60,7 @@ class SlowWal(NoDiskWal):
 
 
 class Counting:
-    """Waits for the outcomes of all proposals."""
+    """A waiter that counts completed proposals."""
 
     def __init__(self) -> None:
         self.done = 0
@@ -113,7 +112,7 @@ class Member:
         raise AssertionError("nobody needs a snapshot")
 
     def take(self) -> None:
-        """Take what others sent, as one read of a socket each."""
+        """Process the inbox, treating each message as one socket read."""
         inbox, self.inbox = self.inbox, []
         for source, body in inbox:
             self.host.on_replication(source, body)
@@ -155,7 +154,7 @@ def registration(service: str, number: int) -> tuple[ShardId, InstanceToRegister
         metadata={"region": "eu", "lane": "gray"},
     )
     key = ServiceKey("default", "default", service)
-    said = InstanceToRegister(
+    request = InstanceToRegister(
         key,
         instance.id,
         instance.SerializeToString(),
@@ -164,11 +163,11 @@ def registration(service: str, number: int) -> tuple[ShardId, InstanceToRegister
         persistent=False,
         in_traffic=True,
     )
-    return shard_of(*key), said
+    return shard_of(*key), request
 
 
 async def settle(members: "dict[NodeId, Member]", waiting: Counting, until: int) -> None:
-    """Hand messages over until so many proposals are answered, and nothing is on its way."""
+    """Deliver messages until `until` proposals are answered and all inboxes are empty."""
     while True:
         for member in members.values():
             member.take()
@@ -180,7 +179,7 @@ async def settle(members: "dict[NodeId, Member]", waiting: Counting, until: int)
 async def replicated_us(count: int, *, services: int, depth: int) -> float:
     """Return microseconds of CPU of one registration in all three nodes together.
 
-    `services` of each node are registered with by turns; `depth` wait at each node at once.
+    Each node cycles through `services` services, with `depth` registrations in flight.
     """
     members: dict[NodeId, Member] = {}
     for node in NODES:
@@ -221,8 +220,8 @@ async def load(members: "dict[NodeId, Member]", count: int, services: int, depth
         for node, member in members.items():
             for each in range(proposed // 3, proposed // 3 + depth):
                 instances = own[node][each % services]
-                shard, said = instances[each // services % len(instances)]
-                member.log.propose(shard, said, waiting)
+                shard, request = instances[each // services % len(instances)]
+                member.log.propose(shard, request, waiting)
         proposed += depth * len(NODES)
         await settle(members, waiting, proposed)
     spent = time.process_time() - began

@@ -1,7 +1,7 @@
-"""The nodes of a cluster of ours, as processes that may be killed, paused and started again.
+"""Runs an ss-govern cluster as processes that can be killed, paused and restarted.
 
-Knows processes and what the cluster says of itself; no load. Every process is stopped by its own
-id, and dies with this one. A node keeps its port and its data over its lives.
+Generates no load. Each process is stopped by its id and dies with this one. A node keeps its port
+and data across restarts.
 """
 
 import asyncio
@@ -44,7 +44,7 @@ class Node:
         return self._process is not None
 
     def check(self) -> None:
-        """Raise StartError if its process ended by itself."""
+        """Raise StartError if the process exited unexpectedly."""
         if self._process is not None and (code := self._process.poll()) is not None:
             raise StartError(f"node {self.number} exited with {code}:\n{self.last_lines()}")
 
@@ -54,7 +54,7 @@ class Node:
         return self._process.pid
 
     def start(self, options: Sequence[str]) -> None:
-        """Start it; it serves a moment later."""
+        """Start the process without waiting until it serves."""
         directory = self._place.directory
         directory.mkdir(parents=True, exist_ok=True)
         argv = [*dying_with_us(), sys.executable, "-m", "ssgovern.cli.main", "server"]
@@ -70,7 +70,7 @@ class Node:
             )
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal and go on."""
+        """Send a signal without waiting."""
         assert self._process is not None, f"node {self.number} does not run"
         self._process.send_signal(number)
 
@@ -116,7 +116,7 @@ class Nodes:
         return self._by_number[number]
 
     def all(self) -> list[Node]:
-        """Return all nodes there ever were, by number."""
+        """Return all nodes, including stopped ones, ordered by number."""
         return list(self._by_number.values())
 
     def start(self, number: int) -> None:
@@ -124,7 +124,7 @@ class Nodes:
         self._by_number[number].start(["--cluster-candidates", self._candidates])
 
     def join(self) -> Node:
-        """Start one node more, which is no candidate."""
+        """Start an additional node that is not a candidate."""
         seeds = ",".join(f"{HOST}:{node.address[1]}" for node in self.all())
         node = self._new()
         node.start(["--cluster-join", seeds])
@@ -136,41 +136,41 @@ class Nodes:
         return [f"{host}:{port}" for host, port in (node.address for node in self.all())]
 
     async def status(self, *, shards: bool = False) -> ClusterStatus:
-        """Ask the cluster how it is."""
+        """Fetch the cluster status."""
         return await self._registry.cluster_status(shards)
 
     async def until(
         self, reached: Callable[[ClusterStatus], bool], what: str, *, within_s: float
     ) -> float:
-        """Wait until the cluster says so; return the seconds it took. Raises StartError."""
+        """Poll the status until `reached`; return the seconds elapsed. Raises StartError."""
         began = time.monotonic()
-        said = "nothing"
+        summary = "nothing"
         while time.monotonic() - began < within_s:
             for node in self.all():
                 node.check()
             try:
                 status = await self._registry.cluster_status(timeout=2.0)
             except SsGovernError as error:
-                said = str(error)
+                summary = str(error)
             else:
                 if reached(status):
                     return time.monotonic() - began
-                said = describe(status)
+                summary = describe(status)
             await asyncio.sleep(_POLL_S)
         last = "\n".join(f"node {node.number}:\n{node.last_lines(4)}" for node in self.all())
-        raise StartError(f"not {what} after {within_s:.0f} s; the cluster says: {said}\n{last}")
+        raise StartError(f"not {what} after {within_s:.0f} s; last status: {summary}\n{last}")
 
     async def open(self) -> None:
-        """Begin to ask. The client is that of an operator and holds nothing."""
+        """Open the administrative client, which registers nothing."""
         self._registry = connect(self.seeds, client_name="benchmark", namespace=NAMESPACE)
         await self._registry.open()
 
     async def close(self) -> None:
-        """Stop every process and forget what it kept."""
+        """Stop every process and delete its data."""
         await self._registry.close()
         for node in self.all():
             if node.is_running:
-                # A paused process would not hear that it is to stop.
+                # A paused process cannot handle SIGTERM.
                 node.send(signal.SIGCONT)
             await node.end(signal.SIGTERM)
         shutil.rmtree(self._place.directory, ignore_errors=True)
@@ -204,7 +204,7 @@ async def cluster(
 
 
 def is_whole(status: ClusterStatus) -> bool:
-    """Tell whether every shard is served and has all its copies in sync."""
+    """Return whether every shard is served and has all its copies in sync."""
     return (
         status.controller_heard
         and not status.shards_unavailable
@@ -214,7 +214,7 @@ def is_whole(status: ClusterStatus) -> bool:
 
 
 def is_balanced(status: ClusterStatus) -> bool:
-    """Tell whether it is whole, at rest, and the primaries are spread evenly."""
+    """Return whether all copies are in sync, no shard is moving, and primaries are even."""
     primaries = [node.primaries for node in status.nodes if not node.leaving]
     return (
         is_whole(status)
@@ -225,7 +225,7 @@ def is_balanced(status: ClusterStatus) -> bool:
 
 
 def describe(status: ClusterStatus) -> str:
-    """Say in a line how a cluster is."""
+    """Summarize a cluster's status in one line."""
     nodes = ", ".join(
         f"{node.node_id}{'' if node.live else ' dead'}: {node.primaries} primaries,"
         f" {node.in_sync} of {node.holds} in sync"
@@ -238,7 +238,7 @@ def describe(status: ClusterStatus) -> str:
 
 
 class Names:
-    """Names of services, by the node that is the primary of their shard."""
+    """Allocates service names whose shard has a given primary."""
 
     def __init__(self, primaries: dict[ShardId, int], prefix: str = "orders") -> None:
         self._primaries = primaries
@@ -247,7 +247,7 @@ class Names:
         self._found: dict[int, list[int]] = {node: [] for node in dict.fromkeys(primaries.values())}
 
     def take(self, node: int, count: int = 1) -> list[int]:
-        """Return numbers of services that nobody has taken, in different shards if possible."""
+        """Return `count` unused service numbers whose primary is `node`."""
         found = self._found[node]
         while len(found) < count:
             number = next(self._numbers)

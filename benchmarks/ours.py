@@ -1,8 +1,8 @@
-"""Our own node as a contender, and the bytes our load generator speaks.
+"""A single ss-govern node as a contender, and its load client.
 
 A registration carries an instance of 8 fields and 4 metadata pairs and is acknowledged after
-fdatasync, like a put of etcd and a create of ZooKeeper. Instances are persistent, as their keys
-and znodes are; what the node holds afterwards is asked of the node itself.
+fdatasync, like an etcd put or a ZooKeeper create. Instances are persistent, like those keys and
+znodes. The node's instance count verifies each run.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 _PROBE_S_MAX = 5.0
 _SESSIONS_END_S_MAX = 60.0
 _OUR_OWN_SESSIONS = 5
-"""Those that ask for the status; they end a second later too."""
+"""Allowance for our status probes, whose sessions linger for a second."""
 
 
 _GOODBYE = encode_frame(Kind.REQUEST, MessageType.GOODBYE, 0, b"")
@@ -33,10 +33,10 @@ def service_key(number: int) -> model_pb2.ServiceKey:
 
 
 class Registering(ClosedLoop):
-    """A session that registers new instances for ever, of services that take turns."""
+    """A session that keeps registering new instances, cycling through its services."""
 
     answer_bytes_max = 64
-    """A refusal has its message in the answer and is longer than this."""
+    """An error response includes a message, so it is longer than this."""
 
     def __init__(self, services: Sequence[int], tally: Tally, in_flight: int) -> None:
         super().__init__(tally, in_flight)
@@ -68,7 +68,7 @@ class Registering(ClosedLoop):
         self.transport.write(b"".join([requests[n % len(requests)].frames(n, 1) for n in numbers]))
 
     def leave(self) -> None:
-        # Or the node would wait for so many sessions that ended at once to come back.
+        # Without a goodbye, so many simultaneous disconnects would trigger protection.
         if self.transport is not None:
             self.transport.write(_GOODBYE)
         super().leave()
@@ -142,8 +142,8 @@ class OurServer:
 
     async def confirm(self, _services: Sequence[int], acked: int) -> None:
         status = await self.status()
-        # The run's sessions end a second after their connections. What that costs (each of
-        # their instances is told to be unhealthy) belongs to no run.
+        # Wait for the run's sessions to end. That marks each of their instances unhealthy, and the
+        # cost must not fall into the next run.
         async with asyncio.timeout(_SESSIONS_END_S_MAX):
             while status.sessions > _OUR_OWN_SESSIONS:
                 await asyncio.sleep(0.5)
@@ -155,15 +155,15 @@ class OurServer:
             raise LoadError(f"the node acknowledged {acked} registrations and holds {held}")
 
     async def status(self) -> native_pb2.StatusResponse:
-        """Ask the node about itself."""
+        """Fetch the node's status."""
         return await status(self.address)
 
 
 async def status(address: Address) -> native_pb2.StatusResponse:
-    """Ask a node about itself."""
+    """Fetch a node's status."""
     found: list[native_pb2.StatusResponse] = []
 
-    class Asking(ClosedLoop):
+    class StatusProbe(ClosedLoop):
         def connection_made(self, transport: asyncio.BaseTransport) -> None:
             super().connection_made(transport)
             assert self.transport is not None
@@ -179,7 +179,7 @@ async def status(address: Address) -> native_pb2.StatusResponse:
 
     reader = FrameReader()
     tally = Tally(requests_max=1)
-    client = await connect(*address, lambda: Asking(tally, 1), within_s=_PROBE_S_MAX)
+    client = await connect(*address, lambda: StatusProbe(tally, 1), within_s=_PROBE_S_MAX)
     if client.transport is not None:
         client.transport.close()
     return found[0]

@@ -1,7 +1,7 @@
 """Our own cluster as a contender: three nodes, every write acknowledged by all of them.
 
-Each connection writes to services whose primary is the node it goes to, as a client does that
-follows the shard map. What the cluster holds is asked of each node: all of them hold every shard.
+Each connection writes to services whose primary is the connected node, like a client that follows
+the shard map. Every node has every shard, so each node's instance count is verified.
 """
 
 import asyncio
@@ -71,17 +71,17 @@ class OurClusterServer:
     async def confirm(self, _services: Sequence[int], acked: int) -> None:
         wanted = self._held + acked
         try:
-            # The run's sessions end a second after their connections, which costs a change of
-            # each of their instances. That belongs to no run.
+            # Wait for the run's sessions to end. That changes each of their instances, and the cost
+            # must not fall into the next run.
             async with asyncio.timeout(_SESSIONS_END_S_MAX):
                 for address in self.addresses:
-                    said = await status(address)
-                    while said.sessions > _OUR_OWN_SESSIONS or said.instances != wanted:
+                    reported = await status(address)
+                    while reported.sessions > _OUR_OWN_SESSIONS or reported.instances != wanted:
                         await asyncio.sleep(0.5)
-                        said = await status(address)
+                        reported = await status(address)
         except TimeoutError:
             raise LoadError(
                 f"{acked} registrations were acknowledged; the node at {address[1]} holds"
-                f" {said.instances - self._held}, with {said.sessions} sessions"
+                f" {reported.instances - self._held}, with {reported.sessions} sessions"
             ) from None
         self._held = wanted

@@ -1,16 +1,16 @@
-"""What is measured: the only module here that knows both our own node and its peers.
+"""The list of benchmark cases and contenders.
 
 A section is a table of its own in docs/benchmarks.md: single nodes on one core each, and
-clusters on all cores. To put something of ours into the rows that have peers, it has to be a
+clusters on all cores. To appear in the comparisons, a server of ours has to be a
 `Contender` named `bench.OURS`: it starts in an empty directory (see `contender.running`) and
-builds `ClosedLoop` connections. It then takes its turn in every round.
+builds `ClosedLoop` connections. It then runs in every round.
 
 To add rows of our own, add a `Case(name, run)`:
 
     async def fan_out(bench: Bench) -> list[Result]:
         bench.say("10,000 subscribers")
         ...
-        return [Result("one change to 10,000 subscribers, last told, p99",
+        return [Result("one change to 10,000 subscribers, last push, p99",
                        {OURS: Figure(seconds, "s")}, wanted="≤ 300 ms", met=seconds <= 0.3)]
 
 `VALUE` is what peers store for one instance: the bytes our own encoder makes of the instance
@@ -33,7 +33,7 @@ from ssgovern.cli.bench.load import sample_instance
 
 @dataclass(frozen=True, slots=True)
 class Section:
-    """Cases that are measured alike and stand in one table."""
+    """Cases that share a setup and a result table."""
 
     title: str
     cases: Sequence[Case]

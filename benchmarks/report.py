@@ -1,7 +1,6 @@
-"""Rows of figures as an aligned table for people and as Markdown for docs/benchmarks.md.
+"""Formats results as a terminal table, and as Markdown for docs/benchmarks.md.
 
-Knows nothing of how a figure came about: a row says what was measured, who got which
-figure, what was wanted, and in its notes why the figure can be believed.
+A row has a description, each contender's figure, the target, and notes with supporting evidence.
 """
 
 from collections.abc import Mapping, Sequence
@@ -46,7 +45,7 @@ class NotMeasured:
 class Result:
     """One row. `figures` is by name, ours under the name of `ours`; the rest are peers.
 
-    `met` is whether ours is as wanted; None if that cannot be said.
+    `met` is whether our figure meets the target `wanted`; None if unknown.
     """
 
     what: str
@@ -73,7 +72,7 @@ class Result:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """All rows of a run, and what has to be known to repeat it."""
+    """All rows of a run, and the details needed to reproduce it."""
 
     machine: Sequence[str]
     versions: Sequence[str]
@@ -125,7 +124,7 @@ def markdown(report: Report, title: str) -> str:
 
 
 def write_markdown(report: Report, path: Path, title: str) -> None:
-    """Put a section into a file, in place of what it has of it; all else stays as it is."""
+    """Replace or append one marked section of a file, leaving the rest unchanged."""
     section = markdown(report, title)
     before = path.read_text() if path.exists() else "# Benchmarks\n\n"
     last_line = _END.format(title)
@@ -138,7 +137,7 @@ def write_markdown(report: Report, path: Path, title: str) -> None:
 
 
 def _grid(results: Sequence[Result], *, judged: bool = True) -> tuple[list[str], list[list[str]]]:
-    """Return the head and the rows of the table; `judged`: with what was wanted."""
+    """Return the table's header and rows; `judged` adds the target columns."""
     names = _columns(results)
     head = ["what", *names, "ours ÷ theirs", *(("wanted", "met") if judged else ())]
     rows = []

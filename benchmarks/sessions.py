@@ -1,7 +1,7 @@
-"""Many connections that mostly listen: what heartbeats and pushes cost.
+"""Many mostly idle connections, for measuring the cost of heartbeats and pushes.
 
-One process holds them all, as plain protocols; it measures the node from outside, by the CPU
-time of its process and by when bytes arrive.
+One process holds them all as plain protocols. The node is measured from outside, by its CPU time
+and by the arrival times of pushes.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ _CONNECT_S_MAX = 60.0
 
 
 class Listener(asyncio.Protocol):
-    """A session: answers its first request, then counts what it is told."""
+    """A session that sends its initial requests, then counts responses and pushes."""
 
     __slots__ = (
         "_reader",
@@ -79,7 +79,7 @@ class Listener(asyncio.Protocol):
 
 
 def no_push(_: Listener) -> None:
-    """Nothing is expected, or nobody minds."""
+    """Ignore a push."""
 
 
 def registration(service: int, instance_id: str, *, persistent: bool = False) -> bytes:
@@ -119,7 +119,7 @@ async def open_many(
             opened.append(listener)
             await open_one(address, listener)
 
-    # On a slow machine the first would have expired before the last is there.
+    # Without heartbeats, early sessions could expire before the last one connects.
     keeping = asyncio.create_task(_keep(opened))
     try:
         async with asyncio.timeout(_CONNECT_S_MAX), TaskGroup() as workers:

@@ -1,8 +1,8 @@
-"""Callers of the SDK that write all the time, and what they saw of whatever was done meanwhile.
+"""SDK clients that write continuously, and record gaps, errors and losses during faults.
 
-Each writer owns a service, so the times between its acknowledged writes are those of one shard.
-It registers its few instances again and again, each time with a number that rises; what is read
-back afterwards may not be older than what was acknowledged. An error is whatever the SDK raises.
+Each writer owns one service, so the gaps between its acknowledgements describe one shard. It keeps
+re-registering a few instances with an increasing counter; a later read must not return a lower
+value than was acknowledged. Every SDK error is counted.
 """
 
 import asyncio
@@ -70,13 +70,13 @@ class Writer:
         self.acks += 1
 
     def begin(self) -> None:
-        """Forget what was seen so far, acknowledged writes excepted."""
+        """Reset the statistics, but keep the record of acknowledged writes."""
         self._gap = 0.0
         self.errors.clear()
         self.latencies.clear()
 
     def acked_since(self, moment: float) -> bool:
-        """Tell whether a write that was sent after `moment` may have been acknowledged."""
+        """Return whether an acknowledgement arrived after `moment`."""
         return self._last_ack > moment
 
     @property
@@ -85,22 +85,22 @@ class Writer:
         return max(self._gap, time.monotonic() - self._last_ack)
 
     async def lost(self) -> list[str]:
-        """Read back; return what is older than acknowledged, or gone."""
+        """Read the service back; describe each acknowledged write that is missing."""
         found = {
             instance.id: int(instance.metadata.get("n", 0))
             for instance in await self._registry.get(self.service, group=GROUP, timeout=20.0)
         }
         return [
-            f"{self.service}/{each}: {number} acknowledged, {found.get(each, 'nothing')} there"
+            f"{self.service}/{each}: {number} acknowledged, {found.get(each, 'nothing')} found"
             for each, number in dict(self.acked).items()
-            # While it writes there may be something newer, never something older.
+            # Concurrent writes can make the value newer, but never older.
             if found.get(each, -1) < number
         ]
 
 
 @dataclass(slots=True)
-class Seen:
-    """What some writers saw of a stretch of time."""
+class WriteStats:
+    """Combined statistics of some writers over one interval."""
 
     gap_s: float = 0.0
     writes: int = 0
@@ -109,7 +109,7 @@ class Seen:
 
     @property
     def p99_s(self) -> float:
-        """Of the writes that were acknowledged meanwhile."""
+        """The p99 latency of the acknowledged writes."""
         return percentile(sorted(self.latencies), 0.99) if self.latencies else 0.0
 
 
@@ -120,18 +120,18 @@ class Writers:
         self.every = every
 
     def begin(self) -> None:
-        """Begin a stretch of time."""
+        """Start a new measurement interval."""
         for writer in self.every:
             writer.begin()
 
     def of_shards(self, shards: Iterable[int]) -> list[Writer]:
-        """Return those who write to these shards."""
+        """Return the writers of these shards."""
         wanted = dict.fromkeys(shards)
         return [writer for writer in self.every if writer.shard in wanted]
 
-    def seen(self, some: Sequence[Writer] | None = None) -> Seen:
-        """Return what was seen since `begin`, by some or by all."""
-        seen = Seen()
+    def seen(self, some: Sequence[Writer] | None = None) -> WriteStats:
+        """Return the statistics since `begin`, for the given writers or all."""
+        seen = WriteStats()
         for writer in self.every if some is None else some:
             seen.gap_s = max(seen.gap_s, writer.gap_s)
             seen.writes += len(writer.latencies)
@@ -140,7 +140,7 @@ class Writers:
         return seen
 
     async def until_acked(self, some: Sequence[Writer], *, within_s: float) -> bool:
-        """Wait until each of these was acknowledged a write from now on; False: too long."""
+        """Wait until each writer receives a new acknowledgement; return False on timeout."""
         moment = time.monotonic()
         while not all(writer.acked_since(moment) for writer in some):
             if time.monotonic() - moment > within_s:
@@ -149,13 +149,13 @@ class Writers:
         return True
 
     async def lost(self) -> list[str]:
-        """Read back what all of them were acknowledged; return what is missing."""
+        """Return the lost writes of all writers."""
         return [each for writer in self.every for each in await writer.lost()]
 
 
 @contextlib.asynccontextmanager
 async def writing(nodes: Nodes, *, per_node: int) -> AsyncIterator[Writers]:
-    """Have `per_node` services of each node written, by several clients, for a while."""
+    """Keep writing to `per_node` services on each node, from several clients."""
     names = Names(await nodes.primaries())
     numbers = [n for node in nodes.all() for n in names.take(node.number, per_node)]
     async with contextlib.AsyncExitStack() as stack:
@@ -179,7 +179,7 @@ async def writing(nodes: Nodes, *, per_node: int) -> AsyncIterator[Writers]:
 
 
 def some_errors(errors: Sequence[str]) -> str:
-    """Return how many errors there were and what the first of them say."""
+    """Format the number of errors and the first few messages."""
     if not errors:
         return "0 errors"
     return f"{len(errors)} errors ({'; '.join(errors[:_ERRORS_KEPT])})"

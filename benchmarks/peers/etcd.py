@@ -1,7 +1,7 @@
 """etcd as a contender: one member or several, all durable, `etcdserverpb.KV/Put` of new keys.
 
-What it really holds is asked of etcd itself: each put raises the store's revision by one,
-so the revision after a run must exceed the one before by exactly the puts acknowledged.
+Each put increments etcd's revision, so a run is verified by checking that the revision grew by
+exactly the number of acknowledged puts.
 """
 
 import asyncio
@@ -120,7 +120,7 @@ class EtcdServer:
         )
 
     async def _probe(self) -> int:
-        """Put one key and return the revision it got. Any member puts it behind all others."""
+        """Put one key and return its revision, which follows all earlier puts on any member."""
         address = self.addresses[0]
         tally = Tally(requests_max=1)
         clients: list[UnaryClient] = []

@@ -8,7 +8,7 @@ The peer's encoder settles in the same way: its first trailers are literal and m
 alone, and every later answer must equal it byte for byte. Thus each answer's status is
 checked without a decoder.
 
-Refuses to know: streaming, pushes, continuation frames, headers above one frame.
+Not supported: streaming, pushes, continuation frames, headers above one frame.
 """
 
 import asyncio
@@ -31,7 +31,7 @@ _STREAM_ID_MAX = 2**31 - 1
 _METHOD_POST, _SCHEME_HTTP = b"\x83", b"\x86"
 _AUTHORITY, _PATH, _CONTENT_TYPE = 1, 4, 31
 _INDEXED, _ADD_LITERAL = 0x80, 0x40
-# The table's newest entry is 62; the four of the opening are the last ever entered.
+# The newest dynamic table entry is 62; nothing is added after the first request's four headers.
 _SETTLED = _METHOD_POST + _SCHEME_HTTP + bytes(_INDEXED | i for i in (65, 64, 63, 62))
 _STATUS_OK = b"\x40\x88\x9a\xca\xc8\xb2\x12\x34\xda\x8f\x01\x30"
 """`grpc-status: 0`, entered as a literal, the name in Huffman code as encoders write it."""
@@ -43,7 +43,7 @@ def frame(kind: int, flags: int, stream: int, body: bytes) -> bytes:
 
 
 class _Request:
-    """The bytes of a request around what differs: the stream id, twice, and the number."""
+    """A request template; only the stream id (twice) and the number vary."""
 
     def __init__(self, block: bytes, before: bytes, digits: int, after: bytes) -> None:
         length = len(before) + digits + len(after)
@@ -111,7 +111,7 @@ class UnaryClient(ClosedLoop):
     def issue(self, count: int) -> None:
         allowed = self._send_window // self._request.data_bytes
         if count > allowed:
-            # The peer's window opens again with a WINDOW_UPDATE; what is owed goes then.
+            # The rest is sent after the next WINDOW_UPDATE.
             self._owed += count - allowed
             count = allowed
         first, number = self._stream, self._number
@@ -178,7 +178,7 @@ class UnaryClient(ClosedLoop):
 
     def _control(self, kind: int, flags: int, body: bytes) -> None:
         if kind == WINDOW_UPDATE:
-            # Those of single streams do not matter: no request comes near 64 KiB.
+            # Per-stream windows do not matter: no request comes near 64 KiB.
             self._window_opens(struct.unpack(">I", body)[0])
         elif kind == PING:
             if not flags & _ACK:

@@ -1,8 +1,8 @@
 """Just enough of ZooKeeper's client protocol: open a session, create znodes, count children.
 
-Messages are the records of zookeeper.jute, big-endian, each behind its length. A server
-answers the requests of one connection in their order, so an answer belongs to the oldest
-request outstanding; its xid must say so too, and its error must be 0.
+Messages are the big-endian, length-prefixed records of zookeeper.jute. A server answers a
+connection's requests in order, so each response must have the xid of the oldest outstanding
+request, and error 0.
 """
 
 import asyncio
@@ -121,7 +121,7 @@ class CreateClient(ClosedLoop):
             self.answered(done)
 
     def _session_opened(self, data: bytes) -> int:
-        """Return the bytes of the connect response, 0 if it is not all there."""
+        """Return the length of the connect response, or 0 if it is incomplete."""
         if len(data) < 4 or len(data) < 4 + struct.unpack_from(">i", data)[0]:
             return 0
         length, _, time_out, _ = struct.unpack_from(">iiiq", data)
@@ -137,7 +137,7 @@ class CreateClient(ClosedLoop):
 
 
 class Caller:
-    """One session that asks one thing at a time: for what comes before and after the load."""
+    """A session that sends one request at a time, for setup and verification."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader

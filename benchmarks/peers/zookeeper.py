@@ -1,8 +1,8 @@
 """ZooKeeper as a contender: standalone or an ensemble, all durable, `create` of znodes.
 
-Persistent znodes and not ephemeral ones: both are logged and synced alike, but an ephemeral one
-is in addition kept per session and deleted at its end, which would be measured with it.
-What it really holds is asked of ZooKeeper itself: the parents' children are counted.
+Uses persistent znodes. Ephemeral ones are logged and synced the same way, but their per-session
+tracking and deletion would add to the measurement. A run is verified by counting the children of
+the parent znodes.
 """
 
 import asyncio
@@ -58,8 +58,8 @@ class ZooKeeper:
     name = "ZooKeeper"
     operation = "create (persistent znode)"
     warm_up_s = 15.0
-    # Its throughput still doubles after the first seconds: the JVM compiles what is hot, and
-    # here on the very core that serves.
+    # Throughput still doubles after the first seconds, while the JIT compiler shares the server's
+    # core.
 
     def __init__(self, members: int = 1) -> None:
         self._members = range(1, members + 1)
@@ -147,7 +147,7 @@ class ZooKeeperServer:
 
     async def open(self) -> None:
         for address in self.addresses:
-            # Short: while ZooKeeper starts it may accept a connection and forget it.
+            # Use a short timeout: a starting ZooKeeper may accept a connection and never answer.
             async with _caller(address, within_s=_PROBE_S_MAX):
                 pass
 
