@@ -1,4 +1,4 @@
-"""The health check of the image: whether the node of this container answers."""
+"""The image's health check: succeeds if this container's node answers."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ port = os.environ.get("SS_GOVERN_HTTP_PORT") or "7421"
 certificate = os.environ.get("SS_GOVERN_TLS_CERT")
 context = None
 if certificate:
-    # It asks its own node, over loopback; the certificate is for the names that others use.
+    # Skip verification: this connects over loopback, which the certificate does not name.
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE

@@ -1,4 +1,4 @@
-# One node, for this machine alone. Say who may use it, then start it:
+# One node, reachable only from this machine. Create the first admin, then start it:
 #   docker compose -f deploy/compose/one-node.yaml run --rm node access init --data-dir /var/lib/ss-govern
 #   docker compose -f deploy/compose/one-node.yaml up -d
 name: ss-govern

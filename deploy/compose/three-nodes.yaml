@@ -1,11 +1,11 @@
-# A cluster of three nodes on this machine, to try one. Make what they share, then start them:
+# A three-node test cluster on this machine. Generate the shared configuration, then start it:
 #   docker compose -f deploy/compose/three-nodes.yaml run --rm setup
 #   docker compose -f deploy/compose/three-nodes.yaml up -d
 #   docker compose -f deploy/compose/three-nodes.yaml exec node-1 ss-govern cluster status
 #
-# Clients dial every node at the address that the nodes have for each other. So all of them share
-# the network of one container, where they are at 127.0.0.1, as they are for programs of this
-# machine. A program in a container of its own needs `network_mode: service:network`, too.
+# Clients connect to each node at its advertised address. All nodes therefore share one container's
+# network, so that 127.0.0.1 works both between nodes and from the host. A client in another
+# container also needs `network_mode: service:network`.
 name: ss-govern-cluster
 
 x-node: &node

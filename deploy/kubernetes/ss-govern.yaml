@@ -9,7 +9,7 @@ metadata:
   name: ss-govern
   labels: {app.kubernetes.io/name: ss-govern}
 spec:
-  # For clients: any node to begin with; it names the others.
+  # The seed address for clients, which discover the other nodes from any one.
   selector: {app.kubernetes.io/name: ss-govern}
   ports:
     - {name: native, port: 7420, targetPort: native}
@@ -21,7 +21,7 @@ metadata:
   name: ss-govern-nodes
   labels: {app.kubernetes.io/name: ss-govern}
 spec:
-  # Gives each pod a name that stays. Nodes find each other before they are ready.
+  # Gives each pod a stable DNS name. Nodes must find each other before they are ready.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: ss-govern}
@@ -44,9 +44,9 @@ metadata:
 data:
   start.sh: |
     #!/bin/sh
-    # The first three pods are the candidates, nodes 1 to 3, and found the cluster together. Every
-    # other pod joins it under the next free id, which its volume keeps; so does one of the three
-    # whose volume was lost.
+    # The first three pods are the candidates (nodes 1 to 3) and found the cluster together. Any
+    # other pod, or a candidate that lost its volume, joins with the next free id and stores that id
+    # on its volume.
     set -eu
     set_name=${HOSTNAME%-*}
     ordinal=${HOSTNAME##*-}
@@ -58,7 +58,7 @@ data:
     is_founder() {
         [ "$ordinal" -lt 3 ] || return 1
         if [ -e "$identity" ]; then grep -q "\"node_id\": $((ordinal + 1))," "$identity"; return; fi
-        # There is no cluster before all three are there: one that answers was founded earlier.
+        # Founding needs all three pods, so a cluster that answers was founded earlier.
         ! nodes >/dev/null 2>&1
     }
 
@@ -89,7 +89,7 @@ metadata:
 spec:
   serviceName: ss-govern-nodes
   replicas: 3
-  # The candidates found the cluster only when all three are there.
+  # Founding the cluster needs all three candidates to be running.
   podManagementPolicy: Parallel
   # Time for copies to be in sync again, before the next pod is replaced.
   minReadySeconds: 30
@@ -99,7 +99,7 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: ss-govern}
     spec:
-      # On SIGTERM a node hands its shards over. It does not leave the cluster: it comes back.
+      # On SIGTERM a node hands its shards over, but stays a member of the cluster.
       terminationGracePeriodSeconds: 60
       enableServiceLinks: false
       automountServiceAccountToken: false
@@ -129,7 +129,7 @@ spec:
           ports:
             - {name: native, containerPort: 7420}
             - {name: http, containerPort: 7421}
-          # With TLS each probe needs `scheme: HTTPS`. A node that waits for others lives.
+          # With TLS each probe needs `scheme: HTTPS`. A node waiting for its peers counts as live.
           livenessProbe:
             httpGet: {path: /healthz/live, port: http}
             initialDelaySeconds: 15

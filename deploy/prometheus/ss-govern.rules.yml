@@ -1,5 +1,5 @@
-# Alerts for ss-govern. Times are longer than what a failover takes, so that one node that fails
-# alerts once, for itself. The job that scrapes the nodes is called ss-govern.
+# Alerts for ss-govern. The `for` durations exceed the failover time, so one failed node raises only
+# its own alert. The scrape job must be named ss-govern.
 groups:
   - name: ss-govern nodes
     rules:
@@ -10,7 +10,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: "Its shards are led by other nodes by now, if there are others. Start it again; one fewer may fail until then."
+          description: "In a cluster, its shards have failed over. Restart it; until then the cluster tolerates one failure fewer."
 
       - alert: SsGovernNodeNotReady
         expr: ssgovern_ready == 0
@@ -18,8 +18,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} lives and is not ready"
-          description: "It starts, stops, is cut off from its cluster, or is slow: /healthz/ready says which."
+          summary: "{{ $labels.instance }} is running but not ready"
+          description: "It is starting, stopping, cut off from its cluster, or slow: /healthz/ready says which."
 
       - alert: SsGovernWritesRefused
         expr: ssgovern_writes_refused == 1
@@ -27,7 +27,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ $labels.instance }} takes no writes"
+          summary: "The disk of {{ $labels.instance }} rejects writes"
           description: "Registrations there are refused until there is space. Nothing that was acknowledged is lost."
 
       - alert: SsGovernDiskSlow
@@ -36,8 +36,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A batch takes {{ $value | humanizeDuration }} to the disk of {{ $labels.instance }}"
-          description: "Every registration waits for it, in a cluster those of other nodes' shards as well."
+          summary: "A WAL write takes {{ $value | humanizeDuration }} on {{ $labels.instance }}"
+          description: "Every registration waits for this disk, including those for shards that the node only replicates."
 
       - alert: SsGovernLogQueueLong
         expr: ssgovern_uncommitted_entries > 16384
@@ -46,7 +46,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanize }} entries wait for the log of {{ $labels.instance }}"
-          description: "At 65,536 registrations are refused: the disk, the processor or a replica does not keep up."
+          description: "The disk, the CPU or a replica is not keeping up. At 65,536 entries, registrations are rejected."
 
       - alert: SsGovernLoopStalled
         expr: rate(ssgovern_loop_stalled_seconds_total[5m]) > 0.1
@@ -54,8 +54,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is busy or starved: its event loop comes late"
-          description: "Its processor is used up, by itself or by others. Sessions do not expire for it, but everything waits."
+          summary: "{{ $labels.instance }} is busy or starved: its event loop is stalling"
+          description: "The node or another process is saturating the CPU. Stalls do not expire sessions, but they delay every request."
 
       - alert: SsGovernFilesRunOut
         expr: process_open_fds{job="ss-govern"} / process_max_fds{job="ss-govern"} > 0.8
@@ -64,7 +64,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
-          description: "Each client takes one: raise ulimit -n."
+          description: "Each client connection uses one: raise ulimit -n."
 
   - name: ss-govern clients
     rules:
@@ -74,8 +74,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} holds back {{ $value }} sessions that would expire at once"
-          description: "More clients fell silent together than is likely: look at the network between them and this node."
+          summary: "{{ $labels.instance }} is delaying the expiry of {{ $value }} sessions"
+          description: "Unusually many clients stopped sending heartbeats together: check the network between them and this node."
 
       - alert: SsGovernPushSlow
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(ssgovern_push_delay_seconds_bucket[5m]))) > 1
@@ -83,8 +83,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Subscribers of {{ $labels.instance }} hear of changes after {{ $value | humanizeDuration }}"
-          description: "One in a hundred hears later than that."
+          summary: "Subscribers of {{ $labels.instance }} receive changes after {{ $value | humanizeDuration }}"
+          description: "This is the 99th percentile of the push delay."
 
       - alert: SsGovernSubscriberBehind
         expr: ssgovern_push_applied_lag_max_seconds > 30
@@ -93,7 +93,7 @@ groups:
           severity: warning
         annotations:
           summary: "A subscriber of {{ $labels.instance }} has not applied a change for {{ $value | humanizeDuration }}"
-          description: "It still sends traffic where it was told before; ss-govern subscribers SERVICE names it."
+          description: "It is routing by a stale instance list; ss-govern subscribers SERVICE names it."
 
       - alert: SsGovernManyExpirations
         expr: increase(ssgovern_session_expirations_total[5m]) > 20 and increase(ssgovern_session_expirations_total[5m]) > 0.2 * ssgovern_sessions
@@ -101,7 +101,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanize }} sessions expired on {{ $labels.instance }} within five minutes"
-          description: "That is more than a fifth of those that are there."
+          description: "That is more than a fifth of the node's sessions."
 
       - alert: SsGovernCertificateExpires
         expr: ssgovern_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -109,8 +109,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
-          description: "Put a new one in its place: it is taken up without a restart."
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Replace the file; the node reloads it without a restart."
 
   - name: ss-govern cluster
     rules:
@@ -129,8 +129,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} shards take no writes"
-          description: "Fewer copies are in sync than min_in_sync asks for. They are still read, but nothing in them can be registered or changed: ss-govern cluster status says what to do."
+          summary: "{{ $value }} shards reject writes"
+          description: "Fewer copies are in sync than min_in_sync requires. Reads still work, but nothing in them can be registered or changed: ss-govern cluster status says what to do."
 
       - alert: SsGovernShardsBelowCopies
         expr: max by (job) (ssgovern_cluster_shards_below_copies) > 0
@@ -139,7 +139,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} shards have fewer copies in sync than wanted"
-          description: "Fewer failures are survived than planned."
+          description: "Fault tolerance is reduced: check ss-govern cluster status."
 
       - alert: SsGovernNoController
         expr: sum by (job) (ssgovern_controller) == 0
@@ -148,7 +148,7 @@ groups:
           severity: critical
         annotations:
           summary: "No node is the controller"
-          description: "Without a majority of the candidates nothing is failed over, and writes end when the leases do."
+          description: "Without a majority of the candidates there is no failover, and writes stop when the leases expire."
 
       - alert: SsGovernElections
         expr: sum by (job) (increase(ssgovern_elections_won_total[15m])) > 3
@@ -156,7 +156,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value | humanize }} elections within a quarter of an hour"
-          description: "Candidates lose sight of each other: look at their network, processors and disks."
+          description: "Candidates keep losing contact: check their network, CPUs and disks."
 
       - alert: SsGovernReplicaBehind
         expr: ssgovern_replication_lag_entries > 10000
@@ -165,7 +165,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.peer }} is {{ $value }} entries behind {{ $labels.instance }}"
-          description: "It catches up, or takes shards whole; until then it cannot take over."
+          description: "It cannot take over until it has caught up from the log or from snapshots."
 
       - alert: SsGovernPeerLinkDown
         expr: ssgovern_peer_link_open == 0
@@ -173,5 +173,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not reach node {{ $labels.peer }}"
-          description: "Where the node itself is up, it is the network between these two."
+          summary: "{{ $labels.instance }} cannot reach node {{ $labels.peer }}"
+          description: "If that node is up, check the network between the two."

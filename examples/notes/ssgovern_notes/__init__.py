@@ -1,6 +1,6 @@
-"""Notes on services: what whoever is called at night should know.
+"""An example capability: notes on services, for the engineer on call.
 
-This module says what there is, and imports none of it.
+This module only names the capability's parts; each is imported when it is needed.
 """
 
 from __future__ import annotations

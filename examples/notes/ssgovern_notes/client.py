@@ -1,4 +1,4 @@
-"""Notes in programs: `Notes(registry)`, with what `ssgovern.connect` returned."""
+"""The notes SDK: `Notes(registry)`, where `registry` comes from `ssgovern.connect`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Notes:
         self._client = registry.capability("notes")
 
     async def write(self, service: str, text: str) -> Note:
-        """Leave a note on a service, in place of the one that was there."""
+        """Set a service's note, replacing any previous one."""
         return await self._ask("write", self._client.key(service), text=text)
 
     async def read(self, service: str) -> Note:
@@ -37,7 +37,7 @@ class Notes:
         return await self._ask("read", self._client.key(service))
 
     async def follow(self, service: str) -> AsyncIterator[Note | None]:
-        """Yield the note as it is, and as often as it changes; None: there is none yet."""
+        """Yield the current note (None if there is none yet), then every change."""
         async for documents in self._client.follow(self._client.key(service)):
             yield _read(documents[0].encoded) if documents else None
 

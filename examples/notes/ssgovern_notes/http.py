@@ -1,4 +1,4 @@
-"""Notes in the open API: they are in its description and its documentation, too."""
+"""The HTTP operations for notes; they also appear in the OpenAPI document and reference page."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ class NoteBody(Body):
     at_ms: int
 
 
-async def _read(context: ApiContext, asked: ApiRequest) -> Answer:
-    key = valid_key(asked.path["namespace"], asked.path["group"], asked.path["service"])
+async def _read(context: ApiContext, call: ApiRequest) -> Answer:
+    key = valid_key(call.path["namespace"], call.path["group"], call.path["service"])
     request = Struct()
     request.update(key._asdict())
     found = await context.backend.gateway.call(

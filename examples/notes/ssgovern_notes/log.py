@@ -1,6 +1,6 @@
-"""What entries mean: a service has one note, and the last one written counts.
+"""The state machine: each service has one note, and the last write wins.
 
-Pure: every copy of a shard applies the same entries and must come to the same.
+Pure: every copy of a shard applies the same entries and must reach the same state.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NOTE = "note"
 
 
 class Note(NamedTuple):
-    """A document, as a node sends it to followers of the note."""
+    """An encoded document, as sent to the note's subscribers."""
 
     encoded: bytes
 
@@ -33,8 +33,8 @@ class Notes(Part):
         entry = json.loads(body)
         key = topic_of("notes", ServiceKey(*entry["service"]))
         topic = self.topics.setdefault(key, Topic(key))
-        said = {"text": entry["text"], "by": entry["by"], "at_ms": time_ms}
-        self._put(topic, at.revision, json.dumps(said).encode())
+        fields = {"text": entry["text"], "by": entry["by"], "at_ms": time_ms}
+        self._put(topic, at.revision, json.dumps(fields).encode())
         return Outcome(encoded=topic.documents[NOTE].encoded)
 
     @staticmethod
@@ -47,7 +47,7 @@ class Notes(Part):
         self.note(topic, revision, NOTE, note.encoded)
         topic.documents[NOTE] = note
 
-    # --- snapshots: how a shard is copied, and kept when its log is cut ----------------------
+    # --- snapshots: used to copy a shard and to compact its log ------------------------------
 
     def freeze(self) -> FrozenNotes:
         return FrozenNotes(
@@ -63,15 +63,15 @@ class Notes(Part):
 
 
 class FrozenNotes(NamedTuple):
-    """All notes as they were at one moment."""
+    """An immutable snapshot of a shard's notes."""
 
     notes: tuple[tuple[ServiceKey, int, Note], ...]
 
     def pieces(self) -> Iterator[bytes]:
-        """Yield one for each note."""
+        """Yield one snapshot piece per note."""
         for key, revision, note in self.notes:
             yield json.dumps([key, revision, note.encoded.hex()]).encode()
 
     def in_order(self) -> FrozenNotes:
-        """Return them in an order that is the same on every node."""
+        """Return the notes in an order that is the same on every node."""
         return FrozenNotes(tuple(sorted(self.notes)))

@@ -1,4 +1,4 @@
-"""What clients ask: the rights that it takes, and how it is answered."""
+"""Native protocol operations for notes: their handlers and the rights they require."""
 
 from __future__ import annotations
 
@@ -22,23 +22,23 @@ def _about(request: Struct) -> model_pb2.ServiceKey:
     return key_to_wire(_service(request))
 
 
-def _write(asked: NativeRequest[Struct]) -> None:
-    service = _service(asked.request)
+def _write(call: NativeRequest[Struct]) -> None:
+    service = _service(call.request)
     target = "/".join(service)
-    text = str(dict(asked.request).get("text", ""))
+    text = str(dict(call.request).get("text", ""))
 
     def answer(_proposal: Proposal, outcome: Outcome) -> model_pb2.Document:
-        asked.note(target)
+        call.note(target)
         return model_pb2.Document.FromString(outcome.encoded)
 
-    asked.propose(
-        lambda waiter: asked.service.write(service, text, asked.name, waiter), answer, target
+    call.propose(
+        lambda waiter: call.service.write(service, text, call.name, waiter), answer, target
     )
 
 
-def _read(asked: NativeRequest[Struct]) -> None:
-    found = asked.service.read(_service(asked.request))
-    asked.reply(model_pb2.Document.FromString(found))
+def _read(call: NativeRequest[Struct]) -> None:
+    found = call.service.read(_service(call.request))
+    call.reply(model_pb2.Document.FromString(found))
 
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {

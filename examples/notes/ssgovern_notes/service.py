@@ -1,4 +1,4 @@
-"""What a node does with notes for whoever asks."""
+"""Reads and writes notes on a node, independent of the protocol."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class NotesService:
         self._registry = registry
 
     def write(self, service: ServiceKey, text: str, by: str, waiter: Waiter) -> None:
-        """Propose a note; `waiter` hears when it is decided."""
+        """Propose a note; `waiter` receives the outcome."""
         if not 1 <= len(text) <= CHARS_MAX:
             raise InvalidArgumentError(f"a note has 1 to {CHARS_MAX} characters", field="text")
         shard = shard_of(*topic_of("notes", service))
