@@ -54,7 +54,7 @@ def recover(
     as_json: bool,
     debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
-    """Last resort: rebuild the quorum from one candidate after permanently losing the majority."""
+    """Last resort: rebuild a permanently lost quorum from one candidate."""
     with Stopped() as stopped:
         stopped.open_existing(data_dir)
         known = asyncio.run(look_at(stopped.open, str(data_dir)))
@@ -86,7 +86,7 @@ def rejoin(
     data_dir: Path,
     debug: bool,  # noqa: ARG001 - read by `cli.app`
 ) -> int:
-    """After `recover` on another node: make this candidate an ordinary node, keeping its shards."""
+    """After `recover` elsewhere: make this candidate an ordinary node. Keeps its shards."""
     with Stopped() as stopped:
         stopped.open_existing(data_dir)
         done: Repaired = asyncio.run(forget_votes(stopped.open, str(data_dir), stopped.runtime))

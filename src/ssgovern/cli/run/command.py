@@ -135,7 +135,7 @@ async def run(
     parsed = None if check is None else parse_check(check, port)
     readiness = Readiness(port, place.get("host"), parsed, timeout_s=interval_s)
 
-    def tell(sentence: str) -> None:
+    def announce(sentence: str) -> None:
         # Standard output belongs to the program. A closed standard error must not keep us from
         # supervising it.
         with suppress(OSError):
@@ -144,25 +144,25 @@ async def run(
             else:
                 click.echo(f"ss-govern: {visible(sentence)}", err=True)
 
-    report = ConnectionReport("the program keeps running", tell)
+    report = ConnectionReport("the program keeps running", announce)
     place["group"] = target.group_name
     registry = connected(target, report.tell)
     presence = Presence(
         registry,
         service,
         port,
-        lambda _, sentence: tell(sentence),
+        lambda _, sentence: announce(sentence),
         readiness.listens_at,
         **place,
     )
 
     def on_change(fault: str) -> None:
         if fault:
-            tell(f"the check fails: {fault}")
+            announce(f"the check fails: {fault}")
         presence.want(Status.DOWN if fault else Status.UP)
 
     def on_silence(fault: str) -> None:
-        tell(
+        announce(
             f"{service} is not registered, because it does not answer yet: {fault}. It is"
             " registered as soon as it does; verify --port and --check"
         )
@@ -171,12 +171,12 @@ async def run(
         if signal_name is not None:
             program.send_signal(signal.Signals[f"SIG{signal_name}"])
 
-    items = ConfigFiles(registry, target.group_name, files, tell, on_written)
+    items = ConfigFiles(registry, target.group_name, files, announce, on_written)
     async with Program(command) as program, presence, items:
         try:
             program.start()
         except OSError as error:
-            tell(f"cannot run {command[0]}: {error.strerror}")
+            announce(f"cannot run {command[0]}: {error.strerror}")
             missing = isinstance(error, FileNotFoundError)
             return _EXIT_NOT_FOUND if missing else _EXIT_NOT_EXECUTABLE
         with report.while_needed():
