@@ -32,7 +32,7 @@ test: venv-dev ## Everything that CI runs: lint, every test, simulation
 check: venv-dev ## Lint and the fast tests: run this after every change
 	@scripts/test.sh check
 
-lint: venv-dev ## Style, types, import contracts, generated code
+lint: venv-dev ## Style, types, import contracts and cycles, generated code
 	@scripts/test.sh lint
 
 format: venv-dev ## Rewrite the code in the project's format

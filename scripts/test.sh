@@ -52,6 +52,7 @@ other_lint() {
     stage "lint: style (ruff check)" "$bin/ruff" check --quiet .
     stage "lint: format (ruff format)" "$bin/ruff" format --check --quiet .
     stage "lint: import contracts (lint-imports)" quietly "$bin/lint-imports"
+    stage "lint: no import cycles" "$bin/python" scripts/check_cycles.py
     stage "lint: generated code is current" "$bin/python" scripts/generate_protobuf.py --check
     stage "lint: the lock matches pyproject.toml" "$bin/python" scripts/lock.py --check
     stage "lint: links in the documents" "$bin/python" scripts/check_docs.py
