@@ -23,7 +23,6 @@ from ssgovern import Instance
 
 SERVICES, INSTANCES_EACH = 10_000, 20
 PAGE_BYTES_MAX = 300_000
-TIMES = 20
 
 expect.set_options(timeout=60_000)
 
@@ -60,6 +59,12 @@ def large(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterato
 
 
 @pytest.fixture
+def times(pytestconfig: pytest.Config) -> int:
+    """How often each step is repeated. Only the printed medians need many repetitions."""
+    return 20 if pytestconfig.getoption("capture") == "no" else 4
+
+
+@pytest.fixture
 def page(browser: Browser, large: Large) -> Iterator[Page]:
     context = browser.new_context(base_url=large.address, locale="en-US")
     context.set_default_timeout(60_000)
@@ -69,7 +74,7 @@ def page(browser: Browser, large: Large) -> Iterator[Page]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_pages_stay_small(large: Large) -> None:
+def test_pages_stay_small(large: Large, times: int) -> None:
     """Each page shows so much and no more: 300 KB at most, the last of a list as the first."""
     last = SERVICES - 50
     with httpx.Client(base_url=large.address, headers={"accept": "text/html"}) as client:
@@ -86,7 +91,7 @@ def test_pages_stay_small(large: Large) -> None:
             "/events",
         ):
             spent_ms = []
-            for _ in range(TIMES):
+            for _ in range(times):
                 began_s = time.perf_counter()
                 with client.stream("GET", path, timeout=60.0) as answer:
                     assert answer.status_code == 200
@@ -97,13 +102,13 @@ def test_pages_stay_small(large: Large) -> None:
             assert size_bytes < PAGE_BYTES_MAX, path
             print(
                 f"{path:45} {size_bytes / 1000:5.0f} KB, first byte"
-                f" {median(spent_ms):6.1f} ms, slowest of {TIMES} {max(spent_ms):6.1f} ms"
+                f" {median(spent_ms):6.1f} ms, slowest of {times} {max(spent_ms):6.1f} ms"
             )
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-def test_lists_are_searched_paged_and_live(large: Large, page: Page) -> None:
+def test_lists_are_searched_paged_and_live(large: Large, page: Page, times: int) -> None:
     """Among 10,000 services one is found as one types, the last page is there, and what changes
     is shown without a reload."""
     page.goto("/services")
@@ -125,7 +130,7 @@ def test_lists_are_searched_paged_and_live(large: Large, page: Page) -> None:
         return (time.perf_counter() - began_s) * 1000.0
 
     spent_ms = []
-    for _ in range(TIMES // 2):
+    for _ in range(times // 2):
         for enabled, text in ((False, "19 / 20"), (True, "20 / 20")):
             spent_ms.append(
                 waits(

@@ -45,6 +45,8 @@ def status_when(address: str, holds: Callable[[dict[str, Any]], bool]) -> dict[s
         if found and holds(found):
             return dict(found)
         assert time.monotonic() < until, asked.stdout + asked.stderr
+        # Each poll starts an interpreter; without a pause they would occupy a core.
+        time.sleep(0.5)
 
 
 def is_good(nodes: int) -> Callable[[dict[str, Any]], bool]:
