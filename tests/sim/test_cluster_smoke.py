@@ -82,6 +82,7 @@ def test_few_shards_are_few_for_one_world_only() -> None:
     assert before == (slots.SHARDS, slots.shard_of("default", "default", "orders"))
 
 
+@pytest.mark.slow
 def test_a_node_that_is_lost_with_its_disk_is_replaced_by_a_new_one() -> None:
     """What operators are told to do works: a new id, an empty disk, nothing copied by hand."""
     result = _checked(simulate_cluster(1, minutes=0.2, faults=("lost_disk",)), "cluster")

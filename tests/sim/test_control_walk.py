@@ -11,13 +11,14 @@ from ssgovern.sim.control.walk import WALKS
 
 def test_walks_find_nothing() -> None:
     """Whatever fails: no lease outlives its session's fencing, and all comes to rest."""
-    check_visits(WALKS, 4, {"fenced": 10, "election": 10})
+    check_clean(WALKS, 1, first_seed=1000)
 
 
 @pytest.mark.slow
-def test_many_walks_find_nothing() -> None:
-    """The same with more seeds."""
-    check_clean(WALKS, 40, first_seed=1000)
+def test_many_walks_find_nothing_and_see_enough() -> None:
+    """The same with more seeds, which fence nodes and replace controllers."""
+    check_visits(WALKS, 4, {"fenced": 10, "election": 10})
+    check_clean(WALKS, 39, first_seed=1001)
 
 
 @pytest.mark.slow

@@ -23,9 +23,10 @@ WALKS_TO_FIND = {
 """Four times the worst of ten starts, or more. A walk takes about 30 ms."""
 
 
-def test_no_violation_without_planted_bugs() -> None:
+@pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 80), marks=pytest.mark.slow)])
+def test_no_violation_without_planted_bugs(seeds: range) -> None:
     """Whatever nodes, controllers and late requests do, the rules hold and rest is even."""
-    check_clean(WALKS, 80)
+    check_clean(WALKS, len(seeds), first_seed=seeds.start)
 
 
 @pytest.mark.slow
@@ -59,6 +60,7 @@ def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
     check_finds(search, WALKS, name, WALKS_TO_FIND[name], first_seed=10_000)
 
 
+@pytest.mark.slow
 def test_a_seed_is_the_whole_walk() -> None:
     """Nothing but the seed has a say."""
     check_seed_is_all(WALKS, 8)

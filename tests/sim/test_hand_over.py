@@ -111,7 +111,7 @@ def cluster(seed: int) -> Iterator[Rig]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("seed", [1, 2])
 def test_a_transfer_is_hardly_noticed(seed: int) -> None:
     """What the next primary says before its replicas know of it is not lost on them."""
     with cluster(seed) as rig:
@@ -148,6 +148,7 @@ def test_who_cannot_lead_a_shard_does_not_keep_it() -> None:
         assert sorted(led) == list(range(8))
 
 
+@pytest.mark.slow
 def test_a_node_that_has_left_is_dialled_no_more() -> None:
     """Though the others are configured with it: whoever listens there now is not that node."""
     with cluster(1) as rig:

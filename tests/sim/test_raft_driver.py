@@ -41,7 +41,6 @@ def test_the_runs_see_enough() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", sorted(WALKS.mutants))
 def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
     """Each planted bug is found within its stated number of seeds."""

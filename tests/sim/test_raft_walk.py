@@ -56,6 +56,7 @@ def test_planted_bugs_of_raft_are_found(name: str, search: SeedSearch) -> None:
     check_finds(search, WALKS, name, WALKS_TO_FIND[name], first_seed=10_000)
 
 
+@pytest.mark.slow
 def test_a_seed_is_the_whole_walk() -> None:
     """Nothing but the seed has a say."""
     check_seed_is_all(WALKS, 30)

@@ -8,7 +8,8 @@ from elsewhere import digests_elsewhere
 from ssgovern.sim.cluster.harness import simulate_node
 
 
-@pytest.mark.parametrize("seed", [pytest.param(2, marks=pytest.mark.slow), 15])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [2, 15])
 def test_one_seed_one_course_whatever_the_process(seed: int) -> None:
     """Processes with different hash seeds and addresses do the very same things."""
     assert digests_elsewhere("--seed", str(seed)) == [simulate_node(seed).digest] * 2

@@ -72,6 +72,7 @@ def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
     check_finds(search, WALKS, name, RUNS_TO_FIND[name], first_seed=10_000)
 
 
+@pytest.mark.slow
 def test_a_seed_is_the_whole_run() -> None:
     """Nothing but the seed has a say."""
     check_seed_is_all(WALKS, 60)
