@@ -6,7 +6,7 @@ import pytest
 from guarded import Guarded, bearer
 
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.console.faults import fault
+from ssgovern.api.http.console.error_texts import fault
 from ssgovern.api.http.port.app import Front
 from ssgovern.controller.access import (
     AccessCommand,

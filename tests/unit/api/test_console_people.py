@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.api.http.console.done import done
-from ssgovern.api.http.console.look import looks
-from ssgovern.api.http.console.past import Wanted, events
-from ssgovern.api.http.console.people import audit
-from ssgovern.api.http.console.words import LANGUAGES, Language
+from ssgovern.api.http.console.audit_text import describe
+from ssgovern.api.http.console.client_views import audit
+from ssgovern.api.http.console.event_views import EventSelection, events
+from ssgovern.api.http.console.rendering import renderers
+from ssgovern.api.http.console.texts import LANGUAGES, Language
 from ssgovern.api.native.access import GUARDS
 from ssgovern.api.native.audit import name_of
 from ssgovern.client.operating.audit import AuditPage
@@ -77,8 +77,8 @@ Entry = native_pb2.AuditEntry
 )
 def test_the_audit_says_what_was_done(entry: Entry, english: str, chinese: str) -> None:
     """What is a request to programs is a sentence to people, in their language."""
-    assert done(looks()["en"], entry) == english
-    assert done(looks()["zh"], entry) == (chinese or done(looks()["zh"], entry))
+    assert describe(renderers()["en"], entry) == english
+    assert describe(renderers()["zh"], entry) == (chinese or describe(renderers()["zh"], entry))
 
 
 def test_every_command_and_refused_request_has_words() -> None:
@@ -87,22 +87,24 @@ def test_every_command_and_refused_request_has_words() -> None:
     entries = [Entry(way="native", action="cluster_command", detail=each.name) for each in commands]
     entries += [Entry(way="native", action=name_of(type_), target="x") for type_ in GUARDS]
     for entry in entries:
-        said = done(looks()["en"], entry)
+        said = describe(renderers()["en"], entry)
         assert said[0].isupper(), entry
 
 
 def test_the_audit_is_read_on_and_says_who_is_missing() -> None:
     """Older entries are a link away, of the same person; a node that did not answer is named."""
     page = AuditPage((), "1.7-2.9", ((2, "it is down"),))
-    pager = audit(looks()["en"], page, NAMES, "a&b", "1.9").pieces["audit-pager"]
+    pager = audit(renderers()["en"], page, NAMES, "a&b", "1.9").pieces["audit-pager"]
     assert "q=a%26b&amp;after=1.7-2.9" in pager
     assert "n2 did not answer" in pager
     assert "Newest" in pager
 
 
-def shown(*found: Event, language: Language = "en", wanted: Wanted | None = None) -> list[str]:
+def shown(
+    *found: Event, language: Language = "en", wanted: EventSelection | None = None
+) -> list[str]:
     """Return the rows of the page of events, the newest first."""
-    view = events(looks()[language], EventPage(found), NAMES, wanted or Wanted())
+    view = events(renderers()[language], EventPage(found), NAMES, wanted or EventSelection())
     return [view.pieces[id_] for id_ in view.lists["events"]]
 
 
@@ -160,11 +162,11 @@ def test_every_fact_has_words(language: Language) -> None:
 def test_a_query_says_which_events() -> None:
     """Times are those of the reader's zone; what a query cannot mean is passed over."""
     query = {"from": "2026-12-21T08:30", "zone": "-480", "kind": "gone", "q": " Pay ", "more": "1"}
-    wanted = Wanted.of(query)
+    wanted = EventSelection.of(query)
     assert wanted.only.from_ms == 1_797_813_000_000
     assert wanted.only.kinds == (EventKind.DEREGISTERED, EventKind.EXPIRED, EventKind.LEFT)
     assert (wanted.only.text, wanted.limit, wanted.with_cluster) == ("Pay", 500, False)
     odd = {"from": "x" * 99, "to": "9999-12-31T23:59", "zone": "99999", "kind": "{x}"}
-    assert Wanted.of(odd).only.before_ms == 0
-    assert Wanted.of(odd).kind == ""
-    assert Wanted.of({"kind": "cluster"}).with_cluster
+    assert EventSelection.of(odd).only.before_ms == 0
+    assert EventSelection.of(odd).kind == ""
+    assert EventSelection.of({"kind": "cluster"}).with_cluster

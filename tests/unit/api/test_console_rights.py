@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from ssgovern import limits
-from ssgovern.api.http.console.look import looks
-from ssgovern.api.http.console.rights import Done, Wanted, change, noted, sheet_of
-from ssgovern.api.http.console.words import LANGUAGES, Language
+from ssgovern.api.http.console.access_forms import AccessForm, FormResult, change, noted, sheet_of
+from ssgovern.api.http.console.rendering import renderers
+from ssgovern.api.http.console.texts import LANGUAGES, Language
 from ssgovern.controller.access import (
     ACTIONS,
     BUILT_IN,
@@ -45,12 +45,12 @@ class Administration:
 
 def ask(
     kind: str, action: str, form: dict[str, list[str]], name: str = ""
-) -> tuple[Done, Administration]:
+) -> tuple[FormResult, Administration]:
     """Ask as ann, who is admin."""
     administration = Administration()
-    wanted = Wanted(kind, name, action, form, "ann")
+    wanted = AccessForm(kind, name, action, form, "ann")
     asked: Any = administration
-    done = asyncio.run(change(wanted, asked, looks()["en"], 1_000, lambda n: bytes(n)))
+    done = asyncio.run(change(wanted, asked, renderers()["en"], 1_000, lambda n: bytes(n)))
     return done, administration
 
 
@@ -113,10 +113,10 @@ def test_no_secret_is_noted() -> None:
     """The audit is told roles before and after, and of a password only that it is another."""
     form = {"name": ["eve"], "password": ["correct horse"], "roles": ["reader"]}
     for action, name in (("add", ""), ("password", "bob"), ("roles", "bob")):
-        said = noted(Wanted("users", name, action, form, "ann"), STATE)
+        said = noted(AccessForm("users", name, action, form, "ann"), STATE)
         assert said
         assert "horse" not in str(said)
-    assert noted(Wanted("users", "bob", "roles", {"roles": ["operator"]}, "ann"), STATE) == [
+    assert noted(AccessForm("users", "bob", "roles", {"roles": ["operator"]}, "ann"), STATE) == [
         ("roles", "reader", "operator")
     ]
 
@@ -140,11 +140,11 @@ def test_forms_are_for_what_there_is() -> None:
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_every_role_and_right_there_is_can_be_chosen(language: Language) -> None:
     """Those that came with a capability, too; each role that is built in says what it is."""
-    look = looks()[language]
-    assert look.piece("roles", BUILT_IN.values(), [])
+    renderer = renderers()[language]
+    assert renderer.piece("roles", BUILT_IN.values(), [])
     for kind in ("users", "roles"):
         sheet = sheet_of(STATE, kind, "", "add")
-        form = look.page(
+        form = renderer.page(
             "sheet", s=sheet, lifetimes=(), grants_max=9, built_in=BUILT_IN, actions=ACTIONS
         )
         for value in BUILT_IN if kind == "users" else ACTIONS:

@@ -17,11 +17,11 @@ from web import Site
 
 from ssgovern import limits
 from ssgovern.api.http.console import live
-from ssgovern.api.http.console.brought import brought
 from ssgovern.api.http.console.console import Console
+from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.live import difference
-from ssgovern.api.http.console.look import View, count, dom_id, size, span
-from ssgovern.api.http.console.words import LANGUAGES, OWN_WORDS, WORDS, language_of
+from ssgovern.api.http.console.rendering import View, count, dom_id, size, span
+from ssgovern.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, language_of
 from ssgovern.api.http.port.app import Front
 from ssgovern.client.registry import Registry
 from ssgovern.errors import UnavailableError
@@ -231,7 +231,7 @@ def test_words_are_there_in_both_languages() -> None:
     def gaps(text: str) -> set[str]:
         return {name for _, name, _, _ in string.Formatter().parse(text) if name}
 
-    for name, texts in WORDS.items():
+    for name, texts in TEXTS.items():
         assert len(texts) == len(LANGUAGES), name
         assert all(texts), name
         assert gaps(texts[0]) == gaps(texts[1]), name
@@ -434,5 +434,5 @@ def test_pages_about_many_services_show_what_may_be_read(page: str) -> None:
 
 def test_capabilities_replace_no_text() -> None:
     """Texts share one table, so a key used twice would show one page's text on another."""
-    keys = [*OWN_WORDS, *(key for _, each in brought() for key in each.words)]
-    assert sorted(keys) == sorted(WORDS)
+    keys = [*OWN_TEXTS, *(key for _, each in extensions() for key in each.texts)]
+    assert sorted(keys) == sorted(TEXTS)

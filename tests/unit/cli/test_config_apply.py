@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ssgovern.capabilities.configuration.commands.apply import read_files, wanted_of
-from ssgovern.capabilities.configuration.commands.changes import changes
+from ssgovern.capabilities.configuration.commands.sync import changes
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError
 

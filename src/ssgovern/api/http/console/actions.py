@@ -12,7 +12,7 @@ from starlette.types import Scope
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
-from ssgovern.api.http.console.words import Language, say
+from ssgovern.api.http.console.texts import Language, say
 from ssgovern.api.http.endpoints.draining import take_out
 from ssgovern.api.http.endpoints.writes import change
 from ssgovern.api.http.problems import RefusedError
@@ -59,7 +59,7 @@ async def on_instance(
             raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
 
 
-class Outcome(NamedTuple):
+class ActionResult(NamedTuple):
     """The result of an action for one of several instances."""
 
     id: str
@@ -69,9 +69,9 @@ class Outcome(NamedTuple):
 
 async def on_instances(
     gateway: Gateway, scope: Scope, key: ServiceKey, ids: Sequence[str], action: str
-) -> list[Outcome]:
+) -> list[ActionResult]:
     """Act on several instances concurrently; one failure does not affect the others."""
-    outcomes: dict[str, Outcome] = {}
+    outcomes: dict[str, ActionResult] = {}
 
     async def act(id_: str) -> None:
         # The audit gets an entry for each instance, with its own changes.
@@ -83,7 +83,7 @@ async def on_instances(
             error = refused.error
         except SsGovernError as failed:
             error = failed
-        outcomes[id_] = Outcome(id_, noted(own), error)
+        outcomes[id_] = ActionResult(id_, noted(own), error)
 
     async with TaskGroup() as tasks:
         for id_ in dict.fromkeys(ids):
@@ -112,6 +112,6 @@ async def transfer(gateway: Gateway, language: Language, shard: int, to: int) ->
     return _decided(language, decided, "did_transfer", shard=shard, node=to)
 
 
-def _decided(language: Language, sentence: str, key: str, **gaps: object) -> str:
+def _decided(language: Language, sentence: str, key: str, **values: object) -> str:
     """Return the controller's English sentence, or a translation that omits its reason."""
-    return sentence if language == "en" else say(language, key, **gaps)
+    return sentence if language == "en" else say(language, key, **values)

@@ -14,10 +14,10 @@ from starlette.types import Receive, Scope
 
 from ssgovern import limits
 from ssgovern.api.http import request as reading
-from ssgovern.api.http.console.look import Look
-from ssgovern.api.http.console.recalled import Recalled
-from ssgovern.api.http.console.views import Asked
-from ssgovern.api.http.console.words import LANGUAGES, Language, language_of
+from ssgovern.api.http.console.query_cache import QueryCache
+from ssgovern.api.http.console.rendering import Renderer
+from ssgovern.api.http.console.texts import LANGUAGES, Language, language_of
+from ssgovern.api.http.console.views import TableQuery
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnavailableError
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.service.access import Principal
@@ -28,7 +28,7 @@ REVIEWS = "/review/"
 """Path prefix for forms that only preview a change."""
 
 
-class Call(NamedTuple):
+class ConsoleCall(NamedTuple):
     """A console request with its context."""
 
     method: str
@@ -36,10 +36,10 @@ class Call(NamedTuple):
     names: dict[str, str]
     query: dict[str, str]
     headers: Mapping[str, str]
-    look: Look
+    renderer: Renderer
     receive: Receive
     scope: Scope
-    recalled: Recalled
+    queries: QueryCache
     who: Principal | None = None
     """None if access control is off or the path is public."""
 
@@ -59,15 +59,15 @@ def language_wanted(headers: Mapping[str, str], query: Mapping[str, str]) -> Lan
     return language_of(headers.get("accept-language", ""), chosen)
 
 
-def named(call: Call, encoded: Mapping[str, str]) -> Call:
+def named(call: ConsoleCall, encoded: Mapping[str, str]) -> ConsoleCall:
     return call._replace(names=reading.names_of(encoded))
 
 
-def asked_of(call: Call) -> Asked:
+def table_query_of(call: ConsoleCall) -> TableQuery:
     query = call.query
     first = query.get("first", "")
     sort = query.get("sort", "")
-    return Asked(
+    return TableQuery(
         q=query.get("q", "")[: limits.NAME_CHARS_MAX],
         ns=query.get("ns", "")[: limits.NAME_CHARS_MAX],
         sort=sort[:16],
@@ -76,7 +76,7 @@ def asked_of(call: Call) -> Asked:
     )
 
 
-def key_of(call: Call) -> ServiceKey:
+def key_of(call: ConsoleCall) -> ServiceKey:
     names = call.names
     return valid_key(names["namespace"], names["group"], names["service"])
 
@@ -85,21 +85,21 @@ def is_hex(text: str) -> bool:
     return all(each in "0123456789abcdef" for each in text)
 
 
-def number_of(call: Call, name: str) -> int:
+def number_of(call: ConsoleCall, name: str) -> int:
     text = call.names[name]
     if not (text.isascii() and text.isdigit() and len(text) <= 18):
         raise InvalidArgumentError(f"{name} is not a number", field=name)
     return int(text)
 
 
-def user_of(call: Call) -> str:
+def user_of(call: ConsoleCall) -> str:
     """Return the logged-in user's name; empty for a token or an anonymous request."""
     kind, _, name = ("", "", "") if call.who is None else call.who.credential.partition(":")
     return name if kind == "user" else ""
 
 
 async def form_of(
-    call: Call, fields_max: int = 4, bytes_max: int = FORM_BYTES_MAX
+    call: ConsoleCall, fields_max: int = 4, bytes_max: int = FORM_BYTES_MAX
 ) -> dict[str, list[str]]:
     body = b""
     more = True

@@ -20,12 +20,17 @@ from starlette.types import Receive, Scope, Send
 from ssgovern import limits
 from ssgovern.api.http import request as reading
 from ssgovern.api.http.backend import Backend
-from ssgovern.api.http.console import actions, assets, past, people, rights, views
-from ssgovern.api.http.console.brought import brought
+from ssgovern.api.http.console import (
+    access_forms,
+    actions,
+    assets,
+    client_views,
+    event_views,
+    views,
+)
 from ssgovern.api.http.console.calls import (
     LANGUAGE_COOKIE,
-    Call,
-    asked_of,
+    ConsoleCall,
     form_of,
     is_hex,
     key_of,
@@ -33,14 +38,16 @@ from ssgovern.api.http.console.calls import (
     named,
     number_of,
     query_of,
+    table_query_of,
     user_of,
 )
+from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.live import Streams
-from ssgovern.api.http.console.look import View, looks, part, points_json, service_url
-from ssgovern.api.http.console.picture import Picture
-from ssgovern.api.http.console.recalled import Recalled
-from ssgovern.api.http.console.site import Page, Site, html, told
-from ssgovern.api.http.console.words import LANGUAGES
+from ssgovern.api.http.console.query_cache import QueryCache
+from ssgovern.api.http.console.rendering import View, part, points_json, renderers, service_url
+from ssgovern.api.http.console.site import Page, Site, action_response, html
+from ssgovern.api.http.console.summary import ClusterSummary
+from ssgovern.api.http.console.texts import LANGUAGES
 from ssgovern.api.http.port.proxies import Outside
 from ssgovern.api.http.problems import RefusedError, refusal
 from ssgovern.client.operating.access import AccessAdministration
@@ -82,7 +89,7 @@ _OPEN = ("/static/", "/favicon.ico")
 """Paths open to everybody, because the log-in page needs them."""
 
 
-class Gate(Protocol):
+class ConsoleGate(Protocol):
     """Identifies the caller and checks rights."""
 
     access: Access
@@ -119,28 +126,28 @@ class Console:
         self,
         backend: Backend,
         wall_ms: Callable[[], int],
-        gate: Gate | None = None,
+        gate: ConsoleGate | None = None,
         outside: Outside | None = None,
     ) -> None:
         self._backend = backend
         self._outside = outside or Outside()
         self._gate = gate
-        self._recalled = Recalled(backend.gateway)
+        self._queries = QueryCache(backend.gateway)
         self._wall_ms = wall_ms
-        self._looks = looks()
-        self._assets = self._looks["en"].assets
-        self._picture = Picture(backend)
+        self._renderers = renderers()
+        self._assets = self._renderers["en"].assets
+        self._summary = ClusterSummary(backend)
         self.streams = Streams(
             lambda: 0 if backend.not_ready() else backend.registry.events.last,
             backend.runtime.random_bytes(8).hex(),
         )
         if gate is not None:
             gate.stylesheet = self._assets.address("console.css")
-            gate.listeners.append(self.streams.look)
+            gate.listeners.append(self.streams.refresh)
         self._site = Site(backend, None if gate is None else gate.access, self._whole)
         self._add_pages(self._site)
         self._add_handlers(self._site)
-        for capability, each in brought():
+        for capability, each in extensions():
             capability.load(each.pages)(self._site)
 
     def _add_handlers(self, site: Site) -> None:
@@ -162,8 +169,8 @@ class Console:
         site.on("POST", "/do/me/password", self._change_password)
 
     def _add_pages(self, site: Site) -> None:
-        def search(call: Call) -> dict[str, object]:
-            return {"asked": asked_of(call)}
+        def search(call: ConsoleCall) -> dict[str, object]:
+            return {"filters": table_query_of(call)}
 
         site.page(_HOME, Page("overview", self._overview))
         site.page("/services", Page("services", self._services, self._listing))
@@ -186,9 +193,9 @@ class Console:
         if raw_path == "/":
             raw_path = _HOME
         query = query_of(scope["query_string"].decode("latin-1"))
-        look = self._looks[language_wanted(headers, query)]
-        call = Call(
-            scope["method"], raw_path, {}, query, headers, look, receive, scope, self._recalled
+        renderer = self._renderers[language_wanted(headers, query)]
+        call = ConsoleCall(
+            scope["method"], raw_path, {}, query, headers, renderer, receive, scope, self._queries
         )
         is_live = raw_path.startswith("/live/")
         try:
@@ -202,7 +209,7 @@ class Console:
         except SsGovernError as error:
             if not _wants_page(call):
                 # The HTTP port audits it like any rejection; the detail is localized.
-                raise RefusedError(error, detail=look.fault(error)) from error
+                raise RefusedError(error, detail=renderer.fault(error)) from error
             response = self._failed(call, error)
         if call.query.get("lang") in LANGUAGES and not is_live:
             response.set_cookie(
@@ -212,14 +219,14 @@ class Console:
             response.headers.setdefault(name, value)
         await response(scope, receive, send)
 
-    async def _answer(self, call: Call) -> Response:
+    async def _answer(self, call: ConsoleCall) -> Response:
         page = self._site.pages.find(call.path)
         if page is not None:
             _check_method(call, page.by_method)
             return await self._page(page.by_method["GET"], named(call, page.names))
         found = self._site.handlers.find(call.path)
         if found is None:
-            raise NotFoundError(call.look.say("not_found_text"))
+            raise NotFoundError(call.renderer.say("not_found_text"))
         _check_method(call, found.by_method)
         if call.method not in _READING:
             self._outside.check_origin(call.headers)
@@ -229,29 +236,29 @@ class Console:
         handler = found.by_method["GET" if call.method == "HEAD" else call.method]
         return await handler(named(call, found.names))
 
-    def _failed(self, call: Call, error: SsGovernError) -> Response:
+    def _failed(self, call: ConsoleCall, error: SsGovernError) -> Response:
         """Return an error page."""
         problem, _ = refusal(error)
         is_missing = isinstance(error, NotFoundError)
-        headline = call.look.say("not_found" if is_missing else "failed")
-        text = call.look.page(
+        headline = call.renderer.say("not_found" if is_missing else "failed")
+        text = call.renderer.page(
             "notice",
             headline=headline,
-            text=call.look.fault(error),
+            text=call.renderer.fault(error),
             live="",
             **self._frame(call, ""),
         )
         return html(text, problem.status)
 
-    async def _page(self, page: Page, call: Call) -> Response:
-        patience_s = limits.CONSOLE_RENDER_WAIT_MS / 1000.0
-        await self._picture.collect(self._wall_ms(), patience_s)
-        view = await page.make(call._replace(recalled=self._recalled.within(patience_s)))
+    async def _page(self, page: Page, call: ConsoleCall) -> Response:
+        timeout_s = limits.CONSOLE_RENDER_WAIT_MS / 1000.0
+        await self._summary.collect(self._wall_ms(), timeout_s)
+        view = await page.make(call._replace(queries=self._queries.within(timeout_s)))
         query = dict(call.query)
         query.pop("lang", None)
         address = f"/live{call.path}?"
         token = self.streams.remember(view)
-        text = call.look.page(
+        text = call.renderer.page(
             page.template,
             view=view,
             points=points_json(view.points),
@@ -261,20 +268,22 @@ class Console:
         )
         return html(text)
 
-    def _whole(self, call: Call, template: str, menu: str, values: dict[str, object]) -> Response:
+    def _whole(
+        self, call: ConsoleCall, template: str, menu: str, values: dict[str, object]
+    ) -> Response:
         return html(
-            call.look.page(template, live="", **self._frame(call, template, menu), **values)
+            call.renderer.page(template, live="", **self._frame(call, template, menu), **values)
         )
 
-    def _frame(self, call: Call, page: str, menu: str = "") -> dict[str, object]:
-        other = "en" if call.look.language == "zh" else "zh"
+    def _frame(self, call: ConsoleCall, page: str, menu: str = "") -> dict[str, object]:
+        other = "en" if call.renderer.language == "zh" else "zh"
         query = {name: value for name, value in call.query.items() if name != "lang"}
         status = self._backend.status() if not self._backend.not_ready() else None
         return {
             "page": page,
             "here": menu or page,
             "nav": _nav(),
-            "who": call.look.say("open_access") if call.who is None else call.who.name,
+            "who": call.renderer.say("open_access") if call.who is None else call.who.name,
             "can_log_out": call.who is not None,
             "csrf": "" if self._gate is None else self._gate.csrf(call.headers),
             "switch_query": urlencode({**query, "lang": other}),
@@ -282,17 +291,17 @@ class Console:
             "version": __version__,
         }
 
-    async def _stream(self, call: Call, send: Send) -> None:
+    async def _stream(self, call: ConsoleCall, send: Send) -> None:
         path = call.path.removeprefix("/live")
         found = self._site.pages.find(path)
         if found is None or call.method != "GET":
-            raise NotFoundError(call.look.say("not_found_text"))
+            raise NotFoundError(call.renderer.say("not_found_text"))
         wanted = named(call._replace(path=path), found.names)
         page = found.by_method["GET"]
 
         async def make() -> View:
             reading.give_time(call.scope, limits.HTTP_REQUEST_MS)
-            await self._picture.collect(self._wall_ms())
+            await self._summary.collect(self._wall_ms())
             # Checked each time: the user may have logged out, or have fewer rights by now.
             who = None if self._gate is None else self._gate.who(call.headers)
             return await page.make(wanted._replace(who=who))
@@ -302,100 +311,102 @@ class Console:
 
     # --- pages -----------------------------------------------------------------------------
 
-    async def _overview(self, call: Call) -> View:
-        look, reach = call.look, self._reach(call)
-        view = views.overview(look, self._picture.within(reach))
-        recent = await call.recalled.events(_RECENT, reach=reach)
-        view.pieces["recent"] = past.timeline(look, "recent", recent, look.say("events_none_text"))
+    async def _overview(self, call: ConsoleCall) -> View:
+        renderer, reach = call.renderer, self._reach(call)
+        view = views.overview(renderer, self._summary.within(reach))
+        recent = await call.queries.events(_RECENT, reach=reach)
+        view.pieces["recent"] = event_views.timeline(
+            renderer, "recent", recent, renderer.say("events_none_text")
+        )
         return view
 
-    async def _services(self, call: Call) -> View:
-        reach, asked = self._reach(call), asked_of(call)
-        wanted = asked.q.strip()
-        found = await call.recalled.instances(wanted, asked.ns, reach) if wanted else None
-        return views.services(call.look, self._picture.within(reach), asked, found)
+    async def _services(self, call: ConsoleCall) -> View:
+        reach, filters = self._reach(call), table_query_of(call)
+        wanted = filters.q.strip()
+        found = await call.queries.instances(wanted, filters.ns, reach) if wanted else None
+        return views.services(call.renderer, self._summary.within(reach), filters, found)
 
-    async def _sessions(self, call: Call) -> View:
+    async def _sessions(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")
-        asked = asked_of(call)
-        wanted = asked.q.strip()
+        filters = table_query_of(call)
+        wanted = filters.q.strip()
         is_id = len(wanted) >= 6 and len(wanted) % 2 == 0 and is_hex(wanted)
-        found = await call.recalled.sessions(
+        found = await call.queries.sessions(
             wanted if is_id else "", "" if is_id else wanted[: limits.CLIENT_NAME_BYTES_MAX // 4]
         )
-        return people.sessions(call.look, found, views.node_names(self._picture))
+        return client_views.sessions(call.renderer, found, views.node_names(self._summary))
 
-    async def _events(self, call: Call) -> View:
-        wanted, reach = past.Wanted.of(call.query), self._reach(call)
-        found = await call.recalled.events(
+    async def _events(self, call: ConsoleCall) -> View:
+        wanted, reach = event_views.EventSelection.of(call.query), self._reach(call)
+        found = await call.queries.events(
             wanted.limit, None, wanted.ns, reach, wanted.only, with_cluster=wanted.with_cluster
         )
-        return past.events(call.look, found, views.node_names(self._picture), wanted)
+        return event_views.events(call.renderer, found, views.node_names(self._summary), wanted)
 
-    def _of_events(self, call: Call) -> dict[str, object]:
-        return self._listing(call) | {"asked": past.Wanted.of(call.query)}
+    def _of_events(self, call: ConsoleCall) -> dict[str, object]:
+        return self._listing(call) | {"filters": event_views.EventSelection.of(call.query)}
 
-    async def _audit(self, call: Call) -> View:
+    async def _audit(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "admin")
-        who, after = asked_of(call).q, call.query.get("after", "")
-        found = await call.recalled.audit(who, after)
-        return people.audit(call.look, found, views.node_names(self._picture), who, after)
+        who, after = table_query_of(call).q, call.query.get("after", "")
+        found = await call.queries.audit(who, after)
+        return client_views.audit(call.renderer, found, views.node_names(self._summary), who, after)
 
-    async def _access(self, call: Call) -> View:
+    async def _access(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "admin")
-        found, uses = await call.recalled.access(), await call.recalled.token_uses()
-        wanted, me = asked_of(call).q, user_of(call)
-        return people.access(call.look, found, uses, self._wall_ms(), wanted, me)
+        found, uses = await call.queries.access(), await call.queries.token_uses()
+        wanted, me = table_query_of(call).q, user_of(call)
+        return client_views.access(call.renderer, found, uses, self._wall_ms(), wanted, me)
 
-    def _listing(self, call: Call) -> dict[str, object]:
-        asked = asked_of(call)
-        names = list(self._picture.within(self._reach(call)).namespaces)
-        if asked.ns and asked.ns not in names:
-            names.append(asked.ns)
-        return {"asked": asked, "namespaces": names}
+    def _listing(self, call: ConsoleCall) -> dict[str, object]:
+        filters = table_query_of(call)
+        names = list(self._summary.within(self._reach(call)).namespaces)
+        if filters.ns and filters.ns not in names:
+            names.append(filters.ns)
+        return {"filters": filters, "namespaces": names}
 
-    async def _service(self, call: Call) -> View:
+    async def _service(self, call: ConsoleCall) -> View:
         key = key_of(call)
         self._check(call, "read", key)
-        asked, look = asked_of(call), call.look
-        found = await views.read_service(self._backend, key, asked)
-        view = views.service(look, self._picture, key, found, asked)
-        lately = await call.recalled.events(_TIMELINE, key)
-        nothing = look.say("timeline_none")
-        view.pieces["timeline"] = past.timeline(look, "timeline", lately, nothing)
-        followers = await call.recalled.subscribers(key)
-        names = views.node_names(self._picture)
-        view.pieces["subscribers"] = people.subscribers(look, followers, names)
+        filters, renderer = table_query_of(call), call.renderer
+        found = await views.read_service(self._backend, key, filters)
+        view = views.service(renderer, self._summary, key, found, filters)
+        lately = await call.queries.events(_TIMELINE, key)
+        nothing = renderer.say("timeline_none")
+        view.pieces["timeline"] = event_views.timeline(renderer, "timeline", lately, nothing)
+        followers = await call.queries.subscribers(key)
+        names = views.node_names(self._summary)
+        view.pieces["subscribers"] = client_views.subscribers(renderer, followers, names)
         return view
 
-    def _of_service(self, call: Call) -> dict[str, object]:
-        return {"key": key_of(call), "asked": asked_of(call)}
+    def _of_service(self, call: ConsoleCall) -> dict[str, object]:
+        return {"key": key_of(call), "filters": table_query_of(call)}
 
-    async def _cluster(self, call: Call) -> View:
+    async def _cluster(self, call: ConsoleCall) -> View:
         self._check_everywhere(call, "read")
-        return views.cluster(call.look, self._picture)
+        return views.cluster(call.renderer, self._summary)
 
-    def _of_cluster(self, _call: Call) -> dict[str, object]:
+    def _of_cluster(self, _call: ConsoleCall) -> dict[str, object]:
         return {"shards_total": SHARDS}
 
     # --- pieces, files, actions ------------------------------------------------------------
 
-    async def _shard(self, call: Call) -> Response:
+    async def _shard(self, call: ConsoleCall) -> Response:
         self._check_everywhere(call, "read")
-        await self._picture.collect(self._wall_ms(), limits.CONSOLE_RENDER_WAIT_MS / 1000.0)
+        await self._summary.collect(self._wall_ms(), limits.CONSOLE_RENDER_WAIT_MS / 1000.0)
         number = number_of(call, "shard")
         if number >= SHARDS:
-            raise NotFoundError(call.look.say("not_found_text"))
-        return html(views.shard(call.look, self._picture, number))
+            raise NotFoundError(call.renderer.say("not_found_text"))
+        return html(views.shard(call.renderer, self._summary, number))
 
-    async def _asset(self, call: Call) -> Response:
+    async def _asset(self, call: ConsoleCall) -> Response:
         encoding = call.headers.get("accept-encoding", "")
         return self._assets.answer(call.names["hash"], call.names["name"], encoding)
 
-    async def _icon(self, _call: Call) -> Response:
+    async def _icon(self, _call: ConsoleCall) -> Response:
         return Response(status_code=303, headers={"location": self._assets.address("icon.svg")})
 
-    async def _on_instance(self, call: Call) -> Response:
+    async def _on_instance(self, call: ConsoleCall) -> Response:
         names = call.names
         self._check(call, "write", key_of(call))
         weight = next(iter((await form_of(call)).get("weight", ())), "")
@@ -404,29 +415,33 @@ class Console:
         did = await actions.on_instance(
             self._backend.gateway,
             call.scope,
-            call.look.language,
+            call.renderer.language,
             InstanceRef(key_of(call), names["instance"]),
             names["action"],
             weight,
         )
-        return told(did)
+        return action_response(did)
 
-    async def _on_instances(self, call: Call) -> Response:
-        key, action, look = key_of(call), call.names["action"], call.look
+    async def _on_instances(self, call: ConsoleCall) -> Response:
+        key, action, renderer = key_of(call), call.names["action"], call.renderer
         self._check(call, "write", key)
         if action not in ("enable", "disable", "drain"):
-            raise NotFoundError(look.say("not_found_text"))
+            raise NotFoundError(renderer.say("not_found_text"))
         ids = (await form_of(call, limits.CONSOLE_PAGE)).get("id", [])
         call.scope[reading.WANTED] = [("instances", "", str(len(ids)))]
         outcomes = await actions.on_instances(self._backend.gateway, call.scope, key, ids, action)
         if self._gate is not None:
             self._note_each(self._gate, call, key, outcomes)
-        failed = [f"{each.id}: {look.fault(each.error)}" for each in outcomes if each.error]
-        did = look.say(f"did_{action}_n", n=len(outcomes) - len(failed))
-        return told("; ".join([did, *failed]), failed=bool(failed))
+        failed = [f"{each.id}: {renderer.fault(each.error)}" for each in outcomes if each.error]
+        did = renderer.say(f"did_{action}_n", n=len(outcomes) - len(failed))
+        return action_response("; ".join([did, *failed]), failed=bool(failed))
 
     def _note_each(
-        self, gate: Gate, call: Call, key: ServiceKey, outcomes: Sequence[actions.Outcome]
+        self,
+        gate: ConsoleGate,
+        call: ConsoleCall,
+        key: ServiceKey,
+        outcomes: Sequence[actions.ActionResult],
     ) -> None:
         """Write a separate audit entry for each instance."""
         for each in outcomes:
@@ -434,61 +449,63 @@ class Console:
             path = f"/do{service_url(key)}/{part(each.id)}/{call.names['action']}"
             gate.note(call.scope, path, status, each.error, each.changes)
 
-    async def _on_node(self, call: Call) -> Response:
+    async def _on_node(self, call: ConsoleCall) -> Response:
         self._check_everywhere(call, "admin")
         node, action = number_of(call, "node"), call.names["action"]
-        language = call.look.language
-        return told(await actions.on_node(self._backend.gateway, language, node, action))
+        language = call.renderer.language
+        return action_response(await actions.on_node(self._backend.gateway, language, node, action))
 
-    async def _transfer(self, call: Call) -> Response:
+    async def _transfer(self, call: ConsoleCall) -> Response:
         self._check_everywhere(call, "admin")
         shard, node = number_of(call, "shard"), number_of(call, "node")
-        return told(await actions.transfer(self._backend.gateway, call.look.language, shard, node))
+        return action_response(
+            await actions.transfer(self._backend.gateway, call.renderer.language, shard, node)
+        )
 
-    async def _access_form(self, call: Call) -> Response:
+    async def _access_form(self, call: ConsoleCall) -> Response:
         self._check_everywhere(call, "admin")
         names = call.names
-        sheet = rights.sheet_of(
+        sheet = access_forms.sheet_of(
             self._access_state(), names["kind"], names.get("name", ""), names["action"]
         )
         most = limits.ACCESS_GRANTS_MAX
-        days = rights.LIFETIMES_DAYS
-        page = call.look.page(
+        days = access_forms.LIFETIMES_DAYS
+        page = call.renderer.page(
             "sheet", s=sheet, lifetimes=days, grants_max=most, built_in=BUILT_IN, actions=ACTIONS
         )
         return html(page)
 
-    async def _change_access(self, call: Call) -> Response:
+    async def _change_access(self, call: ConsoleCall) -> Response:
         self._check_everywhere(call, "admin")
         names = call.names
-        form = await form_of(call, rights.FIELDS_MAX)
+        form = await form_of(call, access_forms.FIELDS_MAX)
         name = names.get("name", "")
-        wanted = rights.Wanted(names["kind"], name, names["action"], form, user_of(call))
-        call.scope[reading.WANTED] = rights.noted(wanted, self._access_state())
-        done = await rights.change(
+        wanted = access_forms.AccessForm(names["kind"], name, names["action"], form, user_of(call))
+        call.scope[reading.WANTED] = access_forms.noted(wanted, self._access_state())
+        done = await access_forms.change(
             wanted,
             AccessAdministration(await self._backend.gateway.registry()),
-            call.look,
+            call.renderer,
             self._wall_ms(),
             self._backend.runtime.random_bytes,
         )
-        call.recalled.forget_access()
-        return told(done.told, done.secret)
+        call.queries.forget_access()
+        return action_response(done.told, done.secret)
 
-    async def _password_form(self, call: Call) -> Response:
-        return html(call.look.page("password", user=user_of(call)))
+    async def _password_form(self, call: ConsoleCall) -> Response:
+        return html(call.renderer.page("password", user=user_of(call)))
 
-    async def _change_password(self, call: Call) -> Response:
+    async def _change_password(self, call: ConsoleCall) -> Response:
         user, gate = user_of(call), self._gate
         if gate is None or not user:
             raise PermissionDeniedError("only a user who logged in with a password can change it")
-        wanted = rights.Wanted("users", user, "password", await form_of(call), user)
-        call.scope[reading.WANTED] = rights.noted(wanted, self._access_state())
-        await rights.change_own_password(
+        wanted = access_forms.AccessForm("users", user, "password", await form_of(call), user)
+        call.scope[reading.WANTED] = access_forms.noted(wanted, self._access_state())
+        await access_forms.change_own_password(
             wanted,
             lambda password: gate.confirm(user, password, call.scope),
             AccessAdministration(await self._backend.gateway.registry()),
-            call.look,
+            call.renderer,
         )
         return Response(status_code=204)
 
@@ -497,15 +514,15 @@ class Console:
 
     # --- rights ----------------------------------------------------------------------------
 
-    def _check(self, call: Call, action: str, key: ServiceKey) -> None:
+    def _check(self, call: ConsoleCall, action: str, key: ServiceKey) -> None:
         if self._gate is not None:
             self._gate.access.check(call.who, action, *key)
 
-    def _check_everywhere(self, call: Call, action: str) -> None:
+    def _check_everywhere(self, call: ConsoleCall, action: str) -> None:
         if self._gate is not None:
             self._gate.access.check_everywhere(call.who, action)
 
-    def _reach(self, call: Call) -> Reach | None:
+    def _reach(self, call: ConsoleCall) -> Reach | None:
         """Return the services the caller may read, or None for all. Raises if there are none."""
         return None if self._gate is None else self._gate.access.reach(call.who, "read")
 
@@ -516,16 +533,16 @@ class Console:
 @cache
 def _nav() -> tuple[tuple[str, str], ...]:
     """Return the entries of the menu, each with its address."""
-    names = ("services", *(each.menu for _, each in brought()), *_MENU)
+    names = ("services", *(each.menu for _, each in extensions()), *_MENU)
     return (("overview", "/"), *((name, f"/{name}") for name in names))
 
 
-def _check_method(call: Call, by_method: Mapping[str, object]) -> None:
+def _check_method(call: ConsoleCall, by_method: Mapping[str, object]) -> None:
     if ("GET" if call.method == "HEAD" else call.method) not in by_method:
         raise UnsupportedTypeError(f"method {call.method[:20]} is not allowed here")
 
 
-def _check_ours(call: Call) -> None:
+def _check_ours(call: ConsoleCall) -> None:
     """Refuse a request that does not come from a page of this console.
 
     Another origin can make a browser post a form here, but the custom header would require a CORS
@@ -538,6 +555,6 @@ def _check_ours(call: Call) -> None:
         )
 
 
-def _wants_page(call: Call) -> bool:
+def _wants_page(call: ConsoleCall) -> bool:
     wants = "text/html" in call.headers.get("accept", "")
     return wants and call.method in _READING and "hx-request" not in call.headers

@@ -16,7 +16,7 @@ from contextlib import suppress
 from starlette.types import Receive, Send
 
 from ssgovern import limits
-from ssgovern.api.http.console.look import View
+from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.listening import left
 from ssgovern.errors import SsGovernError
 from ssgovern.transport.shares import Shares
@@ -37,17 +37,17 @@ class Streams:
         self._changes = changes
         self._life = life
         self._shares: Shares[str] = Shares(limits.CONSOLE_STREAMS_MAX)
-        self._looking = asyncio.Event()
+        self._refresh_due = asyncio.Event()
         self._shown: OrderedDict[str, View] = OrderedDict()
         self._count = 0
 
     def __len__(self) -> int:
         return len(self._shares)
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Rebuild all views immediately, because rights have changed."""
-        looking, self._looking = self._looking, asyncio.Event()
-        looking.set()
+        due, self._refresh_due = self._refresh_due, asyncio.Event()
+        due.set()
 
     def remember(self, view: View) -> str:
         """Cache the view that a page shows; return a single-use token to resume from it."""
@@ -76,14 +76,14 @@ class Streams:
                 # Raise before the response starts, so that the error gets an HTTP status.
                 making.result()
             await _start(send)
-            await self._tell(make, making, shown, leaving, send)
+            await self._send_changes(make, making, shown, leaving, send)
             await send({"type": "http.response.body", "body": b"", "more_body": False})
         finally:
             self._shares.give_back(asker)
             leaving.cancel()
             making.cancel()
 
-    async def _tell(
+    async def _send_changes(
         self,
         make: Make,
         making: asyncio.Task[View],
@@ -93,7 +93,7 @@ class Streams:
     ) -> None:
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + limits.CONSOLE_STREAM_MS / 1000.0
-        told_s = float("-inf")
+        sent_s = float("-inf")
         seen, is_busy = self._changes(), False
         while True:
             try:
@@ -104,9 +104,9 @@ class Streams:
                 return
             message = difference(shown, view)
             shown = view
-            if message or loop.time() - told_s >= _QUIET_S:
+            if message or loop.time() - sent_s >= _QUIET_S:
                 await _event(send, "set" if message else "tick", message)
-                told_s = loop.time()
+                sent_s = loop.time()
             if loop.time() >= ends_s:
                 await _event(send, "again", {"token": self.remember(shown)})
                 return
@@ -123,7 +123,7 @@ class Streams:
         while (left_s := ends_s - loop.time()) > 0.0:
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(left_s, limits.CONSOLE_POLL_MS / 1000.0)):
-                    await self._looking.wait()
+                    await self._refresh_due.wait()
                     return True
             if not is_busy and self._changes() != seen:
                 return True

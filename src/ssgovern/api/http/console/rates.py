@@ -66,17 +66,17 @@ class Rates:
             del self._known_ms[node]
         for node, status in statuses.items():
             self._take_node(now_ms, node, status.details)
-        heard_ms = min(self._known_ms.values(), default=0)
-        until_ms = max(heard_ms, now_ms - _PATIENCE_MS)
+        reported_ms = min(self._known_ms.values(), default=0)
+        until_ms = max(reported_ms, now_ms - _PATIENCE_MS)
         for moment in sorted(self._sums):
             if moment >= until_ms:
                 break
             self._finish(moment, self._sums.pop(moment))
 
-    def _take_node(self, now_ms: int, node: NodeId, said: native_pb2.NodeDetails) -> None:
-        self._bounds_s = said.push_bounds_s or self._bounds_s
+    def _take_node(self, now_ms: int, node: NodeId, details: native_pb2.NodeDetails) -> None:
+        self._bounds_s = details.push_bounds_s or self._bounds_s
         known_ms = self._known_ms.get(node, 0)
-        for period in said.periods:
+        for period in details.periods:
             ended_ms = now_ms - period.ended_ms
             if ended_ms < known_ms + _PERIOD_MS // 2:
                 # Already counted. The half-period tolerance absorbs varying network delay.

@@ -9,16 +9,16 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from ssgovern.api.http.backend import Backend
-from ssgovern.api.http.console.calls import Call
-from ssgovern.api.http.console.look import View
+from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.api.http.console.rendering import View
 from ssgovern.api.http.port.routing import Routes
 from ssgovern.service.access import Access
 
-Handler = Callable[[Call], Awaitable[Response]]
+Handler = Callable[[ConsoleCall], Awaitable[Response]]
 """Handles any request other than a live page: a form, a fragment or an action."""
 
 
-def _nothing(_call: Call) -> dict[str, object]:
+def _nothing(_call: ConsoleCall) -> dict[str, object]:
     return {}
 
 
@@ -26,8 +26,8 @@ class Page(NamedTuple):
     """A live page: its template, its view builder, and extra template values."""
 
     template: str
-    make: Callable[[Call], Awaitable[View]]
-    also: Callable[[Call], dict[str, object]] = _nothing
+    make: Callable[[ConsoleCall], Awaitable[View]]
+    also: Callable[[ConsoleCall], dict[str, object]] = _nothing
     menu: str = ""
     """The menu entry to highlight; defaults to the template's name."""
 
@@ -39,7 +39,7 @@ class Site:
         self,
         backend: Backend,
         access: Access | None,
-        whole: Callable[[Call, str, str, dict[str, object]], Response],
+        whole: Callable[[ConsoleCall, str, str, dict[str, object]], Response],
     ) -> None:
         self.backend = backend
         self.access = access
@@ -62,11 +62,11 @@ def html(text: str, status: int = 200) -> Response:
     return Response(text, status, media_type="text/html")
 
 
-def told(sentence: str, secret: str = "", *, failed: bool = False) -> Response:
+def action_response(sentence: str, secret: str = "", *, failed: bool = False) -> Response:
     """Return an action's result as JSON. The page shows `secret` once."""
-    said: dict[str, object] = {"told": sentence}
+    body: dict[str, object] = {"told": sentence}
     if secret:
-        said["secret"] = secret
+        body["secret"] = secret
     if failed:
-        said["failed"] = True
-    return Response(json.dumps(said), media_type="application/json")
+        body["failed"] = True
+    return Response(json.dumps(body), media_type="application/json")

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from heapq import nlargest
 from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 from ssgovern import limits
 from ssgovern.api.http.backend import Backend
-from ssgovern.api.http.console.look import Look, View, add_list, dom_id, service_url
-from ssgovern.api.http.console.picture import Line, Picture
-from ssgovern.api.http.console.recalled import Instances
+from ssgovern.api.http.console.query_cache import Instances
+from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
+from ssgovern.api.http.console.summary import ClusterSummary, ServiceCounts
 from ssgovern.controller.rows import NOBODY
 from ssgovern.errors import DiskFullError, SsGovernError
 from ssgovern.model import NodeId, ServiceKey, shard_of, slot_of
@@ -33,7 +33,7 @@ SORTED_MAX = 5_000
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class TableQuery:
     """The filter, order and page of a table."""
 
     q: str = ""
@@ -45,14 +45,14 @@ class Asked:
 
     def query(self, **other: object) -> str:
         """Return this as a query string, with `other` overriding parameters."""
-        said: dict[str, object] = {
+        parameters: dict[str, object] = {
             "q": self.q,
             "ns": self.ns,
             "sort": self.sort,
             "attention": "1" if self.attention else "",
             "first": self.first or "",
         } | other
-        return urlencode({name: value for name, value in said.items() if value})
+        return urlencode({name: value for name, value in parameters.items() if value})
 
 
 T = TypeVar("T")
@@ -93,12 +93,12 @@ class NodeLine:
     status: native_pb2.StatusResponse | None
 
 
-def node_lines(look: Look, picture: Picture) -> list[NodeLine]:
+def node_lines(renderer: Renderer, summary: ClusterSummary) -> list[NodeLine]:
     """Return all nodes."""
-    cluster = picture.cluster
+    cluster = summary.cluster
     alone = len(cluster.nodes) <= 1 and not cluster.controller_id
     lags: Counter[int] = Counter()
-    for status in picture.statuses.values():
+    for status in summary.statuses.values():
         lags.update({lag.node_id: lag.entries for lag in status.details.lags})
     return [
         NodeLine(
@@ -116,58 +116,60 @@ def node_lines(look: Look, picture: Picture) -> list[NodeLine]:
             primaries=node.primaries,
             holds=node.holds,
             in_sync=node.in_sync,
-            why=look.fault(why)
-            if node.live and (why := picture.unreachable.get(NodeId(node.node_id)))
+            why=renderer.fault(why)
+            if node.live and (why := summary.unreachable.get(NodeId(node.node_id)))
             else "",
             lag=lags[node.node_id],
-            status=picture.statuses.get(NodeId(node.node_id)),
+            status=summary.statuses.get(NodeId(node.node_id)),
         )
         for node in cluster.nodes
     ]
 
 
-def _server(picture: Picture) -> str:
+def _server(summary: ClusterSummary) -> str:
     """Return where this node listens for clients."""
-    cluster = picture.cluster
+    cluster = summary.cluster
     return next((node.address for node in cluster.nodes if node.node_id == cluster.node_id), "")
 
 
-def node_names(picture: Picture) -> dict[int, str]:
+def node_names(summary: ClusterSummary) -> dict[int, str]:
     """Return the names of nodes by their ids."""
-    return {node.node_id: node.name or f"node-{node.node_id}" for node in picture.cluster.nodes}
+    return {node.node_id: node.name or f"node-{node.node_id}" for node in summary.cluster.nodes}
 
 
 # --- overview -----------------------------------------------------------------------------
 
 
-def overview(look: Look, picture: Picture) -> View:
+def overview(renderer: Renderer, summary: ClusterSummary) -> View:
     """The overview page. A filtered summary omits nodes and charts."""
     view = View()
-    nodes = node_lines(look, picture)
-    lines = picture.lines
-    view.pieces["health"] = _health(look, picture, nodes)
-    points = picture.rates.points
+    nodes = node_lines(renderer, summary)
+    lines = summary.lines
+    view.pieces["health"] = _health(renderer, summary, nodes)
+    points = summary.rates.points
     p99 = next((each.push_ms_p99 for each in reversed(points) if each.push_ms_p99), None)
-    view.pieces["cards"] = look.piece(
+    view.pieces["cards"] = renderer.piece(
         "cards",
-        picture.totals(),
+        summary.totals(),
         sum(node.live for node in nodes),
         len(nodes),
         points[-1].changes_per_s if points else None,
         p99,
-        len(picture.namespaces),
-        picture.is_whole,
+        len(summary.namespaces),
+        summary.is_whole,
     )
-    rows = nodes if picture.is_whole else []
-    add_list(view, "nodes", ((f"node-{node.id}", look.piece("node_row", node)) for node in rows))
+    rows = nodes if summary.is_whole else []
+    add_list(
+        view, "nodes", ((f"node-{node.id}", renderer.piece("node_row", node)) for node in rows)
+    )
     if lines:
         lacking = [line for line in lines if line.missing]
         worst = nlargest(ATTENTION, lacking, key=_urgency)
         more = len(lacking) if len(lacking) > ATTENTION else 0
-        view.pieces["attention"] = look.piece("attention", worst, more)
+        view.pieces["attention"] = renderer.piece("attention", worst, more)
     else:
-        view.pieces["attention"] = look.piece("no_services", _server(picture))
-    if picture.is_whole:
+        view.pieces["attention"] = renderer.piece("no_services", _server(summary))
+    if summary.is_whole:
         view.points = {
             "changes": [(each.time_ms, _rounded(each.changes_per_s)) for each in points],
             "p50": [(each.time_ms, _rounded(each.push_ms_p50)) for each in points],
@@ -180,18 +182,18 @@ def _rounded(value: float | None) -> float | None:
     return None if value is None else round(value, 3)
 
 
-def _urgency(line: Line) -> tuple[bool, float, int]:
+def _urgency(line: ServiceCounts) -> tuple[bool, float, int]:
     return (line.available == 0, line.missing / line.instances, line.missing)
 
 
-def _health(look: Look, picture: Picture, nodes: list[NodeLine]) -> str:
-    say, cluster = look.say, picture.cluster
+def _health(renderer: Renderer, summary: ClusterSummary, nodes: list[NodeLine]) -> str:
+    say, cluster = renderer.say, summary.cluster
     bad: list[str] = []
     notes: list[str] = []
     if cluster.shards_unavailable:
         bad.append(say("why_unavailable", n=cluster.shards_unavailable, of=cluster.shards_total))
     least = cluster.min_in_sync
-    if refusing := sum(0 < len(row.in_sync) < least for row in picture.rows()):
+    if refusing := sum(0 < len(row.in_sync) < least for row in summary.rows()):
         bad.append(say("why_too_few", n=refusing, least=least))
     alone = len(nodes) <= 1
     if not alone and not (cluster.controller_id and cluster.controller_heard):
@@ -202,7 +204,7 @@ def _health(look: Look, picture: Picture, nodes: list[NodeLine]) -> str:
         elif node.why:
             notes.append(say("why_silent", node=node.name, why=node.why))
         if node.status is not None and node.status.writes_refused:
-            why = look.fault(DiskFullError(node.status.writes_refused))
+            why = renderer.fault(DiskFullError(node.status.writes_refused))
             bad.append(say("why_refused", node=node.name, why=why))
         if node.leaving:
             notes.append(f"{node.name}: {say('leaving')}")
@@ -210,9 +212,9 @@ def _health(look: Look, picture: Picture, nodes: list[NodeLine]) -> str:
         notes.append(say("why_below", n=cluster.shards_below_copies))
     if cluster.moves:
         notes.append(say("why_moves", n=cluster.moves))
-    if picture.is_whole and (protected := picture.totals().protected):
+    if summary.is_whole and (protected := summary.totals().protected):
         notes.append(say("why_protected", n=protected))
-    if empty := sum(1 for line in picture.lines if not line.available):
+    if empty := sum(1 for line in summary.lines if not line.available):
         notes.append(say("why_no_instances", n=empty))
     level = "bad" if bad else "attention" if notes else "good"
     text = ""
@@ -222,13 +224,13 @@ def _health(look: Look, picture: Picture, nodes: list[NodeLine]) -> str:
             if alone
             else say("good_cluster", nodes=len(nodes), copies=cluster.copies)
         )
-    return look.piece("health", level, say(f"health_{level}"), text, bad + notes)
+    return renderer.piece("health", level, say(f"health_{level}"), text, bad + notes)
 
 
 # --- services -----------------------------------------------------------------------------
 
 
-_SERVICE_ORDERS: Orders[Line] = {
+_SERVICE_ORDERS: Orders[ServiceCounts] = {
     "name": lambda line: line.key.service,
     "group": lambda line: line.key.group,
     "namespace": lambda line: line.key.namespace,
@@ -239,72 +241,79 @@ _SERVICE_ORDERS: Orders[Line] = {
 
 
 def services(
-    look: Look, picture: Picture, asked: Asked, instances: Instances | SsGovernError | None = None
+    renderer: Renderer,
+    summary: ClusterSummary,
+    filters: TableQuery,
+    instances: Instances | SsGovernError | None = None,
 ) -> View:
     """A page of the list of services, and the instances that were found."""
-    found = picture.of_namespace(asked.ns)
-    if asked.q:
-        wanted = asked.q.casefold()
+    found = summary.of_namespace(filters.ns)
+    if filters.q:
+        wanted = filters.q.casefold()
         found = [line for line in found if wanted in line.key.service.casefold()]
-    if asked.attention:
+    if filters.attention:
         found = [line for line in found if line.missing]
-    found = _ordered(found, asked.sort, _SERVICE_ORDERS)
+    found = _ordered(found, filters.sort, _SERVICE_ORDERS)
     view = View()
-    first = _first(asked.first, len(found))
+    first = _first(filters.first, len(found))
     shown = found[first : first + PAGE]
-    view.pieces["pager"] = _pager(look, "/services", asked, first, len(shown), len(found))
+    view.pieces["pager"] = _pager(renderer, "/services", filters, first, len(shown), len(found))
     add_list(
         view,
         "services",
-        ((dom_id("s", *line.key), look.piece("service_row", line)) for line in shown),
+        ((dom_id("s", *line.key), renderer.piece("service_row", line)) for line in shown),
     )
-    view.pieces["found"] = _found(look, picture, instances)
+    view.pieces["found"] = _found(renderer, summary, instances)
     view.pieces["empty"] = (
-        look.piece("empty", "", "")
+        renderer.piece("empty", "", "")
         if shown or (isinstance(instances, Instances) and instances.found)
-        else look.piece("empty", look.say("no_match"), look.say("no_match_text"))
-        if picture.lines
-        else look.piece("empty", look.say("no_services"), "", "teach", _server(picture))
+        else renderer.piece("empty", renderer.say("no_match"), renderer.say("no_match_text"))
+        if summary.lines
+        else renderer.piece("empty", renderer.say("no_services"), "", "teach", _server(summary))
     )
     return view
 
 
-def _found(look: Look, picture: Picture, instances: Instances | SsGovernError | None) -> str:
+def _found(
+    renderer: Renderer, summary: ClusterSummary, instances: Instances | SsGovernError | None
+) -> str:
     if isinstance(instances, SsGovernError):
-        return look.piece("found", (), "", look.fault(instances))
+        return renderer.piece("found", (), "", renderer.fault(instances))
     if instances is None:
-        return look.piece("found", (), "", "")
-    names, cluster = node_names(picture), picture.cluster
+        return renderer.piece("found", (), "", "")
+    names, cluster = node_names(summary), summary.cluster
     faults = []
     if NOBODY in instances.failed and (count := cluster.shards_unavailable):
-        faults.append(look.say("why_unavailable", n=count, of=cluster.shards_total))
+        faults.append(renderer.say("why_unavailable", n=count, of=cluster.shards_total))
     if missing := [names.get(each, str(each)) for each in instances.failed if each != NOBODY]:
-        faults.append(look.say("without", nodes=", ".join(missing)))
-    return look.piece(
+        faults.append(renderer.say("without", nodes=", ".join(missing)))
+    return renderer.piece(
         "found",
         instances.found,
-        look.say("found_more", n=len(instances.found)) if instances.more else "",
+        renderer.say("found_more", n=len(instances.found)) if instances.more else "",
         "; ".join(faults),
     )
 
 
-def _first(asked: int, total: int) -> int:
+def _first(filters: int, total: int) -> int:
     """Return a page's offset, clamped to the last page."""
-    first = asked - asked % PAGE
+    first = filters - filters % PAGE
     return first if first < total else max(0, (total - 1) - (total - 1) % PAGE)
 
 
-def _pager(look: Look, path: str, asked: Asked, first: int, shown: int, total: int) -> str:
-    before = f"{path}?{asked.query(first=max(0, first - PAGE))}" if first else ""
-    after = f"{path}?{asked.query(first=first + PAGE)}" if first + PAGE < total else ""
-    return look.piece("pager", first + 1, first + shown, total, before, after)
+def _pager(
+    renderer: Renderer, path: str, filters: TableQuery, first: int, shown: int, total: int
+) -> str:
+    before = f"{path}?{filters.query(first=max(0, first - PAGE))}" if first else ""
+    after = f"{path}?{filters.query(first=first + PAGE)}" if first + PAGE < total else ""
+    return renderer.piece("pager", first + 1, first + shown, total, before, after)
 
 
 # --- one service --------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class ServiceDetail:
     """A service's totals and one page of its instances."""
 
     shard: int
@@ -328,7 +337,7 @@ _INSTANCE_ORDERS: Orders[model_pb2.Instance] = {
 }
 
 
-async def read_service(backend: Backend, key: ServiceKey, asked: Asked) -> Found:
+async def read_service(backend: Backend, key: ServiceKey, filters: TableQuery) -> ServiceDetail:
     """Read a page of a service, locally or from a node that holds its shard.
 
     The filter runs on the encoded instances, so only the shown ones are decoded.
@@ -361,38 +370,44 @@ async def read_service(backend: Backend, key: ServiceKey, asked: Asked) -> Found
         epoch, revision = answer.epoch, answer.revision
         available = 0
     total = len(encoded)
-    if asked.q:
-        is_in = SearchText(asked.q).is_in
+    if filters.q:
+        is_in = SearchText(filters.q).is_in
         kept = [index for index, each in enumerate(encoded) if is_in(each)]
     else:
         kept = list(range(total))
     can_sort = len(kept) <= SORTED_MAX
     if names and can_sort:
         kept.sort(key=names.__getitem__)
-    first = _first(asked.first, len(kept))
-    if can_sort and asked.sort.removeprefix("-") in _INSTANCE_ORDERS:
+    first = _first(filters.first, len(kept))
+    if can_sort and filters.sort.removeprefix("-") in _INSTANCE_ORDERS:
         decoded = [model_pb2.Instance.FromString(encoded[index]) for index in kept]
-        shown = _ordered(decoded, asked.sort, _INSTANCE_ORDERS)[first : first + PAGE]
+        shown = _ordered(decoded, filters.sort, _INSTANCE_ORDERS)[first : first + PAGE]
     else:
         page = kept[first : first + PAGE]
         shown = [model_pb2.Instance.FromString(encoded[index]) for index in page]
-    return Found(int(shard), epoch, revision, total, available, len(kept), first, shown)
+    return ServiceDetail(int(shard), epoch, revision, total, available, len(kept), first, shown)
 
 
-def service(look: Look, picture: Picture, key: ServiceKey, found: Found, asked: Asked) -> View:
+def service(
+    renderer: Renderer,
+    summary: ClusterSummary,
+    key: ServiceKey,
+    found: ServiceDetail,
+    filters: TableQuery,
+) -> View:
     """A service with its instances."""
     view = View()
     timeline: list[object] = []
-    view.pieces["timeline"] = look.piece(
-        "timeline", "timeline", timeline, look.say("timeline_none")
+    view.pieces["timeline"] = renderer.piece(
+        "timeline", "timeline", timeline, renderer.say("timeline_none")
     )
-    view.pieces["subscribers"] = look.piece("subscribers", [], 0)
-    line = next((each for each in picture.of_namespace(key.namespace) if each.key == key), None)
+    view.pieces["subscribers"] = renderer.piece("subscribers", [], 0)
+    line = next((each for each in summary.of_namespace(key.namespace) if each.key == key), None)
     if line is not None and not found.available and found.total == line.instances:
         # A remote read does not return the available count; the summary has it.
-        found = _with_available(found, line.available)
-    names = node_names(picture)
-    row = picture.row(found.shard)
+        found = replace(found, available=line.available)
+    names = node_names(summary)
+    row = summary.row(found.shard)
     primary = "" if row is None or not row.primary else names.get(row.primary, str(row.primary))
     replicas = (
         []
@@ -400,76 +415,68 @@ def service(look: Look, picture: Picture, key: ServiceKey, found: Found, asked: 
         else [names.get(each, str(each)) for each in row.holders if each != row.primary]
     )
     slot = slot_of(*key)
-    view.pieces["facts"] = look.piece("facts", key, found, primary, replicas, slot)
+    view.pieces["facts"] = renderer.piece("facts", key, found, primary, replicas, slot)
     view.pieces["pager"] = _pager(
-        look, service_url(key), asked, found.first, len(found.shown), found.matching
+        renderer, service_url(key), filters, found.first, len(found.shown), found.matching
     )
     add_list(
         view,
         "instances",
         (
-            (dom_id("i", each.id), look.piece("instance_row", key, each, is_available(each)))
+            (dom_id("i", each.id), renderer.piece("instance_row", key, each, is_available(each)))
             for each in found.shown
         ),
     )
     view.pieces["empty"] = (
-        look.piece("empty", "", "")
+        renderer.piece("empty", "", "")
         if found.shown
-        else look.piece("empty", look.say("no_instances"), look.say("no_instances_text"))
+        else renderer.piece(
+            "empty", renderer.say("no_instances"), renderer.say("no_instances_text")
+        )
     )
     return view
-
-
-def _with_available(found: Found, available: int) -> Found:
-    return Found(
-        found.shard,
-        found.epoch,
-        found.revision,
-        found.total,
-        available,
-        found.matching,
-        found.first,
-        found.shown,
-    )
 
 
 # --- the cluster --------------------------------------------------------------------------
 
 
-def cluster(look: Look, picture: Picture) -> View:
+def cluster(renderer: Renderer, summary: ClusterSummary) -> View:
     """Nodes, and the shards that each has."""
     view = View()
-    nodes = node_lines(look, picture)
-    names = node_names(picture)
-    known = picture.cluster
-    view.pieces["cluster-facts"] = look.piece(
+    nodes = node_lines(renderer, summary)
+    names = node_names(summary)
+    known = summary.cluster
+    view.pieces["cluster-facts"] = renderer.piece(
         "cluster_facts",
         known,
         names.get(known.controller_id, "") if known.controller_heard else "",
         [names.get(each, str(each)) for each in known.candidates],
         len(nodes) <= 1,
     )
-    squares = _squares(picture.rows())
+    squares = _squares(summary.rows())
     add_list(
         view,
         "lanes",
-        ((f"lane-{node.id}", look.piece("lane", node, squares.get(node.id, []))) for node in nodes),
+        (
+            (f"lane-{node.id}", renderer.piece("lane", node, squares.get(node.id, [])))
+            for node in nodes
+        ),
     )
     add_list(
         view,
         "members",
-        ((f"member-{node.id}", look.piece("member_row", node)) for node in nodes),
+        ((f"member-{node.id}", renderer.piece("member_row", node)) for node in nodes),
     )
     return view
 
 
-def shard(look: Look, picture: Picture, number: int) -> str:
+def shard(renderer: Renderer, summary: ClusterSummary, number: int) -> str:
     """The nodes that have one shard."""
-    names = node_names(picture)
-    row = picture.row(number)
+    names = node_names(summary)
+    row = summary.row(number)
     assert row is not None, "there is a row for every shard"
     used = [*row.holders, *row.in_sync, row.primary, row.incoming, row.outgoing]
-    return look.piece(
+    return renderer.piece(
         "shard", row, {each: names.get(each, str(each)) if each else "–" for each in used}
     )
 

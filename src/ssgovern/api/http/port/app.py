@@ -24,7 +24,7 @@ from ssgovern.api.http import request as reading
 from ssgovern.api.http.answers import Answer, Stream
 from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.bodies import Health, Problem
-from ssgovern.api.http.console.brought import form_bytes_max
+from ssgovern.api.http.console.extensions import form_bytes_max
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.listening import ListenerLeft, Listeners
 from ssgovern.api.http.openapi import openapi_document

@@ -24,7 +24,7 @@ from starlette.types import Receive, Scope
 
 from ssgovern import limits
 from ssgovern.api.http.console.calls import REVIEWS
-from ssgovern.api.http.console.faults import fault
+from ssgovern.api.http.console.error_texts import fault
 from ssgovern.api.http.operation import RENEWAL, RENEWALS, Operation
 from ssgovern.api.http.port.attempts import Attempts
 from ssgovern.api.http.problems import STATUSES

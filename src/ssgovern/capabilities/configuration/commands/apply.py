@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from ssgovern.capabilities.configuration.commands.changes import Changing, Wanted
+from ssgovern.capabilities.configuration.commands.sync import DesiredItem, ItemSync
 from ssgovern.capabilities.configuration.commands.text import checked_text
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.validation import WITH_SCHEMA, Text, Validation, validate
@@ -78,7 +78,7 @@ def _check_schemas(files: Mapping[str, str]) -> None:
             validate(Validation(item, schema))
 
 
-def wanted_of(files: Mapping[str, str]) -> dict[str, Wanted]:
+def wanted_of(files: Mapping[str, str]) -> dict[str, DesiredItem]:
     """Return the desired state of the item for each file."""
 
     def reading(text: str) -> Callable[[], Awaitable[bytes]]:
@@ -88,7 +88,7 @@ def wanted_of(files: Mapping[str, str]) -> dict[str, Wanted]:
         return read
 
     return {
-        name: Wanted(hashlib.sha256(text.encode()).hexdigest(), reading(text))
+        name: DesiredItem(hashlib.sha256(text.encode()).hexdigest(), reading(text))
         for name, text in files.items()
     }
 
@@ -124,14 +124,14 @@ async def apply(
         raise InvalidArgumentError(f"there are no files in {folder}", field="DIR")
     async with connected(target) as registry:
         configuration, group = registry.configuration, target.group_name
-        changing = Changing(target, configuration, "file", dry_run=dry_run, comment=comment)
-        await changing.make(group, wanted_of(files), prune=prune, release=release)
-        code = changing.say()
+        sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
+        await sync.make(group, wanted_of(files), prune=prune, release=release)
+        code = sync.report()
         if dry_run or wait_s is None:
             return code
-        published = [each.name for _, each in changing.done if each.wanted is not None]
+        published = [each.name for _, each in sync.done if each.wanted is not None]
         for name in published:
-            if (group, name) in changing.proposed:
+            if (group, name) in sync.proposed:
                 continue
             delivery = await configuration.wait_applied(name, group=group, timeout=wait_s)
             if not delivery.complete:

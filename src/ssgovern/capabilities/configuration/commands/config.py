@@ -14,17 +14,17 @@ from typing import ParamSpec, TypeVar
 import click
 
 from ssgovern.capabilities.configuration.commands.apply import apply
-from ssgovern.capabilities.configuration.commands.approving import approve, proposals, refuse
 from ssgovern.capabilities.configuration.commands.keys import new_key, rotate_key
-from ssgovern.capabilities.configuration.commands.release import release
-from ssgovern.capabilities.configuration.commands.render import render
-from ssgovern.capabilities.configuration.commands.telling import (
+from ssgovern.capabilities.configuration.commands.output import (
+    describe,
     document,
     item_document,
-    say_published,
-    what,
-    when,
+    print_published,
+    published_at,
 )
+from ssgovern.capabilities.configuration.commands.proposals import approve, proposals, refuse
+from ssgovern.capabilities.configuration.commands.release import release
+from ssgovern.capabilities.configuration.commands.render import render
 from ssgovern.capabilities.configuration.commands.text import checked_text, show_difference
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
 from ssgovern.capabilities.configuration.sdk.content import type_of
@@ -105,12 +105,16 @@ async def list_items(target: Target, prefix: str, search: str) -> int:
         where = f"namespace {target.namespace}, group {target.group_name}"
         others = ", ".join(visible(each) for each in groups if each != target.group_name)
         if prefix and target.group_name in groups:
-            said = f"No item in {where} has a name that starts with {visible(prefix)}."
+            description = f"No item in {where} has a name that starts with {visible(prefix)}."
         elif others:
-            said = f"Nothing in {where}. There are items in the groups {others}: pass -g GROUP."
+            description = (
+                f"Nothing in {where}. There are items in the groups {others}: pass -g GROUP."
+            )
         else:
-            said = f"Nothing in {where}. Publish a file: ss-govern config publish orders.yaml"
-        click.echo(said, err=True)
+            description = (
+                f"Nothing in {where}. Publish a file: ss-govern config publish orders.yaml"
+            )
+        click.echo(description, err=True)
         return EXIT_OK
     rows = [
         (
@@ -120,7 +124,7 @@ async def list_items(target: Target, prefix: str, search: str) -> int:
             else str(each.version.version),
             f"{each.version.type}, secret" if each.version.secret else each.version.type,
             bytes_text(each.version.size_bytes),
-            when(each.version),
+            published_at(each.version),
             each.version.author or "-",
         )
         for each in found
@@ -270,7 +274,7 @@ async def publish(
             force=force,
             secret=secret,
         )
-        say_published(target, name, version, before)
+        print_published(target, name, version, before)
         return (
             EXIT_OK
             if wait_s is None or not version.version
@@ -326,7 +330,7 @@ async def promote(
             comment=comment,
             audience=_audience(names, zones, audience_labels, percent),
         )
-    say_published(target, name, version, None)
+    print_published(target, name, version, None)
     return EXIT_OK
 
 
@@ -340,7 +344,7 @@ async def abandon(target: Target, name: str, comment: str) -> int:
         version = await registry.configuration.abandon(
             name, group=target.group_name, comment=comment
         )
-    say_published(target, name, version, None)
+    print_published(target, name, version, None)
     return EXIT_OK
 
 
@@ -407,7 +411,7 @@ async def edit(target: Target, name: str, comment: str) -> int:
                 file.write(new)
             click.echo(f"Nothing was published; your text is in {kept}", err=True)
             raise
-    say_published(target, name, version, before)
+    print_published(target, name, version, before)
     return EXIT_OK
 
 
@@ -424,10 +428,10 @@ async def history(target: Target, name: str) -> int:
     rows = [
         (
             Cell(str(each.version), "strong"),
-            when(each),
+            published_at(each),
             each.author or "-",
             "-" if each.deleted else bytes_text(each.size_bytes),
-            what(each),
+            describe(each),
         )
         for each in found
     ]
@@ -469,7 +473,7 @@ async def restore(target: Target, name: str, version: int, comment: str) -> int:
         restored = await registry.configuration.restore(
             name, version, group=target.group_name, comment=comment
         )
-    say_published(target, name, restored, before)
+    print_published(target, name, restored, before)
     return EXIT_OK
 
 
@@ -484,7 +488,7 @@ async def delete(target: Target, name: str, comment: str) -> int:
             name, group=target.group_name, comment=comment
         )
     if target.json or not version.version:
-        say_published(target, name, version, None)
+        print_published(target, name, version, None)
     else:
         click.echo(f"deleted {visible(name)}; `ss-govern config history` shows its versions")
     return EXIT_OK
@@ -537,7 +541,7 @@ def _show_version(target: Target, name: str, version: ConfigVersion) -> None:
     if target.json:
         print_json(document(name, version) | {"content": version.text})
     else:
-        head = f"--- {visible(name)} version {version.version}, {when(version)}"
+        head = f"--- {visible(name)} version {version.version}, {published_at(version)}"
         print(toned(head, "dim", sys.stdout))
         print(version.text, flush=True)
 

@@ -120,12 +120,12 @@ class ConfigFiles:
     def _write(self, file: ConfigFile, config: Config[str]) -> bool:
         version = config.version
         try:
-            is_other = write_file(
+            changed = write_file(
                 file.path, config.value, secret=version is not None and version.secret
             )
         except OSError as error:
             self._tell(f"{file.path} cannot be written: {error.strerror}")
             return False
-        if is_other:
+        if changed:
             self._tell(f"wrote {file.path}")
-        return is_other
+        return changed

@@ -93,14 +93,14 @@ class Sources:
             subscription = self._registry.subscribe(name, group=self._group)
             await subscription.open()
             self._services[name] = subscription
-            self._followers.append(asyncio.create_task(self._hear(subscription)))
+            self._followers.append(asyncio.create_task(self._watch(subscription)))
             return
         model = str if kind == "text" else None
         item: Config[Any] = await self._registry.config(name, model, group=self._group)
         item.on_change(lambda _old, _new: self.changed.set())
         self._items[kind, name] = item
 
-    async def _hear(self, subscription: Subscription) -> None:
+    async def _watch(self, subscription: Subscription) -> None:
         async for _ in subscription:
             self.changed.set()
 
@@ -162,7 +162,7 @@ async def _again(sources: Sources, template: Template, path: Path, command: str 
     try:
         await _write(path, await sources.render(template), command, sources)
     except (SsGovernError, template_error(), OSError) as error:
-        _say(f"the file stays as it is: {error}")
+        _log(f"the file stays as it is: {error}")
 
 
 def _template(path: Path) -> Template:
@@ -189,12 +189,12 @@ async def _write(path: Path, text: str, command: str | None, sources: Sources) -
     """If the content has changed, replace the file and run the command."""
     if not write_file(path, text, secret=sources.have_secret):
         return
-    _say(f"wrote {path}")
+    _log(f"wrote {path}")
     if command is not None:
         process = await asyncio.create_subprocess_shell(command)
         if code := await process.wait():
-            _say(f"{command} failed with {code}")
+            _log(f"{command} failed with {code}")
 
 
-def _say(sentence: str) -> None:
+def _log(sentence: str) -> None:
     print(f"{datetime.now().astimezone():%H:%M:%S} {sentence}", file=sys.stderr, flush=True)

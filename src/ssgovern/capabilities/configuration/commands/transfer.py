@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from ssgovern.capabilities.configuration.commands.changes import Changing, Wanted
+from ssgovern.capabilities.configuration.commands.sync import DesiredItem, ItemSync
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.capabilities.configuration.sdk.values import ConfigItem
@@ -56,15 +56,15 @@ async def copy(
     """Copy items to another namespace or group; the difference is shown first."""
     if bool(names) == every:
         raise InvalidArgumentError("name the items, or pass --all", field="NAME")
-    there = replace(
+    destination = replace(
         target, namespace=to_namespace or target.namespace, group=to_group or target.group_name
     )
-    if (there.namespace, there.group) == (target.namespace, target.group_name):
+    if (destination.namespace, destination.group) == (target.namespace, target.group_name):
         raise InvalidArgumentError(
             "source and destination are the same: pass --to-namespace or --to-group",
             field="to-namespace",
         )
-    async with connected(target) as registry, connected(there) as other:
+    async with connected(target) as registry, connected(destination) as other:
         source = registry.configuration
         items = {each.name: each for each in await source.items(group=target.group_name)}
         for name in names:
@@ -73,14 +73,14 @@ async def copy(
         wanted = {name: _copied(source, target.group_name, items[name]) for name in names or items}
         comment = comment or f"copied from {target.namespace}/{target.group_name}"
         source_name = f"of {target.namespace}"
-        changing = Changing(
-            there, other.configuration, source_name, dry_run=dry_run, comment=comment
+        sync = ItemSync(
+            destination, other.configuration, source_name, dry_run=dry_run, comment=comment
         )
-        await changing.make(there.group_name, wanted)
-        return changing.say()
+        await sync.make(destination.group_name, wanted)
+        return sync.report()
 
 
-def _copied(source: Configuration, group: str, item: ConfigItem) -> Wanted:
+def _copied(source: Configuration, group: str, item: ConfigItem) -> DesiredItem:
     version = item.version
 
     async def read() -> bytes:
@@ -88,7 +88,7 @@ def _copied(source: Configuration, group: str, item: ConfigItem) -> Wanted:
         assert found.content is not None, "a version is read with its content"
         return found.content
 
-    return Wanted(
+    return DesiredItem(
         version.checksum,
         read,
         version.type,
@@ -171,7 +171,7 @@ async def import_items(
     """Import the items in the zip FILE, showing each diff first. Other items stay."""
     with file.open("rb") as opened:
         archive = Archive(opened, layout or "", environment)
-        groups: dict[str, dict[str, Wanted]] = {}
+        groups: dict[str, dict[str, DesiredItem]] = {}
         faults: list[str] = []
         for item in archive.items:
             group = target.group or item.group or target.group_name
@@ -194,15 +194,15 @@ async def import_items(
             raise InvalidArgumentError(f"there are no items in {file}", field="FILE")
         async with connected(target) as registry:
             comment = comment or f"imported from {file.name}"
-            changing = Changing(
+            sync = ItemSync(
                 target, registry.configuration, "file", dry_run=dry_run, comment=comment
             )
             for group, wanted_there in sorted(groups.items()):
-                await changing.make(group, wanted_there)
-            return changing.say()
+                await sync.make(group, wanted_there)
+            return sync.report()
 
 
-def _packed(archive: Archive, item: Packed, *, invalid_as_text: bool) -> Wanted:
+def _packed(archive: Archive, item: Packed, *, invalid_as_text: bool) -> DesiredItem:
     """Return an archive item's desired state; its content is read again on demand."""
     content, type_ = archive.content(item), item.type
     try:
@@ -216,4 +216,4 @@ def _packed(archive: Archive, item: Packed, *, invalid_as_text: bool) -> Wanted:
         return archive.content(item)
 
     checksum = hashlib.sha256(content).hexdigest()
-    return Wanted(checksum, read, type_, item.description, item.labels)
+    return DesiredItem(checksum, read, type_, item.description, item.labels)

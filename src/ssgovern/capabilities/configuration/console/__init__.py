@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from ssgovern import limits
-from ssgovern.api.http.console.brought import Brought
-from ssgovern.capabilities.configuration.console.words import WORDS
+from ssgovern.api.http.console.extensions import ConsoleExtension
+from ssgovern.capabilities.configuration.console.texts import TEXTS
 
-CONSOLE = Brought(
+CONSOLE = ConsoleExtension(
     "config",
     pages=f"{__name__}.pages:add",
-    words=WORDS,
+    texts=TEXTS,
     package=__name__,
-    helpers=f"{__name__}.helpers:helpers",
+    template_globals=f"{__name__}.template_globals:template_globals",
     form_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,
 )

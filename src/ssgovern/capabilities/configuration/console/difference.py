@@ -20,7 +20,7 @@ _LINES_MAX = 1_000
 _LINE_CHARS_MAX = 1_000
 
 
-class Line(NamedTuple):
+class DiffLine(NamedTuple):
     """A diff line with its old and new line numbers; 0 where it is absent."""
 
     sign: str
@@ -32,10 +32,10 @@ class Line(NamedTuple):
     """False for a last line without a newline."""
 
 
-class Compared(NamedTuple):
+class Diff(NamedTuple):
     """A diff, truncated for display."""
 
-    lines: Sequence[Line]
+    lines: Sequence[DiffLine]
     more: int
     """Lines that are not shown."""
 
@@ -43,7 +43,7 @@ class Compared(NamedTuple):
 _Step = tuple[str, int, int, int, int]
 
 
-def difference(old: str, new: str, compared_max: int = _COMPARED_MAX) -> list[Line]:
+def difference(old: str, new: str, compared_max: int = _COMPARED_MAX) -> list[DiffLine]:
     """Return the changed lines with context; empty if the texts are equal.
 
     A changed region longer than `compared_max` lines is shown as replaced.
@@ -56,27 +56,27 @@ def difference(old: str, new: str, compared_max: int = _COMPARED_MAX) -> list[Li
     start = max(0, head - _CONTEXT)
     a = before[start : len(before) - max(0, tail - _CONTEXT)]
     b = after[start : len(after) - max(0, tail - _CONTEXT)]
-    found: list[Line] = []
+    found: list[DiffLine] = []
     if max(len(a), len(b)) <= compared_max:
         groups = SequenceMatcher(None, a, b).get_grouped_opcodes(_CONTEXT)
     else:
         groups = iter([_replaced(len(a), len(b), head - start, min(tail, _CONTEXT))])
     for group in groups:
         if start + group[0][1] > 0:
-            found.append(Line("@", 0, 0, ""))
+            found.append(DiffLine("@", 0, 0, ""))
         for step in group:
             found += _lines(step, a, b, start)
     return found
 
 
-def shown_difference(old: str, new: str) -> Compared:
+def shown_difference(old: str, new: str) -> Diff:
     """Return a diff, truncated for display."""
     lines, most = difference(old, new), _LINE_CHARS_MAX
     shown = [
         each if len(each.text) <= most else each._replace(text=each.text[:most] + "…")
         for each in lines[:_LINES_MAX]
     ]
-    return Compared(shown, len(lines) - len(shown))
+    return Diff(shown, len(lines) - len(shown))
 
 
 def _replaced(a: int, b: int, head: int, tail: int) -> list[_Step]:
@@ -89,7 +89,7 @@ def _replaced(a: int, b: int, head: int, tail: int) -> list[_Step]:
     ]
 
 
-def _lines(step: _Step, a: Sequence[str], b: Sequence[str], start: int) -> Iterable[Line]:
+def _lines(step: _Step, a: Sequence[str], b: Sequence[str], start: int) -> Iterable[DiffLine]:
     tag, i1, i2, j1, j2 = step
     if tag == "equal":
         for i, j in zip(range(i1, i2), range(j1, j2), strict=True):
@@ -101,9 +101,9 @@ def _lines(step: _Step, a: Sequence[str], b: Sequence[str], start: int) -> Itera
         yield _line("+", 0, start + j + 1, b[j])
 
 
-def _line(sign: str, old: int, new: int, text: str) -> Line:
+def _line(sign: str, old: int, new: int, text: str) -> DiffLine:
     plain = text.rstrip("\r\n")
-    return Line(sign, old, new, plain, plain != text)
+    return DiffLine(sign, old, new, plain, plain != text)
 
 
 def _alike(a: Sequence[str], b: Sequence[str]) -> int:

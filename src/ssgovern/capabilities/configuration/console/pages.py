@@ -15,26 +15,25 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import Call, form_of, key_of
-from ssgovern.api.http.console.look import Look, View, add_list, dom_id
-from ssgovern.api.http.console.site import Page, Site, html, told
+from ssgovern.api.http.console.calls import ConsoleCall, form_of, key_of
+from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id
+from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.api.http.problems import RefusedError
-from ssgovern.capabilities.configuration.console import asking
-from ssgovern.capabilities.configuration.console.asking import (
-    difference_of,
-    items_of,
-    of_versions,
-    versions_of,
-)
-from ssgovern.capabilities.configuration.console.difference import Compared, shown_difference
-from ssgovern.capabilities.configuration.console.helpers import audience_text
+from ssgovern.capabilities.configuration.console import queries
+from ssgovern.capabilities.configuration.console.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.console.proposals import (
     of_proposals,
     waiting_for,
     waiting_in,
 )
+from ssgovern.capabilities.configuration.console.queries import (
+    difference_of,
+    items_of,
+    of_versions,
+    versions_of,
+)
+from ssgovern.capabilities.configuration.console.template_globals import audience_text
 from ssgovern.capabilities.configuration.console.transfer import Transfers
-from ssgovern.capabilities.configuration.http.approving import decide, proposal_of
 from ssgovern.capabilities.configuration.http.items import (
     Condition,
     History,
@@ -45,6 +44,7 @@ from ssgovern.capabilities.configuration.http.items import (
     text_of,
     version_of,
 )
+from ssgovern.capabilities.configuration.http.proposals import decide, proposal_of
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.syntax import TYPES
 from ssgovern.errors import (
@@ -104,133 +104,137 @@ class ConfigPages:
 
     # --- the list --------------------------------------------------------------------------
 
-    async def items(self, call: Call) -> View:
+    async def items(self, call: ConsoleCall) -> View:
         """The items of a group, page by page."""
-        look, asked = call.look, listing_of(call)
+        renderer, filters = call.renderer, listing_of(call)
         reach = None if self._access is None else self._access.reach(call.who, "config-read")
         request = pb.ListConfigRequest(
-            namespace=asked.ns,
-            group=asked.group,
-            prefix=asked.q,
-            search=asked.text,
+            namespace=filters.ns,
+            group=filters.group,
+            prefix=filters.q,
+            search=filters.text,
             page_size=limits.CONSOLE_PAGE,
-            page_token=asked.after,
+            page_token=filters.after,
         )
         found = await items_of(call, request, reach)
         view = View()
-        fault = look.fault(found) if isinstance(found, SsGovernError) else ""
+        fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
         lines = [] if isinstance(found, SsGovernError) else found.items
         following = None if isinstance(found, SsGovernError) else found.next_page_token
-        view.pieces["config-pager"] = look.piece("config_pager", asked, following)
-        view.pieces["config-empty"] = look.piece("emptiness", "config", not lines, fault)
+        view.pieces["config-pager"] = renderer.piece("config_pager", filters, following)
+        view.pieces["config-empty"] = renderer.piece("emptiness", "config", not lines, fault)
         rows = (
             (
-                dom_id("c", asked.ns, asked.group, each.name),
-                look.piece("config_row", ServiceKey(asked.ns, asked.group, each.name), each),
+                dom_id("c", filters.ns, filters.group, each.name),
+                renderer.piece(
+                    "config_row", ServiceKey(filters.ns, filters.group, each.name), each
+                ),
             )
             for each in lines
         )
         add_list(view, "config", rows)
-        waiting = await waiting_in(call, asked.ns, asked.group, reach)
-        view.pieces["config-waiting"] = look.piece("config_waiting", waiting)
+        waiting = await waiting_in(call, filters.ns, filters.group, reach)
+        view.pieces["config-waiting"] = renderer.piece("config_waiting", waiting)
         return view
 
-    def of_items(self, call: Call) -> dict[str, object]:
+    def of_items(self, call: ConsoleCall) -> dict[str, object]:
         """Return the extra template values of the list page."""
         may_publish = self._access is None or not self._access.enforced
         if not may_publish and call.who is not None:
             may_publish = "config-publish" in (*call.who.everywhere, *call.who.somewhere)
-        return {"asked": listing_of(call), "may_publish": may_publish}
+        return {"filters": listing_of(call), "may_publish": may_publish}
 
     # --- an item ---------------------------------------------------------------------------
 
-    async def item(self, call: Call) -> View:
+    async def item(self, call: ConsoleCall) -> View:
         """An item's page: a version or a diff, any trial, and the history."""
-        key, look, view = key_of(call), call.look, View()
+        key, renderer, view = key_of(call), call.renderer, View()
         self._check(call, "config-read", key)
         may_approve = self._access is None or self._access.allows(call.who, "config-approve", key)
         waiting = await waiting_for(call, key, self._compare)
         me = "" if call.who is None else person_of(call.who.name)
-        view.pieces["config-proposals"] = look.piece(
+        view.pieces["config-proposals"] = renderer.piece(
             "config_proposals", key, waiting, may_approve, me
         )
         found = await versions_of(call, key)
         if isinstance(found, SsGovernError):
             is_new = bool(waiting) and isinstance(found, NotFoundError)
             view.pieces["config-facts"] = (
-                look.piece("config_unpublished")
+                renderer.piece("config_unpublished")
                 if is_new
-                else look.piece("config_fault", look.fault(found))
+                else renderer.piece("config_fault", renderer.fault(found))
             )
-            view.pieces["config-trial"] = look.piece("config_no_trial")
-            view.pieces["config-content"] = look.piece("config_nothing")
-            view.pieces["config-history"] = look.piece("config_history", key, None)
+            view.pieces["config-trial"] = renderer.piece("config_no_trial")
+            view.pieces["config-content"] = renderer.piece("config_nothing")
+            view.pieces["config-history"] = renderer.piece("config_history", key, None)
             return view
         versions = found.versions
         may_publish = self._may_edit(call, key)
         number, against = (_number(call.query.get(name, "")) for name in ("version", "against"))
         by_number = {each.version: each for each in versions}
         shown = by_number.get(number) or by_number.get(found.present) or versions[0]
-        view.pieces["config-facts"] = look.piece("config_facts", key, shown, found, may_publish)
+        view.pieces["config-facts"] = renderer.piece("config_facts", key, shown, found, may_publish)
         view.pieces["config-trial"] = await self._trial(call, key, found, may_publish)
         if against and against != shown.version:
             old, new = sorted((against, shown.version))
             compared, fault = await self._difference(call, key, found, old, new)
-            view.pieces["config-content"] = look.piece(
+            view.pieces["config-content"] = renderer.piece(
                 "config_difference", old, new, compared, fault
             )
         elif shown.deleted:
-            view.pieces["config-content"] = look.piece("config_nothing")
+            view.pieces["config-content"] = renderer.piece("config_nothing")
         elif shown.secret:
             may_read = self._access is None or self._access.allows(
                 call.who, "config-read-secret", key
             )
-            view.pieces["config-content"] = look.piece("config_secret", key, shown, may_read)
+            view.pieces["config-content"] = renderer.piece("config_secret", key, shown, may_read)
         else:
-            content = await asking.version_of(call, key, shown.version, _content_of)
-            fault = look.fault(content) if isinstance(content, SsGovernError) else ""
-            view.pieces["config-content"] = look.piece(
+            content = await queries.version_of(call, key, shown.version, _content_of)
+            fault = renderer.fault(content) if isinstance(content, SsGovernError) else ""
+            view.pieces["config-content"] = renderer.piece(
                 "config_content", key, shown, None if fault else content, fault
             )
-        view.pieces["config-history"] = look.piece(
+        view.pieces["config-history"] = renderer.piece(
             "config_history", key, found, shown.version, may_publish
         )
         return view
 
-    async def _trial(self, call: Call, key: ServiceKey, found: History, may_publish: bool) -> str:
+    async def _trial(
+        self, call: ConsoleCall, key: ServiceKey, found: History, may_publish: bool
+    ) -> str:
         """Render a trial's audience and diff."""
-        look = call.look
+        renderer = call.renderer
         if not found.trial:
-            return look.piece("config_no_trial")
+            return renderer.piece("config_no_trial")
         compared, fault = await self._difference(call, key, found, found.present, found.trial)
-        return look.piece("config_trial", key, found, compared, fault, may_publish)
+        return renderer.piece("config_trial", key, found, compared, fault, may_publish)
 
     async def _difference(
-        self, call: Call, key: ServiceKey, found: History, old: int, new: int
-    ) -> tuple[Compared | None, str]:
+        self, call: ConsoleCall, key: ServiceKey, found: History, old: int, new: int
+    ) -> tuple[Diff | None, str]:
         """Return the difference between two versions, or why there is none to show."""
         if any(each.secret for each in found.versions if each.version in (old, new)):
-            return None, call.look.say("secret_compared")
+            return None, call.renderer.say("secret_compared")
         compared = await difference_of(call, key, old, new, self._compare)
         if isinstance(compared, SsGovernError):
-            return None, call.look.fault(compared)
+            return None, call.renderer.fault(compared)
         return compared, ""
 
-    def of_item(self, call: Call) -> dict[str, object]:
+    def of_item(self, call: ConsoleCall) -> dict[str, object]:
         """Return the extra template values of an item's page."""
         return {"key": key_of(call)}
 
     # --- editing ---------------------------------------------------------------------------
 
-    async def form(self, call: Call) -> Response:
+    async def form(self, call: ConsoleCall) -> Response:
         """Return the form that edits or creates an item."""
-        asked = listing_of(call)
-        key = valid_key(asked.ns, asked.group, call.query.get("item", "").strip())
+        filters = listing_of(call)
+        key = valid_key(filters.ns, filters.group, call.query.get("item", "").strip())
         self._check_edit(call, key)
         present = await self._present(call, key)
         text = text_of(present)
         if text is None:
-            raise InvalidArgumentError(call.look.say("content_binary"), field="content")
+            raise InvalidArgumentError(call.renderer.say("content_binary"), field="content")
         values: dict[str, object] = {
             "key": key,
             "v": present,
@@ -241,9 +245,9 @@ class ConfigPages:
         }
         return self._site.whole(call, "config_edit", "config", values)
 
-    async def review(self, call: Call) -> Response:
+    async def review(self, call: ConsoleCall) -> Response:
         """Return the diff for a submitted form, with the publish button."""
-        key, look = key_of(call), call.look
+        key, renderer = key_of(call), call.renderer
         self._check_edit(call, key)
         form = await _form(call)
         present, wanted = await self._present(call, key), _version_of(form)
@@ -255,19 +259,21 @@ class ConfigPages:
         changed = None
         if not present.secret:
             changed = await self._compare(text_of(present) or "", wanted.content.decode())
-        began = _number(_said(form, "version"))
-        is_same = present.version > 0 and _marks(present) == _marks(wanted)
-        seen = _marks(wanted)
-        return html(look.piece("config_review", key, present, changed, fault, is_same, began, seen))
+        began = _number(_field(form, "version"))
+        is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)
+        seen = _fingerprint(wanted)
+        return html(
+            renderer.piece("config_review", key, present, changed, fault, is_same, began, seen)
+        )
 
-    async def act(self, call: Call) -> Response:
+    async def act(self, call: ConsoleCall) -> Response:
         """Publish, restore or delete, or act on a trial."""
-        key, look, action = key_of(call), call.look, call.names["action"]
+        key, renderer, action = key_of(call), call.renderer, call.names["action"]
         at, before = (_number(call.query.get(name, "")) for name in ("at", "version"))
         if action == "reveal":
             self._check(call, "config-read-secret", key)
             found = await secret_of(self._backend, key, before)
-            return html(look.piece("config_revealed", text_of(found)))
+            return html(renderer.piece("config_revealed", text_of(found)))
         if action in ("approve", "refuse"):
             is_own = action == "refuse" and await self._has_proposed(call, key, before)
             self._check(call, "config-read" if is_own else "config-approve", key)
@@ -277,29 +283,31 @@ class ConfigPages:
         match action:
             case "publish":
                 form = await _form(call)
-                wanted, at = _version_of(form), _number(_said(form, "at"))
-                if _said(form, "seen") != _marks(wanted):
-                    raise InvalidArgumentError(look.say("review_again"), field="content")
+                wanted, at = _version_of(form), _number(_field(form, "at"))
+                if _field(form, "seen") != _fingerprint(wanted):
+                    raise InvalidArgumentError(renderer.say("review_again"), field="content")
                 secret = _secret_of(form)
-                if _said(form, "to") == "some":
-                    wanted.audience.CopyFrom(_audience_of(look, form))
+                if _field(form, "to") == "some":
+                    wanted.audience.CopyFrom(_audience_of(renderer, form))
             case "restore":
                 wanted = pb.ConfigVersion(restores=before)
             case "promote":
-                wanted = pb.ConfigVersion(restores=at, comment=look.say("promoted_n", n=at))
+                wanted = pb.ConfigVersion(restores=at, comment=renderer.say("promoted_n", n=at))
             case "abandon":
-                wanted = pb.ConfigVersion(restores=before, comment=look.say("abandoned_n", n=at))
+                wanted = pb.ConfigVersion(
+                    restores=before, comment=renderer.say("abandoned_n", n=at)
+                )
             case "share":
                 self._check(call, "config-read", key)
                 form, trial = await _form(call), await version_of(self._backend.gateway, key, at)
                 wanted = pb.ConfigVersion(restores=at, audience=trial.audience)
-                wanted.audience.percent = _share_of(look, form)
+                wanted.audience.percent = _share_of(renderer, form)
             case "delete":
                 wanted = pb.ConfigVersion(deleted=True)
             case _:
-                raise NotFoundError(look.say("not_found_text"))
+                raise NotFoundError(renderer.say("not_found_text"))
         if wanted.HasField("audience") and wanted.audience == pb.ConfigAudience(percent=100):
-            raise InvalidArgumentError(look.say("trial_everybody"), field="percent")
+            raise InvalidArgumentError(renderer.say("trial_everybody"), field="percent")
         try:
             answer = await change(
                 self._backend, call.scope, key, wanted, Condition(at), secret=secret
@@ -307,33 +315,37 @@ class ConfigPages:
         except RefusedError as refused:
             # Unwrap it, so that the console translates it like other errors.
             raise refused.error from None
-        call.recalled.forget(of_versions(key))
+        call.queries.forget(of_versions(key))
         number = answer.version.version
         if not number:
-            call.recalled.forget(of_proposals(key.namespace, key.group))
-            return told(look.say("did_config_propose", name=key.service))
+            call.queries.forget(of_proposals(key.namespace, key.group))
+            return action_response(renderer.say("did_config_propose", name=key.service))
         if answer.version.HasField("audience"):
-            who = audience_text(look, answer.version.audience)
-            return told(look.say("did_config_trial", name=key.service, n=number, who=who))
+            who = audience_text(renderer, answer.version.audience)
+            return action_response(
+                renderer.say("did_config_trial", name=key.service, n=number, who=who)
+            )
         done = "did_config_delete" if action == "delete" else "did_config_publish"
-        return told(look.say(done, name=key.service, n=number))
+        return action_response(renderer.say(done, name=key.service, n=number))
 
-    async def _has_proposed(self, call: Call, key: ServiceKey, number: int) -> bool:
+    async def _has_proposed(self, call: ConsoleCall, key: ServiceKey, number: int) -> bool:
         found = await proposal_of(self._backend.gateway, key, number)
         return call.who is not None and person_of(found.version.author) == person_of(call.who.name)
 
-    async def _decide(self, call: Call, key: ServiceKey, number: int, *, approve: bool) -> Response:
+    async def _decide(
+        self, call: ConsoleCall, key: ServiceKey, number: int, *, approve: bool
+    ) -> Response:
         gateway = self._backend.gateway
         answer = await decide(gateway, call.scope, key, number, approve=approve)
-        call.recalled.forget(of_versions(key))
-        call.recalled.forget(of_proposals(key.namespace, key.group))
+        call.queries.forget(of_versions(key))
+        call.queries.forget(of_proposals(key.namespace, key.group))
         done = "did_config_publish" if approve else "did_config_refuse"
-        return told(call.look.say(done, name=key.service, n=answer.version.version))
+        return action_response(call.renderer.say(done, name=key.service, n=answer.version.version))
 
-    async def _compare(self, old: str, new: str) -> Compared:
+    async def _compare(self, old: str, new: str) -> Diff:
         return await self._aside.do(_ASKER, shown_difference, old, new)
 
-    async def _present(self, call: Call, key: ServiceKey) -> pb.ConfigVersion:
+    async def _present(self, call: ConsoleCall, key: ServiceKey) -> pb.ConfigVersion:
         """Return the version to edit, or an empty version 0 for a new item.
 
         Raises RevisionConflictError during a trial, which the edit would silently end.
@@ -344,93 +356,93 @@ class ConfigPages:
             return pb.ConfigVersion(type=type_of(key.service))
         if found.trial:
             raise RevisionConflictError(
-                call.look.say("trial_first", n=found.trial, name=key.service)
+                call.renderer.say("trial_first", n=found.trial, name=key.service)
             )
         [present] = found.versions
         return present
 
     # --- rights ----------------------------------------------------------------------------
 
-    def _check(self, call: Call, action: str, key: ServiceKey) -> None:
+    def _check(self, call: ConsoleCall, action: str, key: ServiceKey) -> None:
         if self._access is not None:
             self._access.check(call.who, action, *key)
 
-    def _check_edit(self, call: Call, key: ServiceKey) -> None:
+    def _check_edit(self, call: ConsoleCall, key: ServiceKey) -> None:
         """Require both rights, because the editor shows the current content."""
         self._check(call, "config-read", key)
         self._check(call, "config-publish", key)
 
-    def _may_edit(self, call: Call, key: ServiceKey) -> bool:
+    def _may_edit(self, call: ConsoleCall, key: ServiceKey) -> bool:
         return self._access is None or self._access.allows(call.who, "config-publish", key)
 
 
 # --- forms --------------------------------------------------------------------------------
 
 
-def listing_of(call: Call) -> Listing:
+def listing_of(call: ConsoleCall) -> Listing:
     """Parse the item list's query."""
-    said = {
+    values = {
         name: call.query.get(name, "").strip()[: limits.NAME_CHARS_MAX]
         for name in ("ns", "group", "q", "text", "after")
     }
-    ns, group = said["ns"] or DEFAULT_NAMESPACE, said["group"] or DEFAULT_GROUP
+    ns, group = values["ns"] or DEFAULT_NAMESPACE, values["group"] or DEFAULT_GROUP
     return Listing(
-        ns, group, said["q"], said["text"][: limits.CONFIG_SEARCH_CHARS_MAX], said["after"]
+        ns, group, values["q"], values["text"][: limits.CONFIG_SEARCH_CHARS_MAX], values["after"]
     )
 
 
-async def _form(call: Call) -> Mapping[str, Sequence[str]]:
+async def _form(call: ConsoleCall) -> Mapping[str, Sequence[str]]:
     return await form_of(call, 16, limits.HTTP_CONFIG_BODY_BYTES_MAX)
 
 
-def _said(form: Mapping[str, Sequence[str]], name: str) -> str:
+def _field(form: Mapping[str, Sequence[str]], name: str) -> str:
     return next(iter(form.get(name, ())), "")
 
 
 def _secret_of(form: Mapping[str, Sequence[str]]) -> bool | None:
     """Return the form's secret flag, or None to leave it unchanged."""
-    said = _said(form, "secret")
-    return said == "yes" if said else None
+    values = _field(form, "secret")
+    return values == "yes" if values else None
 
 
 def _version_of(form: Mapping[str, Sequence[str]]) -> pb.ConfigVersion:
     """Return the version that a form submits, normalizing the browser's CRLF line endings."""
     labels = {}
-    for line in filter(None, map(str.strip, _said(form, "labels").splitlines())):
+    for line in filter(None, map(str.strip, _field(form, "labels").splitlines())):
         name, is_pair, value = line.partition("=")
         if not is_pair:
             raise InvalidArgumentError(f"label {line[:100]!r}: write name=value", field="labels")
         labels[name.strip()] = value.strip()
     return pb.ConfigVersion(
-        type=_said(form, "type"),
-        content=_said(form, "content").replace("\r\n", "\n").encode(),
-        comment=_said(form, "comment").strip(),
-        description=_said(form, "description").replace("\r\n", "\n").strip(),
+        type=_field(form, "type"),
+        content=_field(form, "content").replace("\r\n", "\n").encode(),
+        comment=_field(form, "comment").strip(),
+        description=_field(form, "description").replace("\r\n", "\n").strip(),
         labels=labels,
     )
 
 
-def _audience_of(look: Look, form: Mapping[str, Sequence[str]]) -> pb.ConfigAudience:
+def _audience_of(renderer: Renderer, form: Mapping[str, Sequence[str]]) -> pb.ConfigAudience:
     """Return the trial audience that a form selects."""
     names, zones = (
-        [each.strip() for each in _COMMA.split(_said(form, name)) if each.strip()]
+        [each.strip() for each in _COMMA.split(_field(form, name)) if each.strip()]
         for name in ("names", "zones")
     )
-    return pb.ConfigAudience(names=names, zones=zones, percent=_share_of(look, form))
+    return pb.ConfigAudience(names=names, zones=zones, percent=_share_of(renderer, form))
 
 
-def _share_of(look: Look, form: Mapping[str, Sequence[str]]) -> int:
-    said = _said(form, "percent").strip().removesuffix("%").strip()
-    share = _number(said) if said else 100
+def _share_of(renderer: Renderer, form: Mapping[str, Sequence[str]]) -> int:
+    values = _field(form, "percent").strip().removesuffix("%").strip()
+    share = _number(values) if values else 100
     if not 1 <= share <= 100:
-        raise InvalidArgumentError(look.say("share_wrong"), field="percent")
+        raise InvalidArgumentError(renderer.say("share_wrong"), field="percent")
     return share
 
 
-def _marks(version: pb.ConfigVersion) -> str:
+def _fingerprint(version: pb.ConfigVersion) -> str:
     """Hash a version's type, content, description and labels, but not its comment."""
-    said = (version.type, version.content, version.description, sorted(version.labels.items()))
-    return hashlib.sha256(repr(said).encode()).hexdigest()
+    values = (version.type, version.content, version.description, sorted(version.labels.items()))
+    return hashlib.sha256(repr(values).encode()).hexdigest()
 
 
 def _number(text: str) -> int:

@@ -5,24 +5,24 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from ssgovern.api.http.console.calls import Call
-from ssgovern.capabilities.configuration.console.difference import Compared
+from ssgovern.api.http.console.calls import ConsoleCall
+from ssgovern.capabilities.configuration.console.difference import Diff
 from ssgovern.capabilities.configuration.http import items
-from ssgovern.capabilities.configuration.http.approving import proposal_of, proposals_of
+from ssgovern.capabilities.configuration.http.proposals import proposal_of, proposals_of
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.service.access import person_of
 from ssgovern.wire.pb import configuration_pb2 as pb
 
-Compare = Callable[[str, str], Awaitable[Compared]]
+Compare = Callable[[str, str], Awaitable[Diff]]
 
 
-class Shown(NamedTuple):
+class ProposalPreview(NamedTuple):
     """A proposal with its diff."""
 
     version: pb.ConfigVersion
     base: int
-    compared: Compared | None
+    compared: Diff | None
     fault: str
     """Why there is no difference to show."""
 
@@ -38,18 +38,20 @@ def of_proposals(namespace: str, group: str, reach: Reach | None = None) -> tupl
 
 
 async def waiting_in(
-    call: Call, namespace: str, group: str, reach: Reach | None = None
+    call: ConsoleCall, namespace: str, group: str, reach: Reach | None = None
 ) -> list[pb.ConfigProposal]:
     """Return a group's proposals; empty on an error, which the rest of the page reports."""
 
     async def ask() -> list[pb.ConfigProposal]:
-        return await proposals_of(call.recalled.gateway, namespace, group, reach)
+        return await proposals_of(call.queries.gateway, namespace, group, reach)
 
-    found = await call.recalled.recall(of_proposals(namespace, group, reach), ask)
+    found = await call.queries.fetch(of_proposals(namespace, group, reach), ask)
     return [] if isinstance(found, SsGovernError) else found
 
 
-async def waiting_for(call: Call, key: ServiceKey, compare: Compare) -> list[Shown]:
+async def waiting_for(
+    call: ConsoleCall, key: ServiceKey, compare: Compare
+) -> list[ProposalPreview]:
     """Return one item's proposals with their diffs."""
     found = await waiting_in(call, key.namespace, key.group)
     return [
@@ -58,11 +60,11 @@ async def waiting_for(call: Call, key: ServiceKey, compare: Compare) -> list[Sho
 
 
 async def _shown(
-    call: Call, key: ServiceKey, waiting: pb.ConfigProposal, compare: Compare
-) -> Shown:
-    number, gateway = waiting.version.proposal, call.recalled.gateway
+    call: ConsoleCall, key: ServiceKey, waiting: pb.ConfigProposal, compare: Compare
+) -> ProposalPreview:
+    number, gateway = waiting.version.proposal, call.queries.gateway
 
-    async def ask() -> Compared | None:
+    async def ask() -> Diff | None:
         wanted = (await proposal_of(gateway, key, number)).version
         before = pb.ConfigVersion()
         if waiting.base:
@@ -71,8 +73,8 @@ async def _shown(
             return None
         return await compare(items.text_of(before) or "", items.text_of(wanted) or "")
 
-    compared = await call.recalled.recall(("config-proposal", key, number), ask, lasts=True)
+    compared = await call.queries.fetch(("config-proposal", key, number), ask, lasts=True)
     if isinstance(compared, SsGovernError):
-        return Shown(waiting.version, waiting.base, None, call.look.fault(compared))
-    fault = call.look.say("secret_compared") if compared is None else ""
-    return Shown(waiting.version, waiting.base, compared, fault)
+        return ProposalPreview(waiting.version, waiting.base, None, call.renderer.fault(compared))
+    fault = call.renderer.say("secret_compared") if compared is None else ""
+    return ProposalPreview(waiting.version, waiting.base, compared, fault)

@@ -16,10 +16,10 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.api.http.console.calls import Call, form_of
-from ssgovern.api.http.console.site import Site, html, told
+from ssgovern.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.api.http.console.site import Site, action_response, html
 from ssgovern.api.http.problems import RefusedError
-from ssgovern.capabilities.configuration.console.difference import Compared, shown_difference
+from ssgovern.capabilities.configuration.console.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import (
     Condition,
@@ -44,14 +44,14 @@ _COMPARED_MAX = 20
 Form = Mapping[str, str]
 
 
-class Shown(NamedTuple):
+class ImportPreview(NamedTuple):
     """A change that a file would make."""
 
     key: ServiceKey
     item: Unpacked
     present: int
     """The version that it would replace; 0: there is none."""
-    compared: Compared | None = None
+    compared: Diff | None = None
     fault: str = ""
     is_secret: bool = False
 
@@ -69,7 +69,7 @@ class Transfers:
         site.on("POST", "/review/config/import", self.review)
         site.on("POST", "/do/config/import", self.act)
 
-    async def export(self, call: Call) -> Response:
+    async def export(self, call: ConsoleCall) -> Response:
         """Return a zip file of all items of a group that may be read, without secrets."""
         namespace = call.query.get("ns") or DEFAULT_NAMESPACE
         group = call.query.get("group") or DEFAULT_GROUP
@@ -81,7 +81,7 @@ class Transfers:
                 size += each.size_bytes
                 if size > limits.CONFIG_CONSOLE_ZIP_BYTES_MAX:
                     raise LimitExceededError(
-                        call.look.say("zip_too_long"), limit=limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
+                        call.renderer.say("zip_too_long"), limit=limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
                     )
                 key = ServiceKey(namespace, group, each.name)
                 [found] = (await read_version(self._backend.gateway, key, each.version)).versions
@@ -89,7 +89,7 @@ class Transfers:
         headers = {"content-disposition": 'attachment; filename="ss-govern-config.zip"'}
         return Response(file.getvalue(), media_type="application/zip", headers=headers)
 
-    async def form(self, call: Call) -> Response:
+    async def form(self, call: ConsoleCall) -> Response:
         """Return the upload form."""
         namespace = call.query.get("ns") or DEFAULT_NAMESPACE
         values: dict[str, object] = {
@@ -98,11 +98,11 @@ class Transfers:
         }
         return self._site.whole(call, "config_import", "config", values)
 
-    async def review(self, call: Call) -> Response:
+    async def review(self, call: ConsoleCall) -> Response:
         """Return a preview of an import, with the publish button."""
         changes = await self._changes(call, await _form(call))
         keys = {each.key for each in changes}
-        shown: list[Shown] = []
+        shown: list[ImportPreview] = []
         for each in changes:
             fault, compared = each.fault, None
             try:
@@ -114,17 +114,19 @@ class Transfers:
                 compared = await self._compare(each)
             shown.append(each._replace(compared=compared, fault=fault))
         is_wrong = any(each.fault for each in shown)
-        return html(call.look.piece("config_import_review", shown, is_wrong, _marks(changes)))
+        return html(
+            call.renderer.piece("config_import_review", shown, is_wrong, _fingerprint(changes))
+        )
 
-    async def act(self, call: Call) -> Response:
+    async def act(self, call: ConsoleCall) -> Response:
         """Publish the previewed changes."""
         form = await _form(call)
         changes = await self._changes(call, form)
-        if form.get("seen") != _marks(changes) or any(each.fault for each in changes):
-            raise InvalidArgumentError(call.look.say("review_again"), field="file")
+        if form.get("seen") != _fingerprint(changes) or any(each.fault for each in changes):
+            raise InvalidArgumentError(call.renderer.say("review_again"), field="file")
         schemas = {_schema_of(each.key) for each in changes}
         for each in changes:
-            version = _version(each.item, call.look.say("config_imported"))
+            version = _version(each.item, call.renderer.say("config_imported"))
             condition = Condition(each.present)
             # The old item need not match a new schema if it is about to be replaced too.
             force = each.key in schemas
@@ -132,22 +134,22 @@ class Transfers:
                 await change(self._backend, call.scope, each.key, version, condition, force=force)
             except RefusedError as refused:
                 raise refused.error from None
-        return told(call.look.say("did_config_import", n=len(changes)))
+        return action_response(call.renderer.say("did_config_import", n=len(changes)))
 
     # --- planning an import ----------------------------------------------------------------
 
-    async def _changes(self, call: Call, form: Form) -> list[Shown]:
+    async def _changes(self, call: ConsoleCall, form: Form) -> list[ImportPreview]:
         """Return the archive's changed items, schemas first. Raises if any right is missing."""
         try:
             raw = b64decode(form.get("file", ""), validate=True)
         except ValueError:
             raw = b""
         if not raw:
-            raise InvalidArgumentError(call.look.say("zip_missing"), field="file")
+            raise InvalidArgumentError(call.renderer.say("zip_missing"), field="file")
         most = limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
         items = await self._aside.do(_ASKER, unpack, raw, form.get("env", "").strip(), most)
         namespace, into = form.get("ns") or DEFAULT_NAMESPACE, form.get("group", "").strip()
-        found: dict[ServiceKey, Shown] = {}
+        found: dict[ServiceKey, ImportPreview] = {}
         present: dict[str, dict[str, ConfigItem]] = {}
         for each in sorted(items, key=lambda item: not item.name.endswith(SCHEMA)):
             key = valid_key(namespace, into or each.group or DEFAULT_GROUP, each.name)
@@ -156,12 +158,12 @@ class Transfers:
                     self._access.check(call.who, action, *key)
             if key.group not in present:
                 present[key.group] = await self._items(call, namespace, key.group)
-            there = present[key.group].get(each.name)
-            if there is None or not _equals(each, there):
-                found[key] = _shown(call, key, each, there)
+            existing = present[key.group].get(each.name)
+            if existing is None or not _equals(each, existing):
+                found[key] = _shown(call, key, each, existing)
         return list(found.values())
 
-    async def _items(self, call: Call, namespace: str, group: str) -> dict[str, ConfigItem]:
+    async def _items(self, call: ConsoleCall, namespace: str, group: str) -> dict[str, ConfigItem]:
         """Return the items of a group that the caller may read."""
         reach = None if self._access is None else self._access.reach(call.who, "config-read")
         request = pb.ListConfigRequest(
@@ -175,7 +177,7 @@ class Transfers:
                 return found
             request.page_token = page.next_page_token
 
-    async def _compare(self, change_: Shown) -> Compared:
+    async def _compare(self, change_: ImportPreview) -> Diff:
         gateway = self._backend.gateway
         [present] = (await read_version(gateway, change_.key, change_.present)).versions
         old, new = (
@@ -184,7 +186,7 @@ class Transfers:
         return await self._aside.do(_ASKER, shown_difference, old, new)
 
 
-async def _form(call: Call) -> Form:
+async def _form(call: ConsoleCall) -> Form:
     form = await form_of(call, 8, limits.HTTP_CONFIG_BODY_BYTES_MAX)
     return {name: values[0] for name, values in form.items()}
 
@@ -193,11 +195,17 @@ def _schema_of(key: ServiceKey) -> ServiceKey:
     return key._replace(service=key.service + SCHEMA)
 
 
-def _shown(call: Call, key: ServiceKey, item: Unpacked, there: ConfigItem | None) -> Shown:
-    if there is None:
-        return Shown(key, item, 0)
-    fault = "" if not there.trial else call.look.say("trial_first", n=there.trial, name=there.name)
-    return Shown(key, item, there.version, fault=fault, is_secret=there.secret)
+def _shown(
+    call: ConsoleCall, key: ServiceKey, item: Unpacked, existing: ConfigItem | None
+) -> ImportPreview:
+    if existing is None:
+        return ImportPreview(key, item, 0)
+    fault = (
+        ""
+        if not existing.trial
+        else call.renderer.say("trial_first", n=existing.trial, name=existing.name)
+    )
+    return ImportPreview(key, item, existing.version, fault=fault, is_secret=existing.secret)
 
 
 def _equals(item: Unpacked, present: ConfigItem) -> bool:
@@ -218,7 +226,7 @@ def _version(item: Unpacked, comment: str = "") -> pb.ConfigVersion:
     )
 
 
-def _marks(changes: Sequence[Shown]) -> str:
+def _fingerprint(changes: Sequence[ImportPreview]) -> str:
     """Hash the changes, to verify that the published ones are those previewed."""
-    said = [(each.key, each.present, each.item) for each in changes]
-    return hashlib.sha256(repr(said).encode()).hexdigest()
+    values = [(each.key, each.present, each.item) for each in changes]
+    return hashlib.sha256(repr(values).encode()).hexdigest()

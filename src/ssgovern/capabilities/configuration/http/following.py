@@ -20,7 +20,7 @@ from ssgovern.api.http.endpoints.watching import BEAT, BEAT_S, LOOK_S, seconds_o
 from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.api.http.sse import event_bytes, failure
 from ssgovern.api.remote_changes import RemoteChanges
-from ssgovern.capabilities.configuration.http import asks, bodies, items
+from ssgovern.capabilities.configuration.http import bodies, items, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, PRESENT
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -60,17 +60,17 @@ def _present_in(change: ServiceChange) -> Iterator[bodies.ConfigChange]:
     told = (pb.ConfigVersion.FromString(each) for each in change.upserted)
     present = next((each for each in told if each.id == PRESENT), None)
     if present is not None or not change.since or PRESENT in change.removed:
-        yield _told(change.key, present)
+        yield _change_body(change.key, present)
 
 
-def _told(topic: ServiceKey, present: pb.ConfigVersion | None) -> bodies.ConfigChange:
+def _change_body(topic: ServiceKey, present: pb.ConfigVersion | None) -> bodies.ConfigChange:
     name = topic.service
     version = None
     if present is not None:
         is_here = len(present.content) == present.size_bytes <= limits.CONFIG_TOLD_BYTES_MAX
-        said = items.version_body(name, present).model_dump()
+        fields = items.version_body(name, present).model_dump()
         content = items.text_of(present) if is_here else None
-        version = bodies.ConfigTold(**said, content=content)
+        version = bodies.ConfigTold(**fields, content=content)
     return bodies.ConfigChange(name=name, shard=shard_of(*topic), present=version)
 
 
@@ -80,7 +80,7 @@ def _told(topic: ServiceKey, present: pb.ConfigVersion | None) -> bodies.ConfigC
 async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     """Return an item immediately, after a long poll, or as a stream."""
     query = request.query
-    assert isinstance(query, asks.ConfigQuery), "parsed as the operation declares"
+    assert isinstance(query, parameters.ConfigQuery), "parsed as the operation declares"
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         if query.model_fields_set:
             raise InvalidArgumentError("a stream has no parameters", field="query")
@@ -97,14 +97,14 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
     until_s = asyncio.get_running_loop().time() + wait_s
     key = items.item_of(request)
-    async with _hearing(context, request, key) as news:
+    async with _subscribed(context, request, key) as news:
         if await _other_than(context, key, query.after, news, until_s) is None:
             return Answer(b"", str(query.after), status=304)
     return await items.item(context, request)
 
 
 @asynccontextmanager
-async def _hearing(
+async def _subscribed(
     context: ApiContext, request: ApiRequest, key: ServiceKey
 ) -> AsyncIterator[RemoteChanges]:
     topic = topic_of(CONFIG, key)
@@ -148,7 +148,7 @@ async def _events(
     known = int(last) if last.isascii() and last.isdigit() and len(last) < 20 else -1
     loop = asyncio.get_running_loop()
     try:
-        async with _hearing(context, request, key) as news:
+        async with _subscribed(context, request, key) as news:
             while not context.watches.stopping:
                 request.give_time(limits.HTTP_REQUEST_MS)
                 number = await _other_than(context, key, known, news, loop.time() + BEAT_S)
@@ -159,7 +159,7 @@ async def _events(
                     await items.version_of(context.backend.gateway, key, number) if number else None
                 )
                 known = number
-                told = _told(topic_of(CONFIG, key), present)
+                told = _change_body(topic_of(CONFIG, key), present)
                 yield event_bytes("item", told.model_dump(), str(known))
     except SsGovernError as error:
         # The status is sent already, so the error is an event; the reader then connects again.

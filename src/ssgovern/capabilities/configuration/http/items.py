@@ -20,7 +20,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed, wanted_revision, wants_absent
-from ssgovern.capabilities.configuration.http import asks, bodies
+from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.secrets import Keys
@@ -49,7 +49,7 @@ def item_of(request: ApiRequest) -> ServiceKey:
 async def items(context: ApiContext, asked: ApiRequest) -> Answer:
     """Return a page of the items of a group."""
     query = asked.query
-    assert isinstance(query, asks.ConfigItemsQuery), "parsed as the operation declares"
+    assert isinstance(query, parameters.ConfigItemsQuery), "parsed as the operation declares"
     request = pb.ListConfigRequest(
         namespace=asked.path["namespace"],
         group=asked.path["group"],
@@ -121,7 +121,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer:
     The ETag is the number to send in If-Match: the trial's version if there is one, else this one.
     """
     query = request.query
-    assert isinstance(query, asks.ConfigQuery), "parsed as the operation declares"
+    assert isinstance(query, parameters.ConfigQuery), "parsed as the operation declares"
     key = item_of(request)
     response = await read_version(context.backend.gateway, key, query.version)
     [found] = response.versions
@@ -140,18 +140,18 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer:
         # Never use a media type that a browser would execute.
         media_type = "application/octet-stream" if text is None else "text/plain; charset=utf-8"
         return Answer(found.content, tag, media_type=media_type)
-    said = version_body(key.service, found).model_dump()
-    return Answer(bodies.ConfigContent(**said, content=text, trial=trial or None), tag)
+    fields = version_body(key.service, found).model_dump()
+    return Answer(bodies.ConfigContent(**fields, content=text, trial=trial or None), tag)
 
 
 async def secret(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a version of a secret item with its content."""
     body = request.body
-    assert isinstance(body, asks.ConfigSecretAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigSecretAsk), "parsed as the operation declares"
     key = item_of(request)
     found = await secret_of(context.backend, key, body.version)
-    said = version_body(key.service, found).model_dump()
-    return Answer(bodies.ConfigContent(**said, content=text_of(found), trial=None))
+    fields = version_body(key.service, found).model_dump()
+    return Answer(bodies.ConfigContent(**fields, content=text_of(found), trial=None))
 
 
 async def secret_of(backend: Backend, key: ServiceKey, number: int = 0) -> pb.ConfigVersion:
@@ -193,7 +193,7 @@ def text_of(version: pb.ConfigVersion) -> str | None:
 async def versions(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the versions of an item, without their contents."""
     query = request.query
-    assert isinstance(query, asks.ConfigVersionsQuery), "parsed as the operation declares"
+    assert isinstance(query, parameters.ConfigVersionsQuery), "parsed as the operation declares"
     key = item_of(request)
     before = int(query.page_token or _ANY)
     found = await versions_of(context.backend.gateway, key, before, query.page_size)
@@ -293,7 +293,7 @@ class Condition(NamedTuple):
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish a version of an item."""
     body = request.body
-    assert isinstance(body, asks.ConfigAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigAsk), "parsed as the operation declares"
     key = item_of(request)
     version = pb.ConfigVersion(
         type=body.type or type_of(key.service),
@@ -309,7 +309,7 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
 async def restore(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish an earlier version of an item again."""
     body = request.body
-    assert isinstance(body, asks.ConfigRestoreAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigRestoreAsk), "parsed as the operation declares"
     version = pb.ConfigVersion(
         restores=body.version, comment=body.comment, audience=_audience_of(body.audience)
     )
@@ -319,7 +319,7 @@ async def restore(context: ApiContext, request: ApiRequest) -> Answer:
 async def delete(context: ApiContext, request: ApiRequest) -> Answer:
     """Delete an item. The deletion is recorded as a version."""
     query = request.query
-    assert isinstance(query, asks.ConfigDeletionQuery), "parsed as the operation declares"
+    assert isinstance(query, parameters.ConfigDeletionQuery), "parsed as the operation declares"
     version = pb.ConfigVersion(deleted=True, comment=query.comment)
     return await _changed(context, request, item_of(request), version)
 
@@ -416,14 +416,14 @@ async def change(
             )
             break
         except RevisionConflictError as error:
-            there = int(error.fields.get("version", 0))
+            current = int(error.fields.get("version", 0))
             if not condition.any:
                 raise RefusedError(error, 412) from None
-            if not there:
+            if not current:
                 missing = NotFoundError(f"there is no {key.service}", name=key.service)
                 raise RefusedError(missing, 412) from None
             # Any version is acceptable, so retry with the current one.
-            request.if_version = there
+            request.if_version = current
     if not answer.unchanged:
         note_changed(scope, [(each.name, each.before, each.after) for each in answer.changes])
     return answer

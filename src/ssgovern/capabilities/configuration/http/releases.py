@@ -11,7 +11,7 @@ from starlette.types import Scope
 from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
-from ssgovern.capabilities.configuration.http import asks, bodies
+from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.http.items import item_of, seal_if_secret
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
@@ -32,7 +32,7 @@ async def release(context: ApiContext, request: ApiRequest) -> Answer:
 async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish items atomically, or roll back another release."""
     body = request.body
-    assert isinstance(body, asks.ConfigReleaseAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigReleaseAsk), "parsed as the operation declares"
     if bool(body.items) == bool(body.roll_back):
         raise InvalidArgumentError("give either items or a release to roll back", field="items")
     key = item_of(request)
@@ -59,7 +59,7 @@ async def publish(context: ApiContext, request: ApiRequest) -> Answer:
     return Answer(_body(released), status=201)
 
 
-def _wanted(item: asks.ConfigReleaseItem, comment: str) -> ToRelease:
+def _wanted(item: parameters.ConfigReleaseItem, comment: str) -> ToRelease:
     if item.content is None:
         return ToRelease(pb.ConfigVersion(deleted=True, comment=comment), item.if_version)
     content = item.content.encode()

@@ -5,7 +5,7 @@
   const FOCUSED = "a, button, summary, input, [tabindex]";
   const SILENT_MS = 5000, SLOW_MS = 30000, FIRST_MS = 500, MOST_MS = 10000;
   const held = new Map();
-  let source = null, retry = 0, pause = FIRST_MS, patience = SILENT_MS, heard = 0, begun = 0, lostAt = 0, address = "", token = null;
+  let source = null, retry = 0, pause = FIRST_MS, timeoutMs = SILENT_MS, receivedAt = 0, begun = 0, lostAt = 0, address = "", token = null;
 
   const byId = (id) => document.getElementById(id);
   const words = () => { const el = byId("live"); return el ? JSON.parse(el.dataset.words) : {}; };
@@ -41,7 +41,7 @@
     return el.querySelector("[data-busy]") !== null
       || (f !== null && el.contains(f) && f.matches("input:not([type=checkbox]), select, textarea"));
   }
-  function put(id, html, isNews) {
+  function put(id, html, highlight) {
     const old = byId(id);
     if (!old) return;
     if (isBusy(old)) { held.set(id, html); return; }
@@ -56,7 +56,7 @@
     const place = focused ? [...old.querySelectorAll(FOCUSED)].indexOf(focused) : -1;
     const scrolled = old.querySelector(".scroll")?.scrollLeft ?? 0;
     old.replaceWith(fresh);
-    if (isNews && fresh.dataset.flash !== undefined) fresh.classList.add("changed");
+    if (highlight && fresh.dataset.flash !== undefined) fresh.classList.add("changed");
     if (scrolled) fresh.querySelector(".scroll").scrollLeft = scrolled;
     if (focused) {
       const same = (focused.id && byId(focused.id)) || fresh.querySelectorAll(FOCUSED)[place];
@@ -64,7 +64,7 @@
     }
     if (window.htmx) htmx.process(fresh);
   }
-  function arrange(listId, ids, pieces, isNews) {
+  function arrange(listId, ids, pieces, highlight) {
     const list = byId(listId);
     if (!list) return;
     const keep = new Set(ids);
@@ -76,7 +76,7 @@
         el = made(pieces[id]);
         // A deferred update belongs to an earlier element with this id.
         held.delete(id);
-        if (isNews) el.classList.add("arrived");
+        if (highlight) el.classList.add("arrived");
         list.insertBefore(el, at);
         if (window.htmx) htmx.process(el);
         delete pieces[id];
@@ -106,9 +106,9 @@
     el.querySelector("span").textContent = words()[state] || state;
   }
   function good() {
-    heard = Date.now();
+    receivedAt = Date.now();
     pause = FIRST_MS;
-    patience = Math.max(SILENT_MS, patience * 0.9);
+    timeoutMs = Math.max(SILENT_MS, timeoutMs * 0.9);
     if (lostAt || !document.documentElement.classList.contains("is-live")) {
       lostAt = 0;
       document.documentElement.classList.remove("is-old");
@@ -120,7 +120,7 @@
   function bad() {
     document.documentElement.classList.remove("is-live");
     if (!lostAt) {
-      lostAt = heard || Date.now();
+      lostAt = receivedAt || Date.now();
       const banner = byId("banner");
       banner.querySelector("span").textContent =
         banner.dataset.text.replace("{time}", hms(new Date(lostAt)));
@@ -134,14 +134,14 @@
     if (source) { source.close(); source = null; }
   }
   // The stream may have failed because the login ended. If so, reload to get the login page.
-  async function askWhy() {
+  async function checkLogin() {
     const answer = await fetch(location.href, { headers: { accept: "text/html" }, redirect: "manual" }).catch(() => null);
     // Only the status matters; the body would compete with the stream on a slow connection.
     answer?.body?.cancel();
     if (answer && (answer.type === "opaqueredirect" || answer.status === 403)) location.reload();
   }
   function fail() {
-    askWhy();
+    checkLogin();
     close();
     bad();
     retry = setTimeout(open, pause);
@@ -162,18 +162,18 @@
     // The node ends each stream after a while; reconnect immediately.
     mine.addEventListener("again", (e) => { if (mine === source) { token = JSON.parse(e.data).token; open(); } });
     mine.onerror = () => { if (mine === source) fail(); };
-    heard = Math.max(heard, lostAt ? heard : begun);
+    receivedAt = Math.max(receivedAt, lostAt ? receivedAt : begun);
   }
   setInterval(() => {
-    if (!source || Date.now() - Math.max(heard, begun) <= patience) return;
+    if (!source || Date.now() - Math.max(receivedAt, begun) <= timeoutMs) return;
     // Double the timeout: on a slow connection, a large event is delivered only once it is complete.
-    patience = Math.min(patience * 2, SLOW_MS);
+    timeoutMs = Math.min(timeoutMs * 2, SLOW_MS);
     fail();
   }, 1000);
 
   document.addEventListener("visibilitychange", () => {
     // Close the stream while the page is hidden, to spare the node.
-    if (document.hidden) { close(); } else { heard = Date.now(); open(); }
+    if (document.hidden) { close(); } else { receivedAt = Date.now(); open(); }
   });
   addEventListener("online", open);
   addEventListener("pagehide", close);
@@ -273,16 +273,16 @@
     if (requestConfig.verb === "get") return;
     // Listen on the XHR, because the triggering element may be gone when the response arrives.
     xhr.addEventListener("loadend", () => {
-      let said = {};
-      try { said = JSON.parse(xhr.responseText); } catch { /* not JSON: no message to show */ }
+      let result = {};
+      try { result = JSON.parse(xhr.responseText); } catch { /* not JSON: no message to show */ }
       if (xhr.status >= 200 && xhr.status < 300) {
         if (elt.dataset.then) location.href = elt.dataset.then;
-        if (said.told && !said.secret) toast(said.told, said.failed ? "bad" : "good");
+        if (result.told && !result.secret) toast(result.told, result.failed ? "bad" : "good");
         return;
       }
       // Dialog forms show errors next to their fields.
       if (elt.closest("#sheet")) return;
-      toast(said.detail || (xhr.status ? `HTTP ${xhr.status}` : words().lost || ""), "bad");
+      toast(result.detail || (xhr.status ? `HTTP ${xhr.status}` : words().lost || ""), "bad");
       if (elt.matches("input[type=range]")) {
         elt.value = elt.defaultValue;
         elt.dispatchEvent(new Event("input", { bubbles: true }));

@@ -19,13 +19,13 @@
   // Ignore Esc while a one-time secret is shown.
   sheet.addEventListener("cancel", (e) => { if (sheet.querySelector(".secret")) e.preventDefault(); });
 
-  function blame(said, status) {
-    const named = (said.fields && said.fields.field) || "";
+  function showError(result, status) {
+    const named = (result.fields && result.fields.field) || "";
     for (const el of sheet.querySelectorAll("[data-fault]")) el.hidden = true;
     for (const el of sheet.querySelectorAll("[aria-invalid]")) el.removeAttribute("aria-invalid");
     const place = (named && sheet.querySelector(`[data-fault~="${CSS.escape(named)}"]`))
       || sheet.querySelector('[data-fault="*"]');
-    place.textContent = said.detail || `HTTP ${status}`;
+    place.textContent = result.detail || `HTTP ${status}`;
     place.hidden = false;
     const field = place.closest("label, fieldset")?.querySelector("input, select");
     if (field) { field.setAttribute("aria-invalid", "true"); field.focus(); }
@@ -41,10 +41,10 @@
   document.addEventListener("htmx:afterRequest", (e) => {
     const { xhr, elt, requestConfig } = e.detail;
     if (!sheet.contains(elt) || requestConfig.verb === "get") return;
-    let said = {};
-    try { said = JSON.parse(xhr.responseText); } catch { /* not JSON: show the HTTP status instead */ }
-    if (!e.detail.successful) blame(said, xhr.status);
-    else if (said.secret) show(said.told, said.secret);
+    let result = {};
+    try { result = JSON.parse(xhr.responseText); } catch { /* not JSON: show the HTTP status instead */ }
+    if (!e.detail.successful) showError(result, xhr.status);
+    else if (result.secret) show(result.told, result.secret);
     else sheet.close();
   });
 

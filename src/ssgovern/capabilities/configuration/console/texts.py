@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-WORDS: dict[str, tuple[str, str]] = {
+TEXTS: dict[str, tuple[str, str]] = {
     "role_is_config_reader": ("reads configuration", "读取配置"),
     "role_is_config_publisher": ("also publishes configuration", "还可发布配置"),
     "config": ("Configuration", "配置"),

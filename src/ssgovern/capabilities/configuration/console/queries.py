@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from ssgovern.api.http.console.calls import Call
+from ssgovern.api.http.console.calls import ConsoleCall
 from ssgovern.capabilities.configuration.http import items
 from ssgovern.capabilities.configuration.http.bodies import ConfigItems
 from ssgovern.errors import SsGovernError
@@ -21,27 +21,27 @@ def of_versions(key: ServiceKey) -> tuple[object, ...]:
 
 
 async def items_of(
-    call: Call, request: pb.ListConfigRequest, reach: Reach | None
+    call: ConsoleCall, request: pb.ListConfigRequest, reach: Reach | None
 ) -> ConfigItems | SsGovernError:
     """Return a page of the items of a group."""
 
     async def ask() -> ConfigItems:
-        return await items.page_of_items(call.recalled.gateway, request, reach)
+        return await items.page_of_items(call.queries.gateway, request, reach)
 
-    return await call.recalled.recall(("config", request.SerializeToString(), reach), ask)
+    return await call.queries.fetch(("config", request.SerializeToString(), reach), ask)
 
 
-async def versions_of(call: Call, key: ServiceKey) -> items.History | SsGovernError:
+async def versions_of(call: ConsoleCall, key: ServiceKey) -> items.History | SsGovernError:
     """Return the metadata of an item's newest versions."""
 
     async def ask() -> items.History:
-        return await items.versions_of(call.recalled.gateway, key)
+        return await items.versions_of(call.queries.gateway, key)
 
-    return await call.recalled.recall(of_versions(key), ask)
+    return await call.queries.fetch(of_versions(key), ask)
 
 
 async def version_of(
-    call: Call,
+    call: ConsoleCall,
     key: ServiceKey,
     number: int,
     shown: Callable[[pb.ConfigVersion], T],
@@ -49,13 +49,13 @@ async def version_of(
     """Return `shown(version)`. Versions are immutable, so the result never goes stale."""
 
     async def ask() -> T:
-        return shown(await items.version_of(call.recalled.gateway, key, number))
+        return shown(await items.version_of(call.queries.gateway, key, number))
 
-    return await call.recalled.recall(("config-version", key, number), ask, lasts=True)
+    return await call.queries.fetch(("config-version", key, number), ask, lasts=True)
 
 
 async def difference_of(
-    call: Call,
+    call: ConsoleCall,
     key: ServiceKey,
     old: int,
     new: int,
@@ -65,9 +65,9 @@ async def difference_of(
 
     async def ask() -> T:
         texts = [
-            items.text_of(await items.version_of(call.recalled.gateway, key, each))
+            items.text_of(await items.version_of(call.queries.gateway, key, each))
             for each in (old, new)
         ]
         return await shown(texts[0] or "", texts[1] or "")
 
-    return await call.recalled.recall(("config-difference", key, old, new), ask, lasts=True)
+    return await call.queries.fetch(("config-difference", key, old, new), ask, lasts=True)

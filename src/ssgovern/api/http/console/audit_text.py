@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from urllib.parse import unquote
 
-from ssgovern.api.http.console.look import Look
-from ssgovern.api.http.console.words import WORDS
+from ssgovern.api.http.console.rendering import Renderer
+from ssgovern.api.http.console.texts import TEXTS
 from ssgovern.api.http.port.routing import Routes
 from ssgovern.wire.pb import native_pb2
 
@@ -43,14 +43,14 @@ for _method, _path, _word in (
     _ROUTES.add(_method, _path, _word)
 
 
-def done(look: Look, entry: native_pb2.AuditEntry) -> str:
+def describe(renderer: Renderer, entry: native_pb2.AuditEntry) -> str:
     """Describe an entry's request, without its outcome."""
     word, names = _read(entry)
     key = f"done_{word}".replace("-", "_")
-    if key in WORDS:
-        return look.say(key, **names)
+    if key in TEXTS:
+        return renderer.say(key, **names)
     if entry.way == "native":
-        return look.say("done_ask", what=entry.action.replace("_", " "))
+        return renderer.say("done_ask", what=entry.action.replace("_", " "))
     return f"{entry.action} {entry.target}"
 
 

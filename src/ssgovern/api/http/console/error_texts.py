@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ssgovern.api.http.console.words import Language
+from ssgovern.api.http.console.texts import Language
 from ssgovern.errors import ErrorCode, SsGovernError
 
 IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.http.console.look import Look, clock
+from ssgovern.api.http.console.rendering import Renderer, clock
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.controller.access import ADMIN, AccessState, Grant
 from ssgovern.errors import InvalidArgumentError, NotFoundError
@@ -28,7 +28,7 @@ _DAY_MS = 86_400_000
 _PASSWORD_BYTES = 15
 
 
-class Wanted(NamedTuple):
+class AccessForm(NamedTuple):
     """A submitted access form."""
 
     kind: str
@@ -40,12 +40,12 @@ class Wanted(NamedTuple):
     me: str
     """The requesting user; empty if the caller is not a user."""
 
-    def said(self, field: str) -> str:
+    def value(self, field: str) -> str:
         """Return the stripped value of a single-valued field."""
         return next(iter(self.form.get(field, ())), "").strip()
 
 
-class Done(NamedTuple):
+class FormResult(NamedTuple):
     """The result of an access change."""
 
     told: str
@@ -90,12 +90,12 @@ def sheet_of(state: AccessState, kind: str, name: str, action: str) -> Sheet:
     )
 
 
-def noted(wanted: Wanted, state: AccessState) -> list[Changed]:
+def noted(wanted: AccessForm, state: AccessState) -> list[Changed]:
     """Return a change's fields for the audit log, without secrets."""
     roles = ", ".join(wanted.form.get("roles", ()))
     match wanted.kind, wanted.action:
         case "users", "add":
-            named = [("name", "", wanted.said("name"))]
+            named = [("name", "", wanted.value("name"))]
             return [*named, ("roles", "", roles)] if roles else named
         case "users", "roles":
             user = state.users.get(wanted.name)
@@ -103,10 +103,10 @@ def noted(wanted: Wanted, state: AccessState) -> list[Changed]:
         case "users", "password":
             return [("password", "", "a new one")]
         case "tokens", "add":
-            fields = (("note", wanted.said("note")), ("owner", wanted.said("owner")))
-            return [(name, "", said) for name, said in (("roles", roles), *fields) if said]
+            fields = (("note", wanted.value("note")), ("owner", wanted.value("owner")))
+            return [(name, "", value) for name, value in (("roles", roles), *fields) if value]
         case "roles", "add" | "set":
-            name = wanted.name or wanted.said("name")
+            name = wanted.name or wanted.value("name")
             before = state.roles.get(name)
             return [
                 ("name", "", name),
@@ -117,14 +117,14 @@ def noted(wanted: Wanted, state: AccessState) -> list[Changed]:
 
 
 async def change(
-    wanted: Wanted,
+    wanted: AccessForm,
     administration: AccessAdministration,
-    look: Look,
+    renderer: Renderer,
     now_ms: int,
     random_bytes: Callable[[int], bytes],
-) -> Done:
+) -> FormResult:
     """Apply a change. Validation errors name the offending field."""
-    _check_not_oneself(wanted, look)
+    _check_not_oneself(wanted, renderer)
     kind, name, action, form, _ = wanted
     roles = form.get("roles", ())
     match kind, action:
@@ -132,11 +132,11 @@ async def change(
             password = next(iter(form.get("password", ())), "")
             made = "" if password else urlsafe_b64encode(random_bytes(_PASSWORD_BYTES)).decode()
             is_new = action == "add"
-            name = name or wanted.said("name")
+            name = name or wanted.value("name")
             await administration.set_user(
                 name, create=is_new, password=password or made, roles=roles if is_new else None
             )
-            return Done(look.say(f"did_user_{action}", name=name), made)
+            return FormResult(renderer.say(f"did_user_{action}", name=name), made)
         case "users", "roles":
             await administration.set_user(name, roles=roles)
         case "users", "disable" | "enable":
@@ -144,11 +144,11 @@ async def change(
         case "users", "remove":
             await administration.remove_user(name)
         case "tokens", "add":
-            return await _new_token(wanted, administration, look, now_ms)
+            return await _new_token(wanted, administration, renderer, now_ms)
         case "tokens", "revoke":
             await administration.revoke_token(name)
         case "roles", "add" | "set":
-            name = name or wanted.said("name")
+            name = name or wanted.value("name")
             grants = _grants(wanted)
             await administration.set_role(
                 name, [(each.namespace, each.service, each.actions) for each in grants]
@@ -156,15 +156,15 @@ async def change(
         case "roles", "remove":
             await administration.remove_role(name)
         case _:
-            raise NotFoundError(look.say("not_found_text"))
-    return Done(look.say(f"did_{kind[:-1]}_{action}", name=name))
+            raise NotFoundError(renderer.say("not_found_text"))
+    return FormResult(renderer.say(f"did_{kind[:-1]}_{action}", name=name))
 
 
 async def change_own_password(
-    wanted: Wanted,
+    wanted: AccessForm,
     confirm: Callable[[str], Awaitable[str]],
     administration: AccessAdministration,
-    look: Look,
+    renderer: Renderer,
 ) -> None:
     """Change the caller's password. `confirm` verifies the current one and returns its hash.
 
@@ -174,44 +174,44 @@ async def change_own_password(
     check_password(new)
     hashed = await confirm(current)
     if not hashed:
-        raise InvalidArgumentError(look.say("current_wrong"), field="current")
+        raise InvalidArgumentError(renderer.say("current_wrong"), field="current")
     # If this node missed a newer password, the controller rejects the stale hash.
     await administration.set_user(wanted.me, password=new, if_password_hash=hashed)
 
 
 async def _new_token(
-    wanted: Wanted, administration: AccessAdministration, look: Look, now_ms: int
-) -> Done:
-    days = wanted.said("days")
+    wanted: AccessForm, administration: AccessAdministration, renderer: Renderer, now_ms: int
+) -> FormResult:
+    days = wanted.value("days")
     if days not in map(str, LIFETIMES_DAYS):
-        raise InvalidArgumentError(look.say("choose_days"), field="days")
-    roles, owner = wanted.form.get("roles", ()), wanted.said("owner")
+        raise InvalidArgumentError(renderer.say("choose_days"), field="days")
+    roles, owner = wanted.form.get("roles", ()), wanted.value("owner")
     if not roles and not owner:
-        raise InvalidArgumentError(look.say("choose_roles"), field="roles")
+        raise InvalidArgumentError(renderer.say("choose_roles"), field="roles")
     expires_at_ms = now_ms + int(days) * _DAY_MS if int(days) else 0
     answer = await administration.create_token(
-        owner=owner, roles=roles, note=wanted.said("note"), expires_at_ms=expires_at_ms
+        owner=owner, roles=roles, note=wanted.value("note"), expires_at_ms=expires_at_ms
     )
-    until = clock(expires_at_ms) if expires_at_ms else look.say("never")
-    return Done(look.say("did_token_add", until=until), answer.token)
+    until = clock(expires_at_ms) if expires_at_ms else renderer.say("never")
+    return FormResult(renderer.say("did_token_add", until=until), answer.token)
 
 
-def _check_not_oneself(wanted: Wanted, look: Look) -> None:
+def _check_not_oneself(wanted: AccessForm, renderer: Renderer) -> None:
     """Reject a change that would lock out the caller. Another admin can make it."""
     if wanted.kind != "users" or not wanted.me or wanted.name != wanted.me:
         return
     keeps = ADMIN in wanted.form.get("roles", ())
     if wanted.action in ("disable", "remove") or (wanted.action == "roles" and not keeps):
-        raise InvalidArgumentError(look.say("not_yourself"), field="roles")
+        raise InvalidArgumentError(renderer.say("not_yourself"), field="roles")
 
 
-def _grants(wanted: Wanted) -> list[Grant]:
+def _grants(wanted: AccessForm) -> list[Grant]:
     """Return a grant for each form row that has an action; an empty pattern matches all."""
     found = []
     for at in range(limits.ACCESS_GRANTS_MAX):
         actions = wanted.form.get(f"actions.{at}", ())
         if actions:
-            namespace, service = wanted.said(f"namespace.{at}"), wanted.said(f"service.{at}")
+            namespace, service = wanted.value(f"namespace.{at}"), wanted.value(f"service.{at}")
             found.append(Grant(namespace or "*", service or "*", tuple(actions)))
     return found
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Literal
 
-from ssgovern.api.http.console.brought import brought
+from ssgovern.api.http.console.extensions import extensions
 
 Language = Literal["en", "zh"]
 
@@ -37,13 +37,13 @@ def language_of(accept_language: str, chosen: str) -> Language:
     return best[1]
 
 
-def say(language: Language, key: str, **gaps: object) -> str:
+def say(language: Language, key: str, **values: object) -> str:
     """Return a text with its placeholders filled."""
-    text = WORDS[key][LANGUAGES.index(language)]
-    return text.format(**gaps) if gaps else text
+    text = TEXTS[key][LANGUAGES.index(language)]
+    return text.format(**values) if values else text
 
 
-OWN_WORDS: dict[str, tuple[str, str]] = {
+OWN_TEXTS: dict[str, tuple[str, str]] = {
     # --- frame
     "overview": ("Overview", "总览"),
     "services": ("Services", "服务"),
@@ -774,5 +774,5 @@ OWN_WORDS: dict[str, tuple[str, str]] = {
     "field_instances": ("instances", "实例"),
 }
 
-WORDS = OWN_WORDS | {key: texts for _, each in brought() for key, texts in each.words.items()}
+TEXTS = OWN_TEXTS | {key: texts for _, each in extensions() for key, texts in each.texts.items()}
 """The console's own texts and those of all capabilities."""

@@ -10,7 +10,7 @@ from ssgovern.cli.output import print_json, visible
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 
 
-def say_published(
+def print_published(
     target: Target, name: str, version: ConfigVersion, before: ConfigVersion | None
 ) -> None:
     """Print the result of a publication."""
@@ -24,7 +24,7 @@ def say_published(
     elif before is not None and before.version == version.version:
         click.echo(f"{visible(name)} is at version {version.version} already: nothing to change")
     else:
-        to = f" to {whom(version.audience)}" if version.audience is not None else ""
+        to = f" to {audience_text(version.audience)}" if version.audience is not None else ""
         click.echo(f"published {visible(name)} version {version.version}{to}")
 
 
@@ -34,36 +34,40 @@ def _place(target: Target) -> str:
         ("-n", target.namespace, DEFAULT_NAMESPACE),
         ("-g", target.group_name, DEFAULT_GROUP),
     )
-    return "".join(f" {name} {visible(said)}" for name, said, usual in options if said != usual)
+    return "".join(
+        f" {name} {visible(description)}"
+        for name, description, usual in options
+        if description != usual
+    )
 
 
-def what(version: ConfigVersion) -> str:
+def describe(version: ConfigVersion) -> str:
     """Describe a version for the comment column."""
-    said = "deleted" if version.deleted else ""
-    said = f"version {version.restores} again" if version.restores else said
+    description = "deleted" if version.deleted else ""
+    description = f"version {version.restores} again" if version.restores else description
     approved = f"approved by {version.approved_by}" if version.approved_by else ""
-    trial = "" if version.audience is None else f"on trial with {whom(version.audience)}"
+    trial = "" if version.audience is None else f"on trial with {audience_text(version.audience)}"
     release = "" if version.release is None else f"release {visible(version.release.name)}"
-    return ": ".join(filter(None, (release, trial, said, approved, version.comment))) or "-"
+    return ": ".join(filter(None, (release, trial, description, approved, version.comment))) or "-"
 
 
-def whom(audience: Audience) -> str:
+def audience_text(audience: Audience) -> str:
     """Describe an audience."""
-    said = [*audience.names, *(f"zone {zone}" for zone in audience.zones)]
-    said += [f"{name}={value}" for name, value in audience.labels.items()]
+    description = [*audience.names, *(f"zone {zone}" for zone in audience.zones)]
+    description += [f"{name}={value}" for name, value in audience.labels.items()]
     share = "" if audience.percent == 100 else f"{audience.percent} %"
-    return visible(" of ".join(filter(None, (share, ", ".join(said)))))
+    return visible(" of ".join(filter(None, (share, ", ".join(description)))))
 
 
-def when(version: ConfigVersion) -> str:
+def published_at(version: ConfigVersion) -> str:
     """Return when a version was published, or proposed."""
     return version.published_at.astimezone().strftime("%Y-%m-%d %H:%M:%S")
 
 
 def item_document(item: ConfigItem) -> dict[str, object]:
     """Return the JSON object for one item of a listing."""
-    said = document(item.name, item.version) | {"trial": item.trial or None}
-    return said | ({"line": item.line, "found": item.found} if item.line else {})
+    description = document(item.name, item.version) | {"trial": item.trial or None}
+    return description | ({"line": item.line, "found": item.found} if item.line else {})
 
 
 def document(name: str, version: ConfigVersion) -> dict[str, object]:
@@ -84,6 +88,6 @@ def document(name: str, version: ConfigVersion) -> dict[str, object]:
         "approved_by": version.approved_by or None,
         "deleted": version.deleted,
         "restores": version.restores or None,
-        "audience": None if version.audience is None else whom(version.audience),
+        "audience": None if version.audience is None else audience_text(version.audience),
         "release": None if version.release is None else version.release.name,
     }

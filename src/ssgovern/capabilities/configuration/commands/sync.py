@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import click
 
-from ssgovern.capabilities.configuration.commands.telling import say_published
+from ssgovern.capabilities.configuration.commands.output import print_published
 from ssgovern.capabilities.configuration.commands.text import show_difference
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.content import type_of
@@ -25,7 +25,7 @@ from ssgovern.model.topics import SCHEMA
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
-class Wanted(NamedTuple):
+class DesiredItem(NamedTuple):
     """The desired state of an item. Fields that are None are left unchanged."""
 
     checksum: str
@@ -46,11 +46,11 @@ class Wanted(NamedTuple):
         )
 
 
-class Change(NamedTuple):
+class PlannedChange(NamedTuple):
     """A planned change to one item; a deletion if `wanted` is None."""
 
     name: str
-    wanted: Wanted | None
+    wanted: DesiredItem | None
     present: ConfigVersion | None
     force: bool = False
     """Set for a schema whose item changes too, so that the old item need not match it."""
@@ -72,8 +72,8 @@ class Change(NamedTuple):
 
 
 def changes(
-    wanted: Mapping[str, Wanted], present: Mapping[str, ConfigVersion], *, prune: bool = False
-) -> Iterator[Change]:
+    wanted: Mapping[str, DesiredItem], present: Mapping[str, ConfigVersion], *, prune: bool = False
+) -> Iterator[PlannedChange]:
     """Yield the changes that lead to the desired state, schemas first."""
     changed = [
         name
@@ -83,10 +83,10 @@ def changes(
     gone = sorted(present.keys() - wanted.keys()) if prune else []
     for name in sorted((*changed, *gone), key=lambda each: not each.endswith(SCHEMA)):
         force = name.removesuffix(SCHEMA) in changed and name.endswith(SCHEMA)
-        yield Change(name, wanted.get(name), present.get(name), force)
+        yield PlannedChange(name, wanted.get(name), present.get(name), force)
 
 
-class Changing:
+class ItemSync:
     """Shows and applies the changes to groups of one namespace."""
 
     def __init__(
@@ -105,7 +105,7 @@ class Changing:
         self._dry_run = dry_run
         self._comment = comment
         self._looked_at = 0
-        self.done: list[tuple[str, Change]] = []
+        self.done: list[tuple[str, PlannedChange]] = []
         """(group, change) pairs processed so far."""
         self.proposed: dict[tuple[str, str], int] = {}
         """Proposal numbers of the changes that need approval, by (group, item)."""
@@ -114,7 +114,7 @@ class Changing:
     async def make(
         self,
         group: str,
-        wanted: Mapping[str, Wanted],
+        wanted: Mapping[str, DesiredItem],
         *,
         prune: bool = False,
         release: str | None = None,
@@ -137,14 +137,14 @@ class Changing:
                 if not made.version:
                     self.proposed[group, change.name] = made.proposal
                     if not self._target.json:
-                        say_published(self._target, change.name, made, None)
+                        print_published(self._target, change.name, made, None)
             elif content is not None and not names & {change.name + SCHEMA, SCHEMA}:
                 await self._check(group, change, content)
             self.done.append((group, change))
         if release and released:
             await self._configuration.release_versions(release, released, group=group)
 
-    def say(self) -> int:
+    def report(self) -> int:
         """Print a summary and return the exit code."""
         if self._target.json:
             documents = [
@@ -163,7 +163,7 @@ class Changing:
             click.echo(f"{counted(len(self.done), 'change')} not made: --dry-run.", err=True)
         return EXIT_FAILED if self._refused else EXIT_OK
 
-    async def _show(self, group: str, change: Change, content: bytes | None) -> None:
+    async def _show(self, group: str, change: PlannedChange, content: bytes | None) -> None:
         place = "" if group == self._target.group_name else f"{visible(group)}/"
         click.echo(f"{change.verb} {place}{visible(change.name)}")
         if change.present is not None and content is not None and not change.is_secret:
@@ -174,7 +174,7 @@ class Changing:
             )
             show_difference(old, new, change.name, str(number), self._source)
 
-    async def _check(self, group: str, change: Change, content: bytes) -> None:
+    async def _check(self, group: str, change: PlannedChange, content: bytes) -> None:
         """Report a change that a node would reject."""
         assert change.wanted is not None, "a change with content is not a deletion"
         try:
@@ -188,7 +188,9 @@ class Changing:
             click.echo(f"Would be refused: {error.message}", err=True)
             self._refused += 1
 
-    async def _publish(self, group: str, change: Change, content: bytes | None) -> ConfigVersion:
+    async def _publish(
+        self, group: str, change: PlannedChange, content: bytes | None
+    ) -> ConfigVersion:
         """Publish or delete, on condition that the item is still at the compared version."""
         name, wanted, present = change.name, change.wanted, change.present
         number = 0 if present is None else present.version
@@ -210,7 +212,7 @@ class Changing:
             force=change.force,
         )
 
-    def _to_release(self, change: Change, content: bytes | None) -> ToRelease:
+    def _to_release(self, change: PlannedChange, content: bytes | None) -> ToRelease:
         """Convert a change to a member of a release, with the same version condition."""
         wanted, present = change.wanted, change.present
         number = 0 if present is None else present.version
@@ -227,7 +229,7 @@ class Changing:
         return ToRelease(version, number, change.force, wanted.secret)
 
 
-def _described(wanted: Wanted, present: ConfigVersion | None) -> tuple[str, Mapping[str, str]]:
+def _described(wanted: DesiredItem, present: ConfigVersion | None) -> tuple[str, Mapping[str, str]]:
     """Return the desired description and labels, defaulting to the current ones."""
     description, labels = wanted.description, wanted.labels
     if description is None:

@@ -17,9 +17,9 @@ from jinja2.bccache import Bucket
 from markupsafe import Markup
 
 from ssgovern.api.http.console.assets import Assets
-from ssgovern.api.http.console.brought import brought
-from ssgovern.api.http.console.faults import fault
-from ssgovern.api.http.console.words import LANGUAGES, WORDS, Language, say
+from ssgovern.api.http.console.error_texts import fault
+from ssgovern.api.http.console.extensions import extensions
+from ssgovern.api.http.console.texts import LANGUAGES, TEXTS, Language, say
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
 
@@ -53,10 +53,10 @@ _COMPILED = _Compiled()
 
 
 @cache
-def looks() -> dict[Language, Look]:
+def renderers() -> dict[Language, Renderer]:
     """Return the renderer of each language, created once per process."""
     assets = Assets()
-    return {each: Look(each, assets) for each in LANGUAGES}
+    return {each: Renderer(each, assets) for each in LANGUAGES}
 
 
 def add_list(view: View, name: str, items: Iterable[tuple[str, str]]) -> None:
@@ -68,7 +68,7 @@ def add_list(view: View, name: str, items: Iterable[tuple[str, str]]) -> None:
     view.lists[name] = ids
 
 
-class Look:
+class Renderer:
     """Renders templates and texts in one language."""
 
     def __init__(self, language: Language, assets: Assets) -> None:
@@ -76,7 +76,10 @@ class Look:
         self.assets = assets
         self._environment = Environment(
             loader=ChoiceLoader(
-                [PackageLoader(each) for each in (__package__, *(b.package for _, b in brought()))]
+                [
+                    PackageLoader(each)
+                    for each in (__package__, *(b.package for _, b in extensions()))
+                ]
             ),
             bytecode_cache=_COMPILED,
             autoescape=True,
@@ -102,21 +105,21 @@ class Look:
             "dom_id": dom_id,
             "instance_id": instance_id,
         }
-        for capability, each in brought():
-            if each.helpers:
-                self._environment.globals |= capability.load(each.helpers)(self)
+        for capability, each in extensions():
+            if each.template_globals:
+                self._environment.globals |= capability.load(each.template_globals)(self)
         # Compile at startup: doing it on first use would stall the event loop.
         templates = map(self._environment.get_template, self._environment.list_templates(["html"]))
         self._pieces = [each for each in templates if (each.name or "").endswith("pieces.html")]
 
-    def say(self, key: str, **gaps: object) -> str:
+    def say(self, key: str, **values: object) -> str:
         """Return a text in this language."""
-        return say(self.language, key, **gaps)
+        return say(self.language, key, **values)
 
     def field(self, name: str) -> str:
         """Translate a field name; user-defined names are returned unchanged."""
         key = f"field_{name}"
-        return self.say(key) if key in WORDS else name
+        return self.say(key) if key in TEXTS else name
 
     def fault(self, error: SsGovernError) -> str:
         """Return an error's message, translated if possible."""

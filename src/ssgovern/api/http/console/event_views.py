@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol
 from urllib.parse import urlencode
 
 from ssgovern import limits
-from ssgovern.api.http.console.look import Look, View, add_list, dom_id, service_url
+from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 from ssgovern.client.operating.observed import ClusterFact, Event, EventFilter, EventKind, EventPage
 from ssgovern.errors import SsGovernError
 
@@ -50,7 +50,7 @@ _MARKS = {
 }
 
 
-class Item(NamedTuple):
+class TimelineItem(NamedTuple):
     """One line of a time line."""
 
     id: str
@@ -62,15 +62,15 @@ class Item(NamedTuple):
     detail: str
 
 
-def timeline(look: Look, id_: str, page: EventPage | SsGovernError, nothing: str) -> str:
+def timeline(renderer: Renderer, id_: str, page: EventPage | SsGovernError, nothing: str) -> str:
     """Return a time line of services as one piece, newest first."""
     if isinstance(page, SsGovernError):
-        return look.piece("timeline", id_, [], look.fault(page))
-    items = [item_of(look, event, {}, with_service=id_ != "timeline") for event in page.events]
-    return look.piece("timeline", id_, items[::-1], nothing)
+        return renderer.piece("timeline", id_, [], renderer.fault(page))
+    items = [item_of(renderer, event, {}, with_service=id_ != "timeline") for event in page.events]
+    return renderer.piece("timeline", id_, items[::-1], nothing)
 
 
-class Wanted(NamedTuple):
+class EventSelection(NamedTuple):
     """The filter of the events page, as given in its URL."""
 
     ns: str = ""
@@ -84,7 +84,7 @@ class Wanted(NamedTuple):
     more: bool = False
 
     @classmethod
-    def of(cls, query: Mapping[str, str]) -> Wanted:
+    def of(cls, query: Mapping[str, str]) -> EventSelection:
         """Parse a query, ignoring invalid values."""
         zone = query.get("zone", "")
         kind = query.get("kind", "")
@@ -109,7 +109,7 @@ class Wanted(NamedTuple):
 
     def query(self, **other: object) -> str:
         """Return this as a query string, with `other` overriding parameters."""
-        said = {
+        parameters = {
             "ns": self.ns,
             "q": self.q,
             "kind": self.kind,
@@ -117,7 +117,7 @@ class Wanted(NamedTuple):
             "to": self.ends,
             "zone": self.zone,
         } | other
-        return urlencode({name: value for name, value in said.items() if value})
+        return urlencode({name: value for name, value in parameters.items() if value})
 
     @property
     def with_cluster(self) -> bool:
@@ -154,22 +154,25 @@ def _moment(local: str, zone: int) -> int:
 
 
 def events(
-    look: Look, page: EventPage | SsGovernError, names: Mapping[int, str], wanted: Wanted
+    renderer: Renderer,
+    page: EventPage | SsGovernError,
+    names: Mapping[int, str],
+    wanted: EventSelection,
 ) -> View:
     """The page of events."""
     view = View()
-    fault = look.fault(page) if isinstance(page, SsGovernError) else ""
+    fault = renderer.fault(page) if isinstance(page, SsGovernError) else ""
     found = () if isinstance(page, SsGovernError) else page.events
-    items = [item_of(look, event, names) for event in _together(found[::-1])]
-    view.pieces["events-empty"] = look.piece("emptiness", "events", not items, fault)
+    items = [item_of(renderer, event, names) for event in _merged(found[::-1])]
+    view.pieces["events-empty"] = renderer.piece("emptiness", "events", not items, fault)
     has_more = len(found) >= wanted.limit and not wanted.more
     address = f"/events?{wanted.query(more=1)}" if has_more else ""
-    view.pieces["events-more"] = look.piece("events_more", address, SHOWN_MAX)
-    add_list(view, "events", ((each.id, look.piece("event_row", each)) for each in items))
+    view.pieces["events-more"] = renderer.piece("events_more", address, SHOWN_MAX)
+    add_list(view, "events", ((each.id, renderer.piece("event_row", each)) for each in items))
     return view
 
 
-def _together(events: Iterable[Event]) -> list[Event]:
+def _merged(events: Iterable[Event]) -> list[Event]:
     """Merge similar decisions into the newest of them. Input and output are newest first."""
     found: list[Event] = []
     places: dict[ClusterFact, int] = {}
@@ -188,14 +191,14 @@ def _together(events: Iterable[Event]) -> list[Event]:
 
 
 def item_of(
-    look: Look, event: Event, names: Mapping[int, str], *, with_service: bool = True
-) -> Item:
+    renderer: Renderer, event: Event, names: Mapping[int, str], *, with_service: bool = True
+) -> TimelineItem:
     """Return the timeline item for an event."""
     key = event.key
     place = "c" if event.is_cluster else str(event.shard)
     service = key if with_service else None
-    is_told_twice = event.is_cluster and look.language == "en" and event.fact.kind != "other"
-    return Item(
+    shows_reason = event.is_cluster and renderer.language == "en" and event.fact.kind != "other"
+    return TimelineItem(
         id=dom_id(
             "e",
             place,
@@ -209,11 +212,11 @@ def item_of(
         mark=_MARKS[event.kind],
         service=service.service if service else "",
         service_url=service_url(service) if service else "",
-        text=_decision(look, event, names)
+        text=_decision(renderer, event, names)
         if event.is_cluster
-        else look.say(f"event_{event.kind}", id=event.instance_id, address=event.address),
+        else renderer.say(f"event_{event.kind}", id=event.instance_id, address=event.address),
         # Only the controller's own sentence has the reason.
-        detail=event.reason if is_told_twice else changes_of(look, event.changes),
+        detail=event.reason if shows_reason else changes_of(renderer, event.changes),
     )
 
 
@@ -225,28 +228,28 @@ def _which(event: Event) -> str:
     )
 
 
-def _decision(look: Look, event: Event, names: Mapping[int, str]) -> str:
+def _decision(renderer: Renderer, event: Event, names: Mapping[int, str]) -> str:
     """Describe a cluster decision, falling back to the controller's own sentence."""
     fact = event.fact
-    if fact.kind == "other" and not (fact.shards and look.language == "zh"):
+    if fact.kind == "other" and not (fact.shards and renderer.language == "zh"):
         return event.reason
-    return look.say(
+    return renderer.say(
         f"fact_{fact.kind}",
-        nodes=_named(look, fact.nodes, names),
-        before=_named(look, fact.nodes_before, names),
-        shards=_shards(look, fact.shards),
+        nodes=_named(renderer, fact.nodes, names),
+        before=_named(renderer, fact.nodes_before, names),
+        shards=_shards(renderer, fact.shards),
         names=", ".join(fact.names),
     )
 
 
-def _named(look: Look, nodes: Iterable[int], names: Mapping[int, str]) -> str:
-    return ", ".join(names.get(node, str(node)) for node in nodes) or look.say("nobody")
+def _named(renderer: Renderer, nodes: Iterable[int], names: Mapping[int, str]) -> str:
+    return ", ".join(names.get(node, str(node)) for node in nodes) or renderer.say("nobody")
 
 
-def _shards(look: Look, shards: tuple[int, ...]) -> str:
+def _shards(renderer: Renderer, shards: tuple[int, ...]) -> str:
     if len(shards) > 3:
-        return look.say("shards_many", n=len(shards))
-    return look.say("shards_named", names=", ".join(map(str, shards)))
+        return renderer.say("shards_many", n=len(shards))
+    return renderer.say("shards_named", names=", ".join(map(str, shards)))
 
 
 class _Change(Protocol):
@@ -260,16 +263,16 @@ class _Change(Protocol):
     def after(self) -> str: ...
 
 
-def changes_of(look: Look, changes: Iterable[_Change]) -> str:
+def changes_of(renderer: Renderer, changes: Iterable[_Change]) -> str:
     """Return each field with its value before and after."""
     return "; ".join(
-        f"{look.field(each.name)}: {_value(look, each.name, each.before)}"
-        f" → {_value(look, each.name, each.after)}"
+        f"{renderer.field(each.name)}: {_value(renderer, each.name, each.before)}"
+        f" → {_value(renderer, each.name, each.after)}"
         for each in changes
     )
 
 
-def _value(look: Look, name: str, value: str) -> str:
+def _value(renderer: Renderer, name: str, value: str) -> str:
     if name in ("enabled", "healthy", "ephemeral") and value in ("yes", "no"):
-        return look.say(value)
+        return renderer.say(value)
     return value or "∅"

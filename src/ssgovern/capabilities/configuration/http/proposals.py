@@ -14,7 +14,7 @@ from ssgovern.api.http.answers import Answer
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.listing import Primaries
 from ssgovern.api.http.request import WHO, ApiRequest, note_changed
-from ssgovern.capabilities.configuration.http import asks, bodies
+from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.http.items import item_of, text_of, version_body
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.model import Reach, ServiceKey
@@ -56,11 +56,11 @@ async def proposals_of(
 async def proposal(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a proposal with its content, if that is not secret."""
     query = request.query
-    assert isinstance(query, asks.ConfigProposalQuery), "parsed as the operation declares"
+    assert isinstance(query, parameters.ConfigProposalQuery), "parsed as the operation declares"
     found = await proposal_of(context.backend.gateway, item_of(request), query.number)
     content = None if found.version.secret else text_of(found.version)
-    said = _body(found).model_dump()
-    return Answer(bodies.ConfigProposalContent(**said, content=content))
+    fields = _body(found).model_dump()
+    return Answer(bodies.ConfigProposalContent(**fields, content=content))
 
 
 async def proposal_of(gateway: Gateway, key: ServiceKey, number: int) -> pb.ConfigProposal:
@@ -81,7 +81,7 @@ async def proposal_of(gateway: Gateway, key: ServiceKey, number: int) -> pb.Conf
 async def decision(context: ApiContext, request: ApiRequest) -> Answer:
     """Publish a proposal, or refuse it."""
     body = request.body
-    assert isinstance(body, asks.ConfigDecisionAsk), "parsed as the operation declares"
+    assert isinstance(body, parameters.ConfigDecisionAsk), "parsed as the operation declares"
     found = await decide(
         context.backend.gateway,
         request.scope,
@@ -131,5 +131,5 @@ async def decide(
 
 
 def _body(found: pb.ConfigProposal) -> bodies.ConfigProposal:
-    said = version_body(found.item.service, found.version).model_dump()
-    return bodies.ConfigProposal(**said, base=found.base)
+    fields = version_body(found.item.service, found.version).model_dump()
+    return bodies.ConfigProposal(**fields, base=found.base)

@@ -11,10 +11,10 @@ from web import FarNodes, Site, in_loop
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
-from ssgovern.api.http.console.look import looks
-from ssgovern.api.http.console.picture import Picture
-from ssgovern.api.http.console.recalled import Instances, Recalled
-from ssgovern.api.http.console.views import Asked, services
+from ssgovern.api.http.console.query_cache import Instances, QueryCache
+from ssgovern.api.http.console.rendering import renderers
+from ssgovern.api.http.console.summary import ClusterSummary
+from ssgovern.api.http.console.views import TableQuery, services
 from ssgovern.client.operating.audit import AuditPage
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, ServiceKey, shard_of
@@ -66,32 +66,32 @@ def site() -> Part:
     return site
 
 
-def shown(site: Part, picture: Picture) -> list[ServiceKey]:
+def shown(site: Part, summary: ClusterSummary) -> list[ServiceKey]:
     """Return what a picture shows when it has been brought up to date."""
 
     async def collect() -> None:
-        picture._asked_s = picture._counted_s = float("-inf")
-        await picture.collect(limits.CONSOLE_PERIOD_MS)
+        summary._fetched_s = summary._counted_s = float("-inf")
+        await summary.collect(limits.CONSOLE_PERIOD_MS)
 
     in_loop(collect)
-    return [line.key for line in picture.lines]
+    return [line.key for line in summary.lines]
 
 
 def test_services_are_shown_wherever_they_are(site: Part) -> None:
     """Also those of a namespace of which this node keeps nothing."""
-    assert shown(site, Picture(site)) == [BILLING, ORDERS, ALONE]
+    assert shown(site, ClusterSummary(site)) == [BILLING, ORDERS, ALONE]
 
 
 def test_what_nodes_do_not_tell_stays_as_it_was(site: Part) -> None:
     """Once, however often they refuse; also while nobody is primary."""
     site.register("a", key=ALONE._replace(service="here"))
-    picture = Picture(site)
-    before = shown(site, picture)
+    summary = ClusterSummary(site)
+    before = shown(site, summary)
     site.nodes.refuses = UnavailableError("not now")
     for _ in range(3):
-        assert shown(site, picture) == before
+        assert shown(site, summary) == before
     site.primary = 0
-    assert shown(site, picture) == before
+    assert shown(site, summary) == before
 
 
 def test_pages_that_want_the_same_ask_nodes_once() -> None:
@@ -106,10 +106,10 @@ def test_pages_that_want_the_same_ask_nodes_once() -> None:
     nodes = Slow(Site().rig)
 
     async def ask() -> None:
-        recalled = Recalled(cast("Gateway", nodes))
+        queries = QueryCache(cast("Gateway", nodes))
         async with TaskGroup() as pages:
             for _ in range(10):
-                pages.create_task(recalled.audit("", ""))
+                pages.create_task(queries.audit("", ""))
 
     in_loop(ask)
     assert nodes.asked == [MessageType.AUDIT]
@@ -119,10 +119,10 @@ def test_a_search_names_nodes_that_did_not_answer_and_counts_shards_without_one(
     site: Part,
 ) -> None:
     """Nobody is no node: the id 0 says nothing to people."""
-    picture = Picture(site)
-    shown(site, picture)
-    picture.cluster.shards_unavailable = 3
+    summary = ClusterSummary(site)
+    shown(site, summary)
+    summary.cluster.shards_unavailable = 3
     found = Instances([], more=False, failed=[NodeId(0), NodeId(2)])
-    page = services(looks()["en"], picture, Asked(q="a"), found).pieces["found"]
+    page = services(renderers()["en"], summary, TableQuery(q="a"), found).pieces["found"]
     assert "3 of 256 shards have no primary" in page
     assert "; other did not answer" in page

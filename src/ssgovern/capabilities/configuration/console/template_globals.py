@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ssgovern.api.http.console.look import Look, part
+from ssgovern.api.http.console.rendering import Renderer, part
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -10,10 +10,10 @@ _NAMES_SHOWN = 5
 """Names shown per kind in an audience; a history page may list a hundred audiences."""
 
 
-def helpers(look: Look) -> dict[str, object]:
+def template_globals(renderer: Renderer) -> dict[str, object]:
     """Return the template globals by name."""
     return {
-        "audience": lambda audience: audience_text(look, audience),
+        "audience": lambda audience: audience_text(renderer, audience),
         "config_url": config_url,
     }
 
@@ -23,10 +23,10 @@ def config_url(key: ServiceKey) -> str:
     return f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
 
 
-def audience_text(look: Look, audience: pb.ConfigAudience) -> str:
+def audience_text(renderer: Renderer, audience: pb.ConfigAudience) -> str:
     """Describe an audience in the page's language."""
     share = audience.percent or 100
-    said = look.say("to_all" if share == 100 else "to_share", n=share)
+    text = renderer.say("to_all" if share == 100 else "to_share", n=share)
     labels = [f"{name}={value}" for name, value in sorted(audience.labels.items())]
     for word, names in (
         ("to_zones", audience.zones),
@@ -36,5 +36,5 @@ def audience_text(look: Look, audience: pb.ConfigAudience) -> str:
         if names:
             more = len(names) - _NAMES_SHOWN
             listed = ", ".join(names[:_NAMES_SHOWN]) + (f" +{more}" if more > 0 else "")
-            said += look.say(word, names=listed)
-    return said
+            text += renderer.say(word, names=listed)
+    return text

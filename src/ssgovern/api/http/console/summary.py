@@ -26,7 +26,7 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 
-class Line(NamedTuple):
+class ServiceCounts(NamedTuple):
     """The instance counts of one service."""
 
     key: ServiceKey
@@ -43,7 +43,7 @@ class Line(NamedTuple):
 _KEY = attrgetter("key")
 
 
-class Totals(NamedTuple):
+class ClusterTotals(NamedTuple):
     """Sums over the cluster."""
 
     services: int
@@ -55,20 +55,20 @@ class Totals(NamedTuple):
     protected: int
 
 
-class Picture:
+class ClusterSummary:
     """The cluster as this node can see it, as of the last collection."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._collecting = asyncio.Lock()
-        self._asked_s = self._counted_s = float("-inf")
+        self._fetched_s = self._counted_s = float("-inf")
         self._rest_s = 0.0
         """Pause between queries to other nodes; it grows with their response time."""
-        self._shards: dict[ShardId, tuple[LogPosition, list[Line]]] = {}
-        self._away: list[Line] = []
-        self._lines: list[Line] | None = []
+        self._shards: dict[ShardId, tuple[LogPosition, list[ServiceCounts]]] = {}
+        self._remote: list[ServiceCounts] = []
+        self._lines: list[ServiceCounts] | None = []
         self._names: list[str] = []
-        self._within: OrderedDict[Reach, list[Line]] = OrderedDict()
+        self._within: OrderedDict[Reach, list[ServiceCounts]] = OrderedDict()
         """Cache of the services filtered by each reach."""
         self.is_whole = True
         """False for a copy filtered by `within`, which must not show cluster-wide totals."""
@@ -80,26 +80,25 @@ class Picture:
         """Why a node did not answer."""
         self.rates = Rates()
         self.cluster = native_pb2.ClusterStatusResponse()
-        self.collected_ms = 0
 
     def __repr__(self) -> str:
-        return f"<Picture shards={len(self._shards)} statuses={len(self.statuses)}>"
+        return f"<ClusterSummary shards={len(self._shards)} statuses={len(self.statuses)}>"
 
     # --- collecting ------------------------------------------------------------------------
 
-    async def collect(self, now_ms: int, patience_s: float | None = None) -> None:
-        """Refresh the summary, rate-limited. After `patience_s`, other nodes' old data is kept.
+    async def collect(self, now_ms: int, timeout_s: float | None = None) -> None:
+        """Refresh the summary, rate-limited. After `timeout_s`, other nodes' old data is kept.
 
         Raises the errors of `Backend.registry`.
         """
         loop = asyncio.get_running_loop()
         self._count(loop.time())
-        if loop.time() - self._asked_s < self._rest_s:
+        if loop.time() - self._fetched_s < self._rest_s:
             return
         try:
-            async with asyncio.timeout(patience_s), self._collecting:
-                if loop.time() - self._asked_s >= self._rest_s:
-                    await self._ask(loop, now_ms)
+            async with asyncio.timeout(timeout_s), self._collecting:
+                if loop.time() - self._fetched_s >= self._rest_s:
+                    await self._fetch(loop, now_ms)
         except TimeoutError:
             pass
 
@@ -122,7 +121,7 @@ class Picture:
             if known is not None and known[0] == state.position:
                 continue
             lines = [
-                Line(each.key, len(each.instances), each.available, each.revision)
+                ServiceCounts(each.key, len(each.instances), each.available, each.revision)
                 for each in state.services.values()
                 if each.instances
             ]
@@ -130,28 +129,27 @@ class Picture:
             if known is None or known[1] != lines:
                 self._lines = None
 
-    async def _ask(self, loop: asyncio.AbstractEventLoop, now_ms: int) -> None:
+    async def _fetch(self, loop: asyncio.AbstractEventLoop, now_ms: int) -> None:
         began_s = loop.time()
         lately_ms = self.rates.wanted_ms(now_ms)
         if len(self.cluster.nodes) <= 1:
             own = self._backend.status(lately_ms)
             self.statuses = {NodeId(own.node_id): own}
             self.unreachable = {}
-            self._away = []
+            self._remote = []
         else:
-            await self._ask_statuses(lately_ms)
-            await self._ask_services()
+            await self._fetch_statuses(lately_ms)
+            await self._fetch_services()
         self.rates.take(now_ms, self.statuses)
-        self.collected_ms = now_ms
-        self._asked_s = loop.time()
-        spent_s = self._asked_s - began_s
+        self._fetched_s = loop.time()
+        spent_s = self._fetched_s - began_s
         # Collecting takes only a small share of a node's time, however large the cluster is.
         period_s = limits.CONSOLE_PERIOD_MS / 1000.0
         self._rest_s = max(
             period_s * 0.8, min(limits.CONSOLE_PERIOD_MS_MAX / 1000.0, 20.0 * spent_s)
         )
 
-    async def _ask_statuses(self, lately_ms: int) -> None:
+    async def _fetch_statuses(self, lately_ms: int) -> None:
         answers = await self._backend.gateway.ask_all(
             MessageType.STATUS,
             native_pb2.StatusRequest(lately_ms=lately_ms),
@@ -167,33 +165,33 @@ class Picture:
                 statuses[node_id] = answer
         self.statuses, self.unreachable = statuses, unreachable
 
-    async def _ask_services(self) -> None:
+    async def _fetch_services(self) -> None:
         """Fetch the services of remote shards from their primaries.
 
         Shards whose primary does not respond keep their old data until the next collection.
         """
         placement = self._backend.registry.placement
-        untold: dict[ShardId, None] = {}
+        missing: dict[ShardId, None] = {}
         primaries: dict[NodeId, list[ShardId]] = {}
         for row in self.rows():
             shard, node_id = ShardId(row.shard), NodeId(row.primary)
             if not placement.holds(shard):
-                untold[shard] = None
+                missing[shard] = None
                 if node_id in self.statuses:
                     primaries.setdefault(node_id, []).append(shard)
-        found: list[Line] = []
+        found: list[ServiceCounts] = []
         for node_id, shards in primaries.items():
             with suppress(SsGovernError):
                 found += await self._list(node_id, shards)
                 for shard in shards:
-                    del untold[shard]
-        found += [line for line in self._away if _shard(line) in untold]
-        if found != self._away:
-            self._away, self._lines = found, None
+                    del missing[shard]
+        found += [line for line in self._remote if _shard(line) in missing]
+        if found != self._remote:
+            self._remote, self._lines = found, None
 
-    async def _list(self, node_id: NodeId, shards: list[ShardId]) -> list[Line]:
+    async def _list(self, node_id: NodeId, shards: list[ShardId]) -> list[ServiceCounts]:
         """Return the services that a node has in some shards."""
-        found: list[Line] = []
+        found: list[ServiceCounts] = []
         mask = mask_to_wire(mask_of(shards))
         for namespace in await self._namespaces_at(node_id):
             request = native_pb2.ListServicesRequest(namespace=namespace, shards=mask)
@@ -208,7 +206,7 @@ class Picture:
                 for each in page.services:
                     key = each.service
                     found.append(
-                        Line(
+                        ServiceCounts(
                             ServiceKey(key.namespace, key.group, key.service),
                             each.instances,
                             each.available,
@@ -253,7 +251,7 @@ class Picture:
 
     # --- reading ---------------------------------------------------------------------------
 
-    def within(self, reach: Reach | None) -> Picture:
+    def within(self, reach: Reach | None) -> ClusterSummary:
         """Return a copy limited to the services in `reach`, or self if `reach` is None.
 
         The copy is not kept up to date.
@@ -271,11 +269,11 @@ class Picture:
         return view
 
     @property
-    def lines(self) -> list[Line]:
+    def lines(self) -> list[ServiceCounts]:
         """All services, in the order of their names."""
         if self._lines is None:
             lines = [line for _, each in self._shards.values() for line in each]
-            lines += [line for line in self._away if _shard(line) not in self._shards]
+            lines += [line for line in self._remote if _shard(line) not in self._shards]
             lines.sort(key=_KEY)
             self._lines = lines
             self._names = []
@@ -292,25 +290,27 @@ class Picture:
             while index < len(lines):
                 names.append(lines[index].key.namespace)
                 # Names never contain "\0", so this key sorts just before the next namespace.
-                after = Line(ServiceKey(names[-1] + "\0", "", ""), 0, 0, 0)
+                after = ServiceCounts(ServiceKey(names[-1] + "\0", "", ""), 0, 0, 0)
                 index = bisect_left(lines, after, lo=index)
             self._names = names
         return self._names
 
-    def of_namespace(self, namespace: str) -> list[Line]:
+    def of_namespace(self, namespace: str) -> list[ServiceCounts]:
         """Return the services of one namespace, or all services if `namespace` is empty."""
         if not namespace:
             return self.lines
         lines = self.lines
-        first = bisect_left(lines, Line(ServiceKey(namespace, "", ""), 0, 0, 0))
-        last = bisect_left(lines, Line(ServiceKey(namespace + "\0", "", ""), 0, 0, 0), lo=first)
+        first = bisect_left(lines, ServiceCounts(ServiceKey(namespace, "", ""), 0, 0, 0))
+        last = bisect_left(
+            lines, ServiceCounts(ServiceKey(namespace + "\0", "", ""), 0, 0, 0), lo=first
+        )
         return lines[first:last]
 
-    def totals(self) -> Totals:
+    def totals(self) -> ClusterTotals:
         """Return the sums."""
         statuses = list(self.statuses.values())
         lines = self.lines
-        return Totals(
+        return ClusterTotals(
             services=len(lines),
             instances=sum(line.instances for line in lines),
             available=sum(line.available for line in lines),
@@ -321,5 +321,5 @@ class Picture:
         )
 
 
-def _shard(line: Line) -> ShardId:
+def _shard(line: ServiceCounts) -> ShardId:
     return shard_of(*line.key)

@@ -42,18 +42,18 @@ class Instances(NamedTuple):
     failed: list[NodeId]
 
 
-class Recalled:
+class QueryCache:
     """Queries the nodes and caches the latest results."""
 
     def __init__(self, gateway: Gateway) -> None:
         self.gateway = gateway
-        self._kept: OrderedDict[tuple[object, ...], _Kept] = OrderedDict()
-        self._patience_s: float | None = None
+        self._results: OrderedDict[tuple[object, ...], _CachedResult] = OrderedDict()
+        self._timeout_s: float | None = None
 
-    def within(self, patience_s: float) -> Recalled:
+    def within(self, timeout_s: float) -> QueryCache:
         """Return a view of this cache with a timeout, so a page can load and fill in later."""
         view = copy.copy(self)
-        view._patience_s = patience_s
+        view._timeout_s = timeout_s
         return view
 
     async def events(
@@ -83,8 +83,8 @@ class Recalled:
                 timeout=_TIMEOUT_S,
             )
 
-        question = ("events", limit, key, namespace, reach, only, with_cluster)
-        return await self.recall(question, ask)
+        cache_key = ("events", limit, key, namespace, reach, only, with_cluster)
+        return await self.fetch(cache_key, ask)
 
     async def instances(
         self, text: str, namespace: str, reach: Reach | None
@@ -115,7 +115,7 @@ class Recalled:
             most = limits.CONSOLE_PAGE
             return Instances(found[:most], len(found) > most, sorted(failed))
 
-        return await self.recall(("instances", text, namespace, reach), ask)
+        return await self.fetch(("instances", text, namespace, reach), ask)
 
     async def _find(
         self, node: NodeId, shards: list[ShardId], wanted: native_pb2.FindInstancesRequest
@@ -149,7 +149,7 @@ class Recalled:
                 timeout=_TIMEOUT_S,
             )
 
-        return await self.recall(("sessions", id_prefix, client_name), ask)
+        return await self.fetch(("sessions", id_prefix, client_name), ask)
 
     async def subscribers(self, key: ServiceKey) -> ServiceSubscribers | SsGovernError:
         """Return the subscribers of a service."""
@@ -158,7 +158,7 @@ class Recalled:
             registry = await self.gateway.registry(key.namespace)
             return await registry.subscribers(key.service, group=key.group, timeout=_TIMEOUT_S)
 
-        return await self.recall(("subscribers", key), ask)
+        return await self.fetch(("subscribers", key), ask)
 
     async def audit(self, who: str, after: str) -> AuditPage | SsGovernError:
         """Return a page of the audit, the newest entries first."""
@@ -166,7 +166,7 @@ class Recalled:
         async def ask() -> AuditPage:
             return await self.gateway.audit(who, after, limits.CONSOLE_ROWS_MAX)
 
-        return await self.recall(("audit", who, after), ask)
+        return await self.fetch(("audit", who, after), ask)
 
     async def access(self) -> native_pb2.AccessResponse | SsGovernError:
         """Return users, tokens and roles."""
@@ -180,7 +180,7 @@ class Recalled:
                 timeout_ms=limits.CONSOLE_TIMEOUT_MS,
             )
 
-        return await self.recall(("access",), ask)
+        return await self.fetch(("access",), ask)
 
     async def token_uses(self) -> TokenUses:
         """Return when each token was last used; empty if no node responds."""
@@ -192,59 +192,59 @@ class Recalled:
                 native_pb2.AccessResponse,
                 timeout_ms=limits.CONSOLE_TIMEOUT_MS,
             )
-            told = [each for each in answers.values() if not isinstance(each, SsGovernError)]
-            return merged_uses(told, is_whole=len(told) == len(answers))
+            received = [each for each in answers.values() if not isinstance(each, SsGovernError)]
+            return merged_uses(received, is_whole=len(received) == len(answers))
 
-        found = await self.recall(("uses",), ask)
+        found = await self.fetch(("uses",), ask)
         return TokenUses({}, 0) if isinstance(found, SsGovernError) else found
 
     def forget_access(self) -> None:
         """Invalidate users, tokens and roles, so that an admin sees their own change."""
-        self._kept.pop(("access",), None)
+        self._results.pop(("access",), None)
 
     # --- the cache -------------------------------------------------------------------------
 
-    def forget(self, question: tuple[object, ...]) -> None:
+    def forget(self, cache_key: tuple[object, ...]) -> None:
         """Invalidate one cached result."""
-        self._kept.pop(question, None)
+        self._results.pop(cache_key, None)
 
-    async def recall(
+    async def fetch(
         self,
-        question: tuple[object, ...],
+        cache_key: tuple[object, ...],
         ask: Callable[[], Awaitable[T]],
         *,
         lasts: bool = False,
     ) -> T | SsGovernError:
         """Return a query's cached or fresh result, or its error.
 
-        `question` is the cache key. With `lasts`, a successful result never goes stale.
+        `cache_key` is the cache key. With `lasts`, a successful result never goes stale.
         """
         loop = asyncio.get_running_loop()
-        kept = self._kept.setdefault(question, _Kept())
-        self._kept.move_to_end(question)
-        if len(self._kept) > limits.CONSOLE_ANSWERS_MAX:
-            self._kept.popitem(last=False)
+        cached = self._results.setdefault(cache_key, _CachedResult())
+        self._results.move_to_end(cache_key)
+        if len(self._results) > limits.CONSOLE_ANSWERS_MAX:
+            self._results.popitem(last=False)
         try:
-            async with asyncio.timeout(self._patience_s), kept.asking:
-                is_for_ever = lasts and not isinstance(kept.answer, SsGovernError | None)
-                if loop.time() - kept.answered_s >= _FRESH_S and not is_for_ever:
+            async with asyncio.timeout(self._timeout_s), cached.lock:
+                is_for_ever = lasts and not isinstance(cached.answer, SsGovernError | None)
+                if loop.time() - cached.answered_s >= _FRESH_S and not is_for_ever:
                     try:
-                        kept.answer = await ask()
+                        cached.answer = await ask()
                     except SsGovernError as error:
-                        kept.answer = error
-                    kept.answered_s = loop.time()
+                        cached.answer = error
+                    cached.answered_s = loop.time()
         except TimeoutError:
             return UnavailableError("still waiting for the nodes to respond")
         # One key always has results of one type.
-        return cast("T | SsGovernError", kept.answer)
+        return cast("T | SsGovernError", cached.answer)
 
 
-class _Kept:
+class _CachedResult:
     """A query's latest result. The lock lets concurrent pages share one refresh."""
 
-    __slots__ = ("answer", "answered_s", "asking")
+    __slots__ = ("answer", "answered_s", "lock")
 
     def __init__(self) -> None:
-        self.asking = asyncio.Lock()
+        self.lock = asyncio.Lock()
         self.answered_s = -math.inf
         self.answer: object = None

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 import click
 
-from ssgovern.capabilities.configuration.commands.telling import document, say_published, what, when
+from ssgovern.capabilities.configuration.commands.output import (
+    describe,
+    document,
+    print_published,
+    published_at,
+)
 from ssgovern.capabilities.configuration.commands.text import show_difference
 from ssgovern.capabilities.configuration.sdk.values import ConfigProposal
 from ssgovern.cli.connection import connected
@@ -44,9 +49,9 @@ async def proposals(target: Target, name: str) -> int:
             (
                 Cell(each.name, "strong"),
                 str(each.number),
-                when(each.version),
+                published_at(each.version),
                 each.version.author or "-",
-                what(each.version),
+                describe(each.version),
             )
             for each in found
         ]
@@ -58,8 +63,8 @@ async def _show(target: Target, registry: Registry, proposal: ConfigProposal) ->
     """Print a proposal and its diff."""
     configuration, group = registry.configuration, target.group_name
     name, version = proposal.name, proposal.version
-    said = f"proposal {proposal.number} by {version.author}, {when(version)}: {what(version)}"
-    click.echo(visible(said))
+    heading = f"proposal {proposal.number} by {version.author}, {published_at(version)}"
+    click.echo(visible(f"{heading}: {describe(version)}"))
     if version.secret:
         click.echo("The content is secret: no difference is shown.", err=True)
         return
@@ -80,7 +85,7 @@ async def approve(target: Target, name: str, number: int) -> int:
     """Approve and publish another user's proposal NUMBER."""
     async with connected(target) as registry:
         version = await registry.configuration.approve(name, number, group=target.group_name)
-    say_published(target, name, version, None)
+    print_published(target, name, version, None)
     return EXIT_OK
 
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.api.http.console.done import done
-from ssgovern.api.http.console.look import Look, View, add_list, dom_id, span
-from ssgovern.api.http.console.past import changes_of
-from ssgovern.api.http.console.words import WORDS
+from ssgovern.api.http.console.audit_text import describe
+from ssgovern.api.http.console.event_views import changes_of
+from ssgovern.api.http.console.rendering import Renderer, View, add_list, dom_id, span
+from ssgovern.api.http.console.texts import TEXTS
 from ssgovern.client.operating.access import TokenUses
 from ssgovern.client.operating.audit import AuditPage
 from ssgovern.client.operating.observed import SessionPage
@@ -26,21 +26,21 @@ _BEHIND_S = 2.5
 # --- sessions -----------------------------------------------------------------------------
 
 
-def sessions(look: Look, page: SessionPage | SsGovernError, names: dict[int, str]) -> View:
+def sessions(renderer: Renderer, page: SessionPage | SsGovernError, names: dict[int, str]) -> View:
     """The page of sessions."""
     view = View()
     found = () if isinstance(page, SsGovernError) else page.sessions
-    fault = look.fault(page) if isinstance(page, SsGovernError) else ""
+    fault = renderer.fault(page) if isinstance(page, SsGovernError) else ""
     more = not isinstance(page, SsGovernError) and bool(page.next_after)
-    view.pieces["sessions-count"] = look.piece("count_of", len(found), more)
-    view.pieces["sessions-empty"] = look.piece("emptiness", "sessions", not found, fault)
+    view.pieces["sessions-count"] = renderer.piece("count_of", len(found), more)
+    view.pieces["sessions-empty"] = renderer.piece("emptiness", "sessions", not found, fault)
     add_list(
         view,
         "sessions",
         (
             (
                 dom_id("x", each.session_id),
-                look.piece(
+                renderer.piece(
                     "session_row",
                     each,
                     [names.get(at.node_id, str(at.node_id)) for at in each.nodes],
@@ -55,7 +55,7 @@ def sessions(look: Look, page: SessionPage | SsGovernError, names: dict[int, str
 # --- subscribers --------------------------------------------------------------------------
 
 
-class Row(NamedTuple):
+class SubscriberRow(NamedTuple):
     """One row of the subscribers table."""
 
     client: str
@@ -67,26 +67,26 @@ class Row(NamedTuple):
 
 
 def subscribers(
-    look: Look, found: ServiceSubscribers | SsGovernError, names: dict[int, str]
+    renderer: Renderer, found: ServiceSubscribers | SsGovernError, names: dict[int, str]
 ) -> str:
     """Render a service's subscribers, lagging ones first."""
     if isinstance(found, SsGovernError):
-        return look.piece("subscribers_fault", look.fault(found))
+        return renderer.piece("subscribers_fault", renderer.fault(found))
     rows = [_row(each, found.position, names) for each in found.subscribers]
     order = ("behind", "silent", "current")
     rows.sort(key=lambda row: (order.index(row.state), row.client, row.address))
     most = limits.CONSOLE_PAGE
-    return look.piece("subscribers", rows[:most], max(0, len(rows) - most))
+    return renderer.piece("subscribers", rows[:most], max(0, len(rows) - most))
 
 
-def _row(each: Subscriber, newest: LogPosition | None, names: dict[int, str]) -> Row:
+def _row(each: Subscriber, newest: LogPosition | None, names: dict[int, str]) -> SubscriberRow:
     if not each.says:
         state = "silent"
     elif each.behind_s > _BEHIND_S or (each.position is None and newest is not None):
         state = "behind"
     else:
         state = "current"
-    return Row(
+    return SubscriberRow(
         each.client_name or each.session_id[:12],
         each.address,
         names.get(each.node_id, str(each.node_id)),
@@ -100,28 +100,32 @@ def _row(each: Subscriber, newest: LogPosition | None, names: dict[int, str]) ->
 
 
 def audit(
-    look: Look, found: AuditPage | SsGovernError, names: dict[int, str], who: str, after: str
+    renderer: Renderer,
+    found: AuditPage | SsGovernError,
+    names: dict[int, str],
+    who: str,
+    after: str,
 ) -> View:
     """A page of the audit log, optionally filtered by caller."""
     view = View()
-    fault = look.fault(found) if isinstance(found, SsGovernError) else ""
+    fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     page = AuditPage(()) if isinstance(found, SsGovernError) else found
     missing = ", ".join(names.get(node, str(node)) for node, _ in page.failed)
-    view.pieces["audit-pager"] = look.piece("audit_pager", who, after, page.next_after, missing)
-    view.pieces["audit-empty"] = look.piece("emptiness", "audit", not page.entries, fault)
+    view.pieces["audit-pager"] = renderer.piece("audit_pager", who, after, page.next_after, missing)
+    view.pieces["audit-empty"] = renderer.piece("emptiness", "audit", not page.entries, fault)
     add_list(
         view,
         "audit",
         (
             (
                 dom_id("a", str(each.node_id), str(each.number)),
-                look.piece(
+                renderer.piece(
                     "audit_row",
                     each,
-                    done(look, each),
-                    _outcome(look, each.outcome),
+                    describe(renderer, each),
+                    _outcome(renderer, each.outcome),
                     names.get(each.node_id, str(each.node_id)),
-                    changes_of(look, each.changes),
+                    changes_of(renderer, each.changes),
                 ),
             )
             for each in page.entries
@@ -130,13 +134,13 @@ def audit(
     return view
 
 
-def _outcome(look: Look, outcome: str) -> str:
+def _outcome(renderer: Renderer, outcome: str) -> str:
     key = f"outcome_{outcome}"
-    return look.say(key) if key in WORDS else outcome.replace("_", " ")
+    return renderer.say(key) if key in TEXTS else outcome.replace("_", " ")
 
 
 def access(
-    look: Look,
+    renderer: Renderer,
     found: native_pb2.AccessResponse | SsGovernError,
     uses: TokenUses,
     now_ms: int,
@@ -145,14 +149,14 @@ def access(
 ) -> View:
     """The page of users, tokens and roles, filtered by the text `wanted`."""
     view = View()
-    fault = look.fault(found) if isinstance(found, SsGovernError) else ""
+    fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     state = access_pb2.AccessChanged() if isinstance(found, SsGovernError) else found.state
     is_off = not isinstance(found, SsGovernError) and not found.enforced
-    view.pieces["access-off"] = look.piece("access_off", is_off, fault)
+    view.pieces["access-off"] = renderer.piece("access_off", is_off, fault)
     wanted = wanted.strip().casefold()
     most = limits.CONSOLE_ROWS_MAX
     users = [each for each in state.users if wanted in each.name.casefold()]
-    view.pieces["users"] = look.piece("users", users[:most], max(0, len(users) - most), me)
+    view.pieces["users"] = renderer.piece("users", users[:most], max(0, len(users) - most), me)
     tokens = [
         each
         for each in state.tokens
@@ -160,28 +164,30 @@ def access(
     ]
     # Valid tokens first, then newest first.
     tokens.sort(key=lambda each: (_is_over(each, now_ms), -each.created_at_ms, each.id))
-    shown = [(each, *_use_of(look, each.id, uses)) for each in tokens[:most]]
-    view.pieces["tokens"] = look.piece("tokens", shown, max(0, len(tokens) - most), now_ms)
+    shown = [(each, *_use_of(renderer, each.id, uses)) for each in tokens[:most]]
+    view.pieces["tokens"] = renderer.piece("tokens", shown, max(0, len(tokens) - most), now_ms)
     roles = [each for each in state.roles if wanted in each.name.casefold()]
-    view.pieces["roles"] = look.piece("roles", BUILT_IN.values(), roles)
+    view.pieces["roles"] = renderer.piece("roles", BUILT_IN.values(), roles)
     return view
 
 
-def _use_of(look: Look, token_id: str, uses: TokenUses) -> tuple[str, str]:
+def _use_of(renderer: Renderer, token_id: str, uses: TokenUses) -> tuple[str, str]:
     """Return texts for a token's last use and for the effect of revoking it."""
     use = uses.by_token.get(token_id)
     if use is None:
         known = span(uses.minutes * 60_000)
-        last = look.say("not_used", time=known) if uses.minutes else "–"
-        return last, look.say("revoke_idle", time=known) if uses.minutes else ""
+        last = renderer.say("not_used", time=known) if uses.minutes else "–"
+        return last, renderer.say("revoke_idle", time=known) if uses.minutes else ""
     if use.sessions:
-        sessions = look.say(
+        sessions = renderer.say(
             "sessions_shown" if use.sessions > 1 else "session_shown", n=use.sessions
         )
-        return look.say("used_by", sessions=sessions), look.say("revoke_ends", sessions=sessions)
+        return renderer.say("used_by", sessions=sessions), renderer.say(
+            "revoke_ends", sessions=sessions
+        )
     ago = "< 1 min" if use.minutes_ago < 1 else span(use.minutes_ago * 60_000)
-    last = look.say("ago", time=ago)
-    return last, look.say("revoke_used", time=last)
+    last = renderer.say("ago", time=ago)
+    return last, renderer.say("revoke_used", time=last)
 
 
 def _is_over(token: access_pb2.AccessToken, now_ms: int) -> bool:
