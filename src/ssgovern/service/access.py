@@ -35,7 +35,7 @@ from ssgovern.errors import (
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.service.node_tokens import NodeTokens, VerifiedNode
-from ssgovern.service.token_uses import TokenUses
+from ssgovern.service.token_uses import TokenUseTracker
 from ssgovern.wire.pb import native_pb2
 
 TO_READ = {each.name: each.reads or ADMIN for each in capabilities().values()}
@@ -106,7 +106,7 @@ class Access:
         self._principals: dict[str, Principal] = {}
         self._expiring: dict[str, Principal] = {}
         self.enforced = required or bool(self._admin_tokens)
-        self.uses = TokenUses(wall_ms)
+        self.uses = TokenUseTracker(wall_ms)
         self._nodes: dict[VerifiedNode, Principal] = {}
         self.secrets_told: Callable[[], native_pb2.AcceptedSecrets] = native_pb2.AcceptedSecrets
         """Reports to an admin which cluster secrets this node accepts."""

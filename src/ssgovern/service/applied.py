@@ -2,7 +2,7 @@
 
 Subscribers may report the position they have applied for each service (`applied` is None for those
 that never report). This module finds the subscribers that lag and asks them to report. It runs no
-task: the push driver calls `look` and `ask_some`. All state is local and in memory.
+task: the push driver calls `look_at` and `ask_some`. All state is local and in memory.
 
 Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
 position, including recently disconnected ones whose session is alive; a wait is answered exactly
@@ -252,22 +252,12 @@ class AppliedPositions:
         self.wake()
         return wait
 
-    def cancel(self, wait: Wait) -> None:
-        """Drop a wait without answering it."""
-        if not wait.is_over:
-            self._end(wait)
-
-    def look(self, now_s: float) -> None:
-        """Answer the finished waits, and queue report requests for lagging subscribers."""
-        for wait in self.waiting():
-            self.look_at(wait, now_s)
-
     def waiting(self) -> list[Wait]:
         """Return the pending waits."""
         return [wait for waits in self._waits.values() for wait in waits]
 
     def look_at(self, wait: Wait, now_s: float) -> None:
-        """Check one wait. The cost is linear in the number of lagging subscribers."""
+        """Answer a finished wait, or prompt its lagging subscribers; linear in their number."""
         if not wait.is_over and (self._is_applied(wait, now_s) or now_s >= wait.deadline_s):
             self._end(wait)
             wait.answer(self._answer(wait, now_s))

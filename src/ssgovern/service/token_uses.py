@@ -15,7 +15,7 @@ _MINUTE_MS = 60_000
 _ID_BYTES = 8
 
 
-class TokenUses:
+class TokenUseTracker:
     """The last use of each token, by its id."""
 
     def __init__(self, wall_ms: Callable[[], int]) -> None:

@@ -89,7 +89,8 @@ class Stage:
 
     def look(self, after_s: float = 0.0) -> None:
         self.now_s += after_s
-        self.applied.look(self.now_s)
+        for wait in self.applied.waiting():
+            self.applied.look_at(wait, self.now_s)
         while self.applied.ask_some():
             pass
 
