@@ -17,7 +17,7 @@ from ssgovern.errors import ClosedError, ShuttingDownError
 from ssgovern.model import Reach, ShardId, shard_of
 
 
-class Source(Protocol):
+class WatchSource(Protocol):
     """A source of watches; implemented by `client.following.watches.Watches`."""
 
     def open(self, target: Target, reader: Reader) -> Watch:
@@ -30,7 +30,7 @@ class Source(Protocol):
 class RemoteChanges:
     """Change notifications for a service, or for a pattern within a reach. Must be closed."""
 
-    def __init__(self, source: Source, target: Target, reach: Reach | None = None) -> None:
+    def __init__(self, source: WatchSource, target: Target, reach: Reach | None = None) -> None:
         self._source = source
         self._reach = reach
         self._shards: dict[ShardId, None] = {}

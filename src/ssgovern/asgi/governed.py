@@ -32,9 +32,9 @@ Application: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 _logger = logging.getLogger("ssgovern.asgi")
 
-_LOOK_S = 0.02
-_LOOK_LATER_S = 0.5
-_PATIENCE_S = 10.0
+_POLL_S = 0.02
+_SLOW_POLL_S = 0.5
+_WARN_AFTER_S = 10.0
 """Warn if the server is still not listening on the port after this long."""
 
 
@@ -119,7 +119,7 @@ class Governed:
 
     async def _live(self, scope: Scope, receive: Receive, send: Send) -> None:
         async def listens_at(host: str) -> bool:
-            return is_reached(host, stay.address)
+            return is_reached(host, lifespan.address)
 
         try:
             presence = self._presence(listens_at)
@@ -127,39 +127,39 @@ class Governed:
             await receive()
             await send({"type": "lifespan.startup.failed", "message": f"ssgovern: {error}"})
             return
-        stay = _Stay(presence, self._listen, self._drain_s, self._grace_s)
-        heard: list[str] = []
+        lifespan = _Lifespan(presence, self._listen, self._drain_s, self._grace_s)
+        received: list[str] = []
         answered: list[str] = []
 
-        async def hear() -> Message:
+        async def receive_event() -> Message:
             message = await receive()
-            heard.append(message["type"])
+            received.append(message["type"])
             if message["type"] == "lifespan.shutdown":
-                await stay.end()
+                await lifespan.end()
             return message
 
         async def answer(message: Message) -> None:
             answered.append(message["type"])
             if message["type"] == "lifespan.startup.complete":
-                stay.begin()
+                lifespan.begin()
             await send(message)
 
         try:
             try:
-                await self._app(scope, hear, answer)
+                await self._app(scope, receive_event, answer)
             except Exception as error:
                 if answered:
                     raise
                 # Per the ASGI specification, this only means that lifespan is unsupported.
                 _logger.info("the application does not support lifespan: %r", error)
             if not answered:
-                if not heard:
-                    await hear()
+                if not received:
+                    await receive_event()
                 await answer({"type": "lifespan.startup.complete"})
-                await hear()
+                await receive_event()
                 await answer({"type": "lifespan.shutdown.complete"})
         finally:
-            await stay.end()
+            await lifespan.end()
 
     def _presence(self, listens_at: Callable[[str], Awaitable[bool]]) -> Presence:
         options = {"client_name": self._service, **self._options}
@@ -175,7 +175,7 @@ class Governed:
         )
 
 
-class _Stay:
+class _Lifespan:
     """One run of the application, from startup to shutdown."""
 
     def __init__(
@@ -191,8 +191,8 @@ class _Stay:
         self._grace_s = grace_s
         self.address = ""
         """The address at which the server listens, once it does."""
-        self._asked_to_stop = asyncio.Event()
-        self._stopping = Stopping(self._asked_to_stop.set)
+        self._stop_requested = asyncio.Event()
+        self._stopping = Stopping(self._stop_requested.set)
         self._task: asyncio.Task[None] | None = None
 
     def begin(self) -> None:
@@ -206,7 +206,7 @@ class _Stay:
         if task is not None:
             await cancelled(task)
             # A task that was cancelled before its first step has not done this itself.
-            self._stopping.let_go()
+            self._stopping.release()
 
     async def _run(self) -> None:
         try:
@@ -215,30 +215,30 @@ class _Stay:
                 return
             async with self._presence as presence:
                 presence.want(Status.UP)
-                await self._asked_to_stop.wait()
+                await self._stop_requested.wait()
                 await presence.drain(timeout=self._drain_s, grace=self._grace_s)
                 if presence.registration is None:
                     # Another worker on this port may be registered, and its callers reach this
                     # worker too.
                     await asyncio.sleep(self._grace_s)
-                self._stopping.let_go()
+                self._stopping.release()
                 # It is out of traffic, and stays registered until the server has finished.
                 await asyncio.get_running_loop().create_future()
         except Exception:
             # A bug in the SDK must not crash the application.
             _logger.exception("the registration task of %r failed", self._presence)
         finally:
-            self._stopping.let_go()
+            self._stopping.release()
 
     async def _listening(self) -> str:
         """Wait until the server listens and return its address; empty if it is stopped first."""
         loop = asyncio.get_running_loop()
-        speak_s = loop.time() + _PATIENCE_S
-        pause_s = _LOOK_S
-        while not self._asked_to_stop.is_set():
+        warn_at_s = loop.time() + _WARN_AFTER_S
+        pause_s = _POLL_S
+        while not self._stop_requested.is_set():
             if (address := listening_at(self._listen)) is not None:
                 return address
-            if pause_s == _LOOK_S and loop.time() >= speak_s:
+            if pause_s == _POLL_S and loop.time() >= warn_at_s:
                 _logger.warning(
                     "%r is not registered: process %d does not listen at %s. Pass the server's "
                     "port to `govern` as `port`, or as `listen` if callers use a different one",
@@ -246,6 +246,6 @@ class _Stay:
                     os.getpid(),
                     self._listen,
                 )
-                pause_s = _LOOK_LATER_S
+                pause_s = _SLOW_POLL_S
             await asyncio.sleep(pause_s)
         return ""

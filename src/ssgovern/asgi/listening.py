@@ -35,5 +35,5 @@ def listening_at(place: int | str) -> str | None:
 
 
 def is_reached(host: str, address: str) -> bool:
-    """Tell whether a call to a host reaches a server that listens at an address."""
+    """Return whether a call to a host reaches a server that listens at an address."""
     return is_loopback(host) or not is_loopback(address)

@@ -4,7 +4,7 @@ uvicorn, hypercorn and gunicorn's workers close their sockets before they notify
 They stop on a signal (hypercorn's workers on an event), so both are intercepted here. The server's
 handlers are restored before the signal is raised again.
 
-Invariants: nothing is intercepted after `let_go`; other signals are never affected.
+Invariants: nothing is intercepted after `release`; other signals are never affected.
 """
 
 from __future__ import annotations
@@ -26,16 +26,16 @@ again: signals within this time count as one."""
 
 
 class Stopping:
-    """Intercepts the first stop signal and calls `on_wish`.
+    """Intercepts the first stop signal and calls `on_stop`.
 
     A second signal, more than `echo_s` later, is passed to the server immediately.
     """
 
-    def __init__(self, on_wish: Callable[[], None], echo_s: float = ECHO_S) -> None:
-        self._on_wish = on_wish
+    def __init__(self, on_stop: Callable[[], None], echo_s: float = ECHO_S) -> None:
+        self._on_stop = on_stop
         self._echo_s = echo_s
         self._loop = asyncio.get_running_loop()
-        self._wished_s: float | None = None
+        self._requested_s: float | None = None
         self._signal: int | None = None
         self._handlers: dict[int, Any] = {}
         self._ours: tuple[socket.socket, socket.socket] | None = None
@@ -43,7 +43,7 @@ class Stopping:
         self._event = _hypercorn_event()
 
     def __repr__(self) -> str:
-        held = "nothing" if self._wished_s is None else self._signal or "an event"
+        held = "nothing" if self._requested_s is None else self._signal or "an event"
         return f"<Stopping holds {held}>"
 
     def hold(self) -> None:
@@ -69,7 +69,7 @@ class Stopping:
         for held in self._handlers:
             signal.signal(held, self._on_signal)
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         """Restore the server's handlers and pass on the signal that was held."""
         if self._event is not None:
             del self._event.is_set
@@ -100,21 +100,21 @@ class Stopping:
             os.write(self._loops_fd, others)
 
     def _on_signal(self, number: int, _frame: FrameType | None) -> None:
-        self._loop.call_soon_threadsafe(self._on_wished, number)
+        self._loop.call_soon_threadsafe(self._on_stop_request, number)
 
-    def _on_wished(self, number: int | None) -> None:
+    def _on_stop_request(self, number: int | None) -> None:
         now_s = self._loop.time()
-        if self._wished_s is None:
-            self._wished_s, self._signal = now_s, number
-            self._on_wish()
-        elif now_s > self._wished_s + self._echo_s and number is not None:
+        if self._requested_s is None:
+            self._requested_s, self._signal = now_s, number
+            self._on_stop()
+        elif now_s > self._requested_s + self._echo_s and number is not None:
             self._signal = number
-            self.let_go()
+            self.release()
 
     def _is_event_due(self) -> bool:
         assert self._event is not None, "called only while the event is intercepted"
-        if type(self._event).is_set(self._event) and self._wished_s is None:
-            self._on_wished(None)
+        if type(self._event).is_set(self._event) and self._requested_s is None:
+            self._on_stop_request(None)
         return False
 
 

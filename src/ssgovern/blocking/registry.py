@@ -45,7 +45,7 @@ class Registry(Configuring):
         # Set before opening, because callbacks may use the client during `open`.
         self._thread = thread = LoopThread()
         try:
-            self._inner = thread.look(self._make)
+            self._inner = thread.call_sync(self._make)
             thread.call(self._inner.open())
         except BaseException:
             self._thread = None

@@ -18,7 +18,7 @@ from ssgovern.errors import ClosedError
 T = TypeVar("T")
 
 CLOSE_TIMEOUT_S = 10.0
-_TURNS_TO_END = 1000
+_SHUTDOWN_ITERATIONS_MAX = 1000
 """Loop iterations that cancelled tasks get to finish."""
 
 
@@ -32,7 +32,7 @@ class LoopThread:
         self._names = concurrent.futures.ThreadPoolExecutor(thread_name_prefix="ssgovern names")
         self._loop.set_default_executor(self._names)
         self._process = os.getpid()
-        self._gate = threading.Lock()
+        self._lock = threading.Lock()
         self._ending = False
         self._thread = threading.Thread(target=self._run, name="ssgovern client", daemon=True)
         self._thread.start()
@@ -58,7 +58,7 @@ class LoopThread:
         except BaseException:
             coroutine.close()
             raise
-        with self._gate:
+        with self._lock:
             if self._ending:
                 coroutine.close()
                 raise ClosedError("the client was closed")
@@ -71,18 +71,18 @@ class LoopThread:
             # Stops the coroutine if the wait was interrupted or timed out.
             future.cancel()
 
-    def look(self, function: Callable[[], T]) -> T:
+    def call_sync(self, function: Callable[[], T]) -> T:
         """Run a function on the loop, safe from concurrent changes, and return its result.
 
         After `end` the state no longer changes, so the function runs in the calling thread.
         """
 
-        async def looked() -> T:
+        async def run() -> T:
             return function()
 
         if not self._ending:
             try:
-                return self.call(looked())
+                return self.call(run())
             except ClosedError:
                 # Either another thread ended the loop, or `function` itself raised this.
                 if not self._ending:
@@ -92,7 +92,7 @@ class LoopThread:
 
     def end(self) -> None:
         """Cancel the remaining tasks, stop the loop and join the thread."""
-        with self._gate:
+        with self._lock:
             # Calls submitted earlier are already on the loop, which cancels them.
             if not self._ending:
                 self._ending = True
@@ -112,7 +112,7 @@ class LoopThread:
 
     def _cancel_all(self) -> None:
         cancelled: dict[asyncio.Task[Any], None] = {}
-        for _ in range(_TURNS_TO_END):
+        for _ in range(_SHUTDOWN_ITERATIONS_MAX):
             left = [task for task in asyncio.all_tasks(self._loop) if not task.done()]
             if not left:
                 return

@@ -61,10 +61,10 @@ class StreamWrapper(Wrapper[I], ABC):
     """A wrapper that `with` opens and closes, and from which items are read one by one."""
 
     def __init__(self, thread: LoopThread, make: Callable[[], I]) -> None:
-        super().__init__(thread, thread.look(make))
+        super().__init__(thread, thread.call_sync(make))
 
     def __repr__(self) -> str:
-        return self._thread.look(self._inner.__repr__)
+        return self._thread.call_sync(self._inner.__repr__)
 
     @abstractmethod
     def open(self) -> None:
@@ -107,7 +107,7 @@ def reads(kind: type, name: str, *, on_loop: bool = False) -> Attribute[Any]:
     read = attrgetter(f"_inner.{name}")
 
     def read_on_loop(self: Wrapper[Any]) -> Any:
-        return self._thread.look(lambda: read(self))
+        return self._thread.call_sync(lambda: read(self))
 
     original = getattr(kind, name, None)
     doc = original.__doc__ if isinstance(original, property) else f"See `{kind.__name__}.{name}`."
@@ -120,7 +120,7 @@ def runs(method: Callable[Concatenate[I, P], T]) -> Callable[Concatenate[Blockin
     @functools.wraps(method)
     def call(self: Blocking[I], /, *args: P.args, **kwargs: P.kwargs) -> T:
         thread, inner = self._opened()
-        return thread.look(lambda: method(inner, *args, **kwargs))
+        return thread.call_sync(lambda: method(inner, *args, **kwargs))
 
     return call
 

@@ -25,13 +25,13 @@ from ssgovern.client.connecting.credentials import TokenSource
 from ssgovern.client.connecting.session import ClientSession
 from ssgovern.client.connecting.tls import TlsOption, dialler_of
 from ssgovern.client.following.cache import Cache
-from ssgovern.client.following.discovering import Discovering
+from ssgovern.client.following.discovering import DiscoveryCalls
 from ssgovern.client.following.watches import Watches
-from ssgovern.client.operating.administration import Administration
+from ssgovern.client.operating.administration import ClusterCalls
 from ssgovern.client.operating.delivery import OnDelivery, subscribers_of, wait_for_delivery
-from ssgovern.client.operating.observing import Observing
+from ssgovern.client.operating.observing import ActivityCalls
 from ssgovern.client.operating.subscribers import Delivery, Release, ServiceSubscribers
-from ssgovern.client.registering.batches import Registering
+from ssgovern.client.registering.batches import BatchRegistration
 from ssgovern.client.registering.draining import DrainSteps, drain_instance
 from ssgovern.client.registering.holdings import Holdings
 from ssgovern.client.registering.own_host import OwnHost, why_unreachable
@@ -74,7 +74,7 @@ CACHE_CLOSE_TIMEOUT_S = 5.0
 OnConnection = Callable[[ConnectionState], None]
 
 
-class Registry(Administration, Configuring, Discovering, Observing):
+class Registry(ClusterCalls, Configuring, DiscoveryCalls, ActivityCalls):
     """A client of the registry. Made by `connect`, used with `async with`.
 
     Entering it does not wait for a node: the first request does, up to its deadline.
@@ -165,7 +165,7 @@ class Registry(Administration, Configuring, Discovering, Observing):
         try:
             for pending in list(self._pending):
                 await pending.cancel()
-            await self._session.say_goodbye()
+            await self._session.send_goodbye()
         finally:
             self._session.close(error)
             self._watches.close(error)
@@ -358,7 +358,7 @@ class Registry(Administration, Configuring, Discovering, Observing):
                 for key, instance in wanted
             ]
         wanted = [(key, checked(instance)) for key, instance in wanted]
-        outcomes = await Registering(self._session, self._holdings).register(wanted, deadline)
+        outcomes = await BatchRegistration(self._session, self._holdings).register(wanted, deadline)
         found = [
             outcome
             if isinstance(outcome, SsGovernError)

@@ -13,7 +13,7 @@ from waiting import until
 from web import FarNodes, Site, in_loop
 
 from ssgovern import limits
-from ssgovern.api.http.port.connection_limits import Room
+from ssgovern.api.http.port.connection_limits import ConnectionTable
 from ssgovern.api.http.port.proxies import Outside
 from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.errors import ClosedError
@@ -411,7 +411,7 @@ def test_who_asks_slowly_keeps_nobody_out() -> None:
         for _ in range(limits.HTTP_CONNECTIONS_SPARE + 20):
             _, writer = await port.connect()
             writer.write(NODE[:20])
-        await until(lambda: len(port.server.room.asking) == limits.HTTP_CONNECTIONS_SPARE + 4)
+        await until(lambda: len(port.server.room.receiving) == limits.HTTP_CONNECTIONS_SPARE + 4)
         for address in ("127.0.0.1", "127.0.0.2"):
             assert (await ask(port, LIVE, address))[0] == 200
             assert (await ask(port, NODE, address))[0] == 200
@@ -441,7 +441,7 @@ def test_behind_a_trusted_proxy_its_clients_count() -> None:
 
 def test_an_address_pushes_out_its_own_idle_connections() -> None:
     """Who opens more and more keeps half of the room; those of others stay open."""
-    room: Room[str] = Room(10, 0)
+    room: ConnectionTable[str] = ConnectionTable(10, 0)
     for number in range(4):
         room.on_opened(f"other {number}", "10.0.0.2")
     for number in range(40):

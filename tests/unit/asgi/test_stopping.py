@@ -53,7 +53,7 @@ def test_a_server_hears_of_its_end_when_it_is_let_go(
         os.kill(os.getpid(), signal.SIGTERM)
         os.kill(os.getpid(), signal.SIGUSR1)
         await until(lambda: heard == ["wish", "usr1"])
-        stopping.let_go()
+        stopping.release()
         await until(lambda: heard == ["wish", "usr1", "term"])
         os.kill(os.getpid(), signal.SIGTERM)
         await until(lambda: heard == ["wish", "usr1", "term", "term"])
@@ -91,7 +91,7 @@ def test_the_event_of_hypercorns_workers_is_held(monkeypatch: pytest.MonkeyPatch
         assert (event.is_set(), wishes) == (False, [])
         event.set()
         assert (event.is_set(), wishes) == (False, ["wish"])
-        stopping.let_go()
+        stopping.release()
         assert event.is_set()
 
     asyncio.run(program())

@@ -16,7 +16,7 @@ import ssgovern
 from ssgovern import limits
 from ssgovern.cli.admin.audit import line_of
 from ssgovern.cli.app import app
-from ssgovern.client.operating.audit import AuditNews
+from ssgovern.client.operating.audit import AuditTail
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.node.config.keys import HttpConfig, config_keys
 from ssgovern.service.access import Principal
@@ -92,7 +92,7 @@ def test_what_is_written_down_is_told_once(tmp_path: Path) -> None:
         for number in range(5):
             audit.note(BOB, "10.0.0.1", "http", "put", f"/old{number}")
         async with ssgovern.connect(f"127.0.0.1:{stage.ready.port}") as registry:
-            news = AuditNews(registry._session)
+            news = AuditTail(registry._session)
 
             async def told() -> list[str]:
                 return [each.target for each in await news.read(loop.time() + 20.0, newest=2)]
@@ -115,7 +115,7 @@ def test_news_of_nobody_is_an_error_of_ours() -> None:
         async with ssgovern.connect(f"127.0.0.1:{free_port()}") as registry:
             deadline = asyncio.get_running_loop().time() + 0.2
             with pytest.raises(ssgovern.UnavailableError):
-                await AuditNews(registry._session).read(deadline)
+                await AuditTail(registry._session).read(deadline)
 
     asyncio.run(body())
 

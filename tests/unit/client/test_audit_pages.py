@@ -10,7 +10,7 @@ from fake_cluster import ClusterStage
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.client.operating.audit import AuditNews, _places, _text, merged
+from ssgovern.client.operating.audit import AuditTail, _places, _text, merged
 from ssgovern.errors import InvalidArgumentError, ShuttingDownError
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
@@ -104,7 +104,7 @@ def test_who_follows_is_shown_the_newest_also_if_nobody_answers_at_first() -> No
 
     async def program(runtime: SimRuntime) -> None:
         async with stage.connect(runtime) as registry:
-            news = AuditNews(registry._session)
+            news = AuditTail(registry._session)
             deadline = asyncio.get_running_loop().time() + 20.0
             assert [len(await news.read(deadline, newest=5)) for _ in range(3)] == [0, 2, 0]
 

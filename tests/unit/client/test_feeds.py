@@ -24,11 +24,11 @@ def test_a_node_has_to_come_as_far_as_the_best_known_service_of_a_shard() -> Non
     watch = Watch(Pattern("test", "default", ""), 0)
     feed = Feed(watch, Feeder(NodeId(1), cast("Any", None), cast("Any", None)), [SHARD])
     feed.awaited = {LEAST: None, MOST: None}
-    feed.on_told(LEAST, SHARD, LogPosition(1, 40), LogPosition(1, 50))
-    feed.on_told(MOST, SHARD, LogPosition(1, 40), LogPosition(1, 100))
-    feed.on_told(LEAST, SHARD, LogPosition(1, 60), LogPosition(1, 60))
+    feed.on_received(LEAST, SHARD, LogPosition(1, 40), LogPosition(1, 50))
+    feed.on_received(MOST, SHARD, LogPosition(1, 40), LogPosition(1, 100))
+    feed.on_received(LEAST, SHARD, LogPosition(1, 60), LogPosition(1, 60))
     assert not feed.is_settled
-    feed.on_told(LEAST, SHARD, LogPosition(1, 100), LogPosition(1, 100))
+    feed.on_received(LEAST, SHARD, LogPosition(1, 100), LogPosition(1, 100))
     assert feed.is_settled
 
 
@@ -50,7 +50,7 @@ class _Owner:
     def on_read(self, feeder: Feeder, key: ServiceKey, answer: native_pb2.GetResponse) -> None:
         at = LogPosition(answer.epoch, answer.revision)
         for feed in feeder.feeds:
-            feed.on_told(key, SHARD, at, at)
+            feed.on_received(key, SHARD, at, at)
 
     def on_settled(self, feed: Feed) -> None:
         self.settled.set()

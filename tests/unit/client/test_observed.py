@@ -13,7 +13,7 @@ from stage import Stage, connect
 from ssgovern.client.operating.observed import (
     Event,
     EventKind,
-    Heard,
+    SeenEvents,
     event_of,
     merged,
     merged_sessions,
@@ -62,7 +62,7 @@ def test_clocks_do_not_change_the_order_within_a_shard() -> None:
 
 def test_who_follows_several_nodes_hears_each_event_once() -> None:
     """Whoever tells it first; what others tell of it later is known by its position."""
-    heard = Heard()
+    heard = SeenEvents()
     told = [
         event(5, 0, instance_id="a"),
         event(5, 0, instance_id="a"),
@@ -75,17 +75,21 @@ def test_who_follows_several_nodes_hears_each_event_once() -> None:
         decided(1, "x"),
         decided(2, "x"),
     ]
-    assert [heard.take(each) for each in told] == [
+    assert [heard.record(each) for each in told] == [
         True, False, True, True, False, True, True, True, False, True,
     ]  # fmt: skip
 
 
 def test_what_happens_after_entries_were_lost_is_news() -> None:
     """The next primary may begin with revisions that the last one had given already."""
-    heard = Heard()
-    assert heard.take(event(9, 0))
+    heard = SeenEvents()
+    assert heard.record(event(9, 0))
     after = replace(event(7, 0), position=LogPosition(2, 7))
-    assert [heard.take(after), heard.take(after), heard.take(event(8, 0))] == [True, False, False]
+    assert [heard.record(after), heard.record(after), heard.record(event(8, 0))] == [
+        True,
+        False,
+        False,
+    ]
 
 
 def test_a_kind_that_is_not_known_here_is_something_that_was_missed() -> None:

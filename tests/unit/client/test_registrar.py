@@ -21,7 +21,7 @@ from ssgovern.errors import (
     SessionForeignError,
     UnavailableError,
 )
-from ssgovern.model import Instance, ServiceKey
+from ssgovern.model import Instance, LogPosition, ServiceKey
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import instance_to_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -209,3 +209,26 @@ def test_a_secret_is_not_shown() -> None:
     assert repr(LEASE.secret) not in repr(LEASE)
     with pytest.raises(InvalidArgumentError):
         Lease(b"short")
+
+
+@pytest.mark.parametrize("replaced", [False, True])
+def test_a_drain_removes_the_instance_unless_it_was_replaced(replaced: bool) -> None:
+    """The instance is out of traffic during the wait, and a successor with its id stays."""
+
+    async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
+        await registrar.register(ORDERS, instance("a"), LEASE)
+
+        async def wait(position: LogPosition) -> ssgovern.Delivery:
+            [found] = await registry.get(ORDERS.service)
+            assert not found.available
+            if replaced:
+                await registrar.register(ORDERS, instance("a"), LEASE)
+            return await registry.await_applied(ORDERS.service, position)
+
+        delivery, removed = await registrar.drain(
+            InstanceRef(ORDERS, "a", LEASE), wait, deregister=True
+        )
+        assert (delivery.complete, removed) == (True, not replaced)
+        assert await ids(registry) == (["a"] if replaced else [])
+
+    play(body)

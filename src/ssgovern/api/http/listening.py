@@ -28,7 +28,7 @@ class _Listener:
         """The block has ended, or is about to."""
         self.refusal: Exception | None = None
 
-    def look(self) -> None:
+    def recheck(self) -> None:
         """Cancel the block if the client has lost permission."""
         try:
             self._check()
@@ -53,10 +53,10 @@ class Listeners:
     def __len__(self) -> int:
         return len(self._listening)
 
-    def look(self) -> None:
+    def recheck(self) -> None:
         """Check permissions again, and cancel the responses that have lost theirs."""
         for listener in list(self._listening):
-            listener.look()
+            listener.recheck()
 
     @asynccontextmanager
     async def listening(self, check: Callable[[], None], receive: Receive) -> AsyncIterator[None]:

@@ -6,8 +6,7 @@ Routes and description therefore cannot diverge. Capabilities contribute their o
 from __future__ import annotations
 
 from ssgovern.api.http import bodies, parameters
-from ssgovern.api.http.endpoints import activity as observing
-from ssgovern.api.http.endpoints import cluster
+from ssgovern.api.http.endpoints import activity, cluster
 from ssgovern.api.http.operation import COMMANDING, FORWARDED, PREFIX, Operation
 from ssgovern.capability import with_piece
 
@@ -19,7 +18,7 @@ _OF_NODES = (
         f"{PREFIX}/sessions",
         "The sessions and leases of all nodes, in pages",
         bodies.SessionPage,
-        observing.sessions,
+        activity.sessions,
         parameters.SessionsQuery,
         FORWARDED,
     ),
@@ -28,7 +27,7 @@ _OF_NODES = (
         f"{PREFIX}/events",
         "Recent events of instances and the cluster; live events as text/event-stream",
         bodies.EventPage,
-        observing.events,
+        activity.events,
         parameters.EventsQuery,
         FORWARDED,
         anywhere=True,
@@ -39,7 +38,7 @@ _OF_NODES = (
         f"{PREFIX}/audit",
         "The audit log of all nodes: changes and rejected requests, in pages",
         bodies.AuditPage,
-        observing.audit,
+        activity.audit,
         parameters.AuditQuery,
         FORWARDED,
         action="admin",

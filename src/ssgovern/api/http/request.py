@@ -64,7 +64,7 @@ class ApiRequest:
     """Whether the caller may read the service of the request."""
 
     @property
-    def asker(self) -> str:
+    def caller(self) -> str:
         """The caller's key for fair shares; see `asker_of`."""
         return asker_of(self.scope)
 
@@ -138,19 +138,19 @@ def query_of(kind: type[M], text: str) -> M:
             field="query",
             limit=limits.HTTP_QUERY_PAIRS_MAX,
         ) from None
-    said: dict[str, str | list[str]] = {}
+    given: dict[str, str | list[str]] = {}
     for name, value in pairs:
         known = kind.model_fields.get(name)
         if known is not None and get_origin(known.annotation) is list:
-            several = said.setdefault(name, [])
+            several = given.setdefault(name, [])
             assert isinstance(several, list), "a list field always collects a list"
             several.append(value)
-        elif name in said:
+        elif name in given:
             raise InvalidArgumentError(f"{name[:100]} is given twice", field="query")
         else:
-            said[name] = value
+            given[name] = value
     try:
-        return kind.model_validate(_meant(kind, said))
+        return kind.model_validate(_coerced(kind, given))
     except ValidationError as error:
         raise _fault_of(error, kind) from None
 
@@ -195,21 +195,21 @@ def _body(kind: type[M], text: str) -> M:
         return kind.model_validate_json(text, strict=True)
     except ValidationError:
         try:
-            said = from_json(text)
+            given = from_json(text)
         except ValueError:
-            said = None
-        if not isinstance(said, dict):
+            given = None
+        if not isinstance(given, dict):
             raise
-    return kind.model_validate_json(to_json(_meant(kind, said)), strict=True)
+    return kind.model_validate_json(to_json(_coerced(kind, given)), strict=True)
 
 
-def _meant(kind: type[BaseModel], said: Mapping[str, object]) -> dict[str, object]:
+def _coerced(kind: type[BaseModel], given: Mapping[str, object]) -> dict[str, object]:
     """Coerce values to their fields' types, such as "80" to 80."""
     fields = kind.model_fields
     drops_null = getattr(kind, "null_is_absent", False)
     return {
         name: as_meant(value, *_wanted(fields[name].annotation)) if name in fields else value
-        for name, value in said.items()
+        for name, value in given.items()
         if not (value is None and drops_null)
     }
 
@@ -299,10 +299,10 @@ def names_tag(if_none_match: str, tag: str) -> bool:
 
 def wanted_revision(headers: Mapping[str, str]) -> int:
     """Return the revision that If-Match names; 0: any. Raises InvalidArgumentError."""
-    said = headers.get("if-match", "*").strip()
-    if said == "*":
+    given = headers.get("if-match", "*").strip()
+    if given == "*":
         return 0
-    digits = said[1:-1] if len(said) > 2 and said[0] == said[-1] == '"' else ""
+    digits = given[1:-1] if len(given) > 2 and given[0] == given[-1] == '"' else ""
     if not (digits.isascii() and digits.isdigit() and len(digits) <= 19) or not int(digits):
         raise InvalidArgumentError(
             'If-Match must be one ETag of this instance, such as "17"', field="if-match"
@@ -314,10 +314,10 @@ def wanted_revision(headers: Mapping[str, str]) -> int:
 
 def wants_absent(headers: Mapping[str, str]) -> bool:
     """Return whether If-None-Match is `*`. Raises InvalidArgumentError for other values."""
-    said = headers.get("if-none-match")
-    if said is not None and said.strip() != "*":
+    given = headers.get("if-none-match")
+    if given is not None and given.strip() != "*":
         raise InvalidArgumentError(
             "on a write, If-None-Match must be * (create only) or be omitted",
             field="if-none-match",
         )
-    return said is not None
+    return given is not None

@@ -9,10 +9,12 @@ from ssgovern.errors import SsGovernError
 _RETRY_MS = 2_000
 
 
-def event_bytes(name: str, told: dict[str, object], position: str = "") -> bytes:
+def event_bytes(name: str, payload: dict[str, object], position: str = "") -> bytes:
     """Encode an event. Compact JSON has no line breaks, so one data line suffices."""
     head = f"event: {name}\n" + (f"id: {position}\n" if position else "")
-    return f"{head}data: {json.dumps(told, ensure_ascii=False, separators=(',', ':'))}\n\n".encode()
+    return (
+        f"{head}data: {json.dumps(payload, ensure_ascii=False, separators=(',', ':'))}\n\n".encode()
+    )
 
 
 def failure(error: SsGovernError) -> bytes:
@@ -21,8 +23,8 @@ def failure(error: SsGovernError) -> bytes:
     Browsers also fire `error` for a lost connection, so pages listen for `failure`. Other clients
     read `error`.
     """
-    told: dict[str, object] = {"detail": error.message, "code": int(error.code)}
-    return event_bytes("error", told) + event_bytes("failure", told)
+    payload: dict[str, object] = {"detail": error.message, "code": int(error.code)}
+    return event_bytes("error", payload) + event_bytes("failure", payload)
 
 
 def not_now(error: SsGovernError) -> bytes:

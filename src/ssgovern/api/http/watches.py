@@ -27,25 +27,25 @@ class WaitingRequests:
         return len(self._waiting)
 
     @contextmanager
-    def one_more(self, wakeup: asyncio.Event, asker: str) -> Iterator[None]:
+    def one_more(self, wakeup: asyncio.Event, caller: str) -> Iterator[None]:
         """Count a request during the block; `stop` sets `wakeup`. Raises like `check_room`."""
-        self.check_room(asker)
+        self.check_room(caller)
         self._waiting[wakeup] = None
-        self._shares.take(asker)
+        self._shares.take(caller)
         try:
             yield
         finally:
-            self._shares.give_back(asker)
+            self._shares.give_back(caller)
             del self._waiting[wakeup]
 
-    def check_room(self, asker: str) -> None:
+    def check_room(self, caller: str) -> None:
         """Raise OverloadedError if the caller's share is used up, or ShuttingDownError.
 
-        `asker` is the value of `ApiRequest.asker`.
+        `caller` is the value of `ApiRequest.caller`.
         """
         if self.stopping:
             raise ShuttingDownError("this node is stopping")
-        self._shares.check(asker, "requests wait for changes at this node")
+        self._shares.check(caller, "requests wait for changes at this node")
 
     def stop(self) -> None:
         """Wake all waiting requests so that they end."""

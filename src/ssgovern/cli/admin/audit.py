@@ -14,7 +14,7 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, toned, visible
-from ssgovern.client.operating.audit import AuditNews, AuditPage, audit_page
+from ssgovern.client.operating.audit import AuditPage, AuditTail, audit_page
 from ssgovern.client.registry import Registry
 from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
 from ssgovern.wire.pb import native_pb2
@@ -51,7 +51,7 @@ async def audit(target: Target, who: str, limit: int, follow: bool, count: int |
     if follow:
         connection = ConnectionReport("entries resume after reconnecting")
         async with connected(target, connection.tell) as registry:
-            reader = AuditNews(registry._session, who)
+            reader = AuditTail(registry._session, who)
             with connection.while_needed():
                 return await until_stopped(_follow(reader, target, limit, count))
     if count:
@@ -59,7 +59,7 @@ async def audit(target: Target, who: str, limit: int, follow: bool, count: int |
     return await _list(target, who, limit)
 
 
-async def _follow(reader: AuditNews, target: Target, newest: int, count: int | None) -> None:
+async def _follow(reader: AuditTail, target: Target, newest: int, count: int | None) -> None:
     loop = asyncio.get_running_loop()
     printed = 0
     began = False

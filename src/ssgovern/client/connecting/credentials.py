@@ -42,65 +42,65 @@ TokenSource = str | Callable[[bytes], str] | Answering
 class Credential:
     """The token of one session, resolved again for each hello."""
 
-    def __init__(self, said: TokenSource | None, session_id: bytes) -> None:
+    def __init__(self, source: TokenSource | None, session_id: bytes) -> None:
         """Raises InvalidArgumentError if the token is malformed."""
-        self._said = said
+        self._source = source
         self._session_id = session_id
-        self._last = "" if isinstance(said, Answering) else token_of(said, session_id)
+        self._last = "" if isinstance(source, Answering) else token_of(source, session_id)
 
-    async def show(self, channel: Channel, meant_for: int, deadline: float) -> str:
+    async def show(self, channel: Channel, expected_node: int, deadline: float) -> str:
         """Return the token to send in the hello of a new connection.
 
-        `meant_for` is the expected node, or 0 if unknown. Raises UnavailableError if another node
+        `expected_node` is 0 if unknown. Raises UnavailableError if another node
         sends the challenge, because it could relay the response.
         """
-        if isinstance(self._said, Answering):
-            return await self._answer(self._said, channel, meant_for, deadline)
+        if isinstance(self._source, Answering):
+            return await self._answer(self._source, channel, expected_node, deadline)
         try:
-            self._last = token_of(self._said, self._session_id)
+            self._last = token_of(self._source, self._session_id)
         except InvalidArgumentError as error:
             _logger.warning("cannot reload the token, using the previous one: %s", error)
         return self._last
 
     async def _answer(
-        self, said: Answering, channel: Channel, meant_for: int, deadline: float
+        self, source: Answering, channel: Channel, expected_node: int, deadline: float
     ) -> str:
         request = encode(native_pb2.ChallengeRequest())
         try:
             body = await channel.send_request(MessageType.CHALLENGE, request, deadline)
         except HelloRequiredError:
-            return said.older(self._session_id)
+            return source.older(self._session_id)
         challenge = decode(native_pb2.ChallengeResponse, body)
-        if meant_for not in (0, challenge.node_id):
+        if expected_node not in (0, challenge.node_id):
             raise UnavailableError(
-                f"expected node {meant_for} at {channel.peer}, but node {challenge.node_id} "
+                f"expected node {expected_node} at {channel.peer}, but node {challenge.node_id} "
                 "answered"
             )
-        return said.answer(self._session_id, challenge.nonce, challenge.node_id)
+        return source.answer(self._session_id, challenge.nonce, challenge.node_id)
 
 
-def token_of(said: str | Callable[[bytes], str] | None, session_id: bytes) -> str:
+def token_of(source: str | Callable[[bytes], str] | None, session_id: bytes) -> str:
     """Resolve a token source; empty: no token. Raises InvalidArgumentError.
 
     None: read `SS_GOVERN_TOKEN`, or else the file named by `SS_GOVERN_TOKEN_FILE`.
     """
-    if callable(said):
-        said = _made(said, session_id)
-    elif said is None:
-        said = os.environ.get(VARIABLE, "").strip()
+    if callable(source):
+        source = _call_factory(source, session_id)
+    elif source is None:
+        source = os.environ.get(VARIABLE, "").strip()
         file = os.environ.get(FILE_VARIABLE, "")
-        if not said and file:
-            said = read_token(file)
+        if not source and file:
+            source = read_token(file)
     # Tokens read from a file or a command often end with a newline.
-    said = arguments.text("token", said).strip()
-    if len(said) > limits.ACCESS_TOKEN_BYTES_MAX or not said.isprintable() or " " in said:
+    source = arguments.text("token", source).strip()
+    if len(source) > limits.ACCESS_TOKEN_BYTES_MAX or not source.isprintable() or " " in source:
         raise InvalidArgumentError(
             "malformed token: a token is one word, exactly as it was printed", field="token"
         )
-    return said
+    return source
 
 
-def _made(make: Callable[[bytes], str], session_id: bytes) -> str:
+def _call_factory(make: Callable[[bytes], str], session_id: bytes) -> str:
     try:
         token: object = make(session_id)
     except Exception as error:

@@ -28,7 +28,7 @@ def kept_from_children(channel: Channel) -> Iterator[None]:
         del _open[channel]
 
 
-def _let_go() -> None:
+def _detach_all() -> None:
     descriptors = [_descriptor_of(channel) for channel in _open]
     _open.clear()
     null = os.open(os.devnull, os.O_RDWR)
@@ -45,4 +45,4 @@ def _descriptor_of(channel: Channel) -> int:
     return -1 if found is None else int(found.fileno())
 
 
-os.register_at_fork(after_in_child=_let_go)
+os.register_at_fork(after_in_child=_detach_all)

@@ -63,7 +63,7 @@ class _IdleError(UnavailableError):
     """The connection is closed because it is unused."""
 
 
-class Link:
+class NodeLink:
     """One node, and the connection to it while there is one."""
 
     __slots__ = (
@@ -131,7 +131,7 @@ class Link:
 
     def __repr__(self) -> str:
         state = "ready" if self.ready else "open" if self.open else f"closed ({self.reason})"
-        return f"<Link {self.node_id} at {self.address} {state}>"
+        return f"<NodeLink {self.node_id} at {self.address} {state}>"
 
     @property
     def channel(self) -> Channel | None:
@@ -149,10 +149,10 @@ class Link:
 class LinkOwner(Protocol):
     """Decides which connections are needed, and handles their events."""
 
-    def is_needed(self, link: Link) -> bool:
+    def is_needed(self, link: NodeLink) -> bool:
         """Return whether a connection to the node is currently needed."""
 
-    def addresses_of(self, link: Link) -> list[Address]:
+    def addresses_of(self, link: NodeLink) -> list[Address]:
         """Return where a node may be reached."""
 
     def known_addresses(self) -> list[Address]:
@@ -164,42 +164,44 @@ class LinkOwner(Protocol):
     def feeder_for(self, node_id: NodeId) -> Feeder:
         """Create the feeder for a newly known node."""
 
-    def on_hello(self, link: Link, address: Address, hello: native_pb2.HelloResponse) -> None:
+    def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
         """Handle a hello response. Raises if the node must not be used."""
 
-    async def prepare(self, link: Link, channel: Channel, hello: native_pb2.HelloResponse) -> None:
+    async def prepare(
+        self, link: NodeLink, channel: Channel, hello: native_pb2.HelloResponse
+    ) -> None:
         """Prepare a new connection before requests are sent on it."""
 
     def on_moved(self, old: str, new: str) -> None:
         """Handle a change of the local address from which a node is reached."""
 
-    def on_ready(self, link: Link) -> None:
+    def on_ready(self, link: NodeLink) -> None:
         """Handle a connection becoming ready for requests."""
 
-    async def attend(self, link: Link, channel: Channel) -> None:
+    async def attend(self, link: NodeLink, channel: Channel) -> None:
         """Run the connection's background work; ends only by an error or cancellation."""
 
-    def on_lost(self, link: Link, address: Address, cause: SsGovernError | None) -> None:
+    def on_lost(self, link: NodeLink, address: Address, cause: SsGovernError | None) -> None:
         """Handle the loss of a connection."""
 
-    def on_unreachable(self, link: Link | None, address: Address, cause: SsGovernError) -> None:
+    def on_unreachable(self, link: NodeLink | None, address: Address, cause: SsGovernError) -> None:
         """Handle a failed dial or hello; `link` is the node that was expected, if any."""
 
-    def on_push(self, link: Link, type_: int, body: bytes) -> None:
+    def on_push(self, link: NodeLink, type_: int, body: bytes) -> None:
         """Handle a push from a node."""
 
-    def on_map_version(self, link: Link, version: int) -> None:
+    def on_map_version(self, link: NodeLink, version: int) -> None:
         """Handle the map version that a node reported."""
 
 
-class _Tap:
+class _PushForwarder:
     """Forwards a connection's pushes to the owner, once the hello has identified the node."""
 
     __slots__ = ("_owner", "link")
 
     def __init__(self, owner: LinkOwner) -> None:
         self._owner = owner
-        self.link: Link | None = None
+        self.link: NodeLink | None = None
 
     def __call__(self, type_: int, request_id: int, body: bytes) -> None:
         del request_id  # A push names its topic, and may serve several subscriptions.
@@ -211,7 +213,7 @@ class _Tap:
             raise RemoteProtocolError(f"invalid push: {error}") from None
 
 
-class Links:
+class NodeLinks:
     """All connections of one session. `run` owns all their tasks."""
 
     def __init__(
@@ -222,7 +224,7 @@ class Links:
         tls: TlsDialler | None,
         credential: Credential,
     ) -> None:
-        self._hello_said = hello
+        self._hello_request = hello
         self._credential = credential
         self._tls = tls
         self._runtime = runtime
@@ -231,25 +233,25 @@ class Links:
         self._closing = Signal()
         self._unanswered: dict[Address, tuple[NodeId, Channel]] = {}
         """Unanswered hellos by address: the expected node, and the latest connection."""
-        self.by_node: dict[NodeId, Link] = {}
+        self.by_node: dict[NodeId, NodeLink] = {}
 
     def __repr__(self) -> str:
-        return f"<Links {list(self.by_node.values())}>"
+        return f"<NodeLinks {list(self.by_node.values())}>"
 
     # --- nodes -----------------------------------------------------------------------------
 
-    def of(self, node_id: NodeId) -> Link:
+    def of(self, node_id: NodeId) -> NodeLink:
         """Return the link of a node, connected or not."""
         link = self.by_node.get(node_id)
         if link is None:
-            link = self.by_node[node_id] = Link(node_id, self._owner.feeder_for(node_id))
+            link = self.by_node[node_id] = NodeLink(node_id, self._owner.feeder_for(node_id))
         return link
 
-    def ready(self) -> list[Link]:
+    def ready(self) -> list[NodeLink]:
         """Return the links on which requests may be sent."""
         return [link for link in self.by_node.values() if link.channel is not None]
 
-    def ensure(self, link: Link, *, within_s: float = 0.0) -> None:
+    def ensure(self, link: NodeLink, *, within_s: float = 0.0) -> None:
         """Start a task that maintains the connection, dialling within `within_s` seconds."""
         if not link.working and self._group is not None and not self._closing.is_set():
             link.working = True
@@ -314,7 +316,7 @@ class Links:
             for link in self.by_node.values()
         )
 
-    async def _keep(self, link: Link, within_s: float) -> None:
+    async def _keep(self, link: NodeLink, within_s: float) -> None:
         """Keep a connection to a node as long as it is needed."""
         loop = asyncio.get_running_loop()
         backoff = link.backoff(self._runtime)
@@ -344,7 +346,7 @@ class Links:
         finally:
             link.working = False
 
-    async def _pause(self, link: Link, backoff: Backoff) -> None:
+    async def _pause(self, link: NodeLink, backoff: Backoff) -> None:
         """Back off before redialling; stop early if the node becomes primary of our shards.
 
         A session must reach a new primary within one time to live, and the backoff may have grown
@@ -356,18 +358,18 @@ class Links:
         backoff.reset()
         await self._sleep(self._runtime.rng.uniform(0.0, LED_SPREAD_S))
 
-    async def _serve(self, address: Address, expected: Link | None) -> bool:
+    async def _serve(self, address: Address, expected: NodeLink | None) -> bool:
         """Dial an address and run the connection until it is lost.
 
         Return whether it was stable. Only the time after it became ready counts.
         """
         owner = self._owner
-        tap = _Tap(owner)
+        forwarder = _PushForwarder(owner)
         try:
             channel = await open_channel(
                 address.host,
                 address.port,
-                tap,
+                forwarder,
                 deadline=asyncio.get_running_loop().time() + DIAL_TIMEOUT_S,
                 tls=self._tls,
             )
@@ -378,20 +380,24 @@ class Links:
             channel.abort()
             return False
         with kept_from_children(channel):
-            return await self._live_with(channel, tap, address, expected)
+            return await self._run_connection(channel, forwarder, address, expected)
 
-    async def _live_with(
-        self, channel: Channel, tap: _Tap, address: Address, expected: Link | None
+    async def _run_connection(
+        self,
+        channel: Channel,
+        forwarder: _PushForwarder,
+        address: Address,
+        expected: NodeLink | None,
     ) -> bool:
         owner = self._owner
         lasted = False
         cause: SsGovernError | None = None
-        link: Link | None = None
+        link: NodeLink | None = None
         try:
             hello = await self._hello(channel, address, expected)
             if self._closing.is_set():
                 raise ClosedError("the client was closed")
-            link = tap.link = self._adopt(channel, address, expected, hello)
+            link = forwarder.link = self._adopt(channel, address, expected, hello)
             if hello.wants_applied:
                 # Announce applied-position reports before subscribing: the node relies on them from
                 # then on.
@@ -417,7 +423,7 @@ class Links:
         return lasted
 
     async def _hello(
-        self, channel: Channel, address: Address, expected: Link | None
+        self, channel: Channel, address: Address, expected: NodeLink | None
     ) -> native_pb2.HelloResponse:
         deadline = asyncio.get_running_loop().time() + HELLO_TIMEOUT_S
         meant_for = NodeId(0) if expected is None else expected.node_id
@@ -430,11 +436,11 @@ class Links:
         if lost is not None and lost[0] != meant_for:
             meant_for = NodeId(0)
         self._unanswered[address] = meant_for, channel
-        self._hello_said.token = token
-        body = await channel.send_request(MessageType.HELLO, encode(self._hello_said), deadline)
+        self._hello_request.token = token
+        body = await channel.send_request(MessageType.HELLO, encode(self._hello_request), deadline)
         hello = decode_or_give_up(channel, native_pb2.HelloResponse, body)
-        said_last = self._unanswered.get(address)
-        if lost is None and said_last is not None and said_last[1] is channel:
+        latest = self._unanswered.get(address)
+        if lost is None and latest is not None and latest[1] is channel:
             # Otherwise another task has dialled the same address and may still be waiting.
             del self._unanswered[address]
         return hello
@@ -443,9 +449,9 @@ class Links:
         self,
         channel: Channel,
         address: Address,
-        expected: Link | None,
+        expected: NodeLink | None,
         hello: native_pb2.HelloResponse,
-    ) -> Link:
+    ) -> NodeLink:
         """Attach a connection to the link of the node that responded."""
         node_id = NodeId(hello.node_id)
         if expected is not None and expected.node_id != node_id:
@@ -481,7 +487,9 @@ class Links:
         link.tries = 0
         return link
 
-    async def _work(self, link: Link, channel: Channel, hello: native_pb2.HelloResponse) -> None:
+    async def _work(
+        self, link: NodeLink, channel: Channel, hello: native_pb2.HelloResponse
+    ) -> None:
         await self._owner.prepare(link, channel, hello)
         if link.open is not channel:
             raise channel.cause or UnavailableError("the connection was replaced")
@@ -497,7 +505,7 @@ class Links:
         self._owner.on_ready(link)
         await self._owner.attend(link, channel)
 
-    async def _keep_alive(self, link: Link, channel: Channel, interval_s: float) -> None:
+    async def _keep_alive(self, link: NodeLink, channel: Channel, interval_s: float) -> None:
         """Send heartbeats until the connection is lost, silent or idle; raise the reason.
 
         Silence is counted in heartbeats, not seconds: if this process stalled, the responses are
@@ -510,7 +518,7 @@ class Links:
             due = loop.time() + interval_s
             received = channel.messages_received
             try:
-                applied = link.feeder.applied.take(loop.time())
+                applied = link.feeder.applied.next_frame(loop.time())
                 answer = await channel.send_request(MessageType.HEARTBEAT, body, due, ahead=applied)
                 silent = 0
                 beat = decode_or_give_up(channel, native_pb2.HeartbeatResponse, answer)
@@ -529,7 +537,7 @@ class Links:
         await channel.wait_lost()
         raise channel.cause or UnavailableError(f"connection to {channel.peer} lost")
 
-    def _is_idle(self, link: Link, channel: Channel, now_s: float) -> bool:
+    def _is_idle(self, link: NodeLink, channel: Channel, now_s: float) -> bool:
         if link.used or self._owner.is_needed(link) or channel.in_flight:
             link.used = False
             link.busy_s = now_s
@@ -541,7 +549,7 @@ class Links:
         """Pause, unless the client is closed meanwhile."""
         await self._closing.wait(pause_s)
 
-    async def _until_urgent(self, link: Link, pause_s: float) -> None:
+    async def _until_urgent(self, link: NodeLink, pause_s: float) -> None:
         link.urgent.clear()
         if not link.waiting:
             await link.urgent.wait(pause_s)

@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 
 from ssgovern.client.connecting.addresses import Address
 from ssgovern.client.connecting.credentials import Credential
-from ssgovern.client.connecting.links import HELLO_TIMEOUT_S, Link, Links, decode_or_give_up
+from ssgovern.client.connecting.links import HELLO_TIMEOUT_S, NodeLink, NodeLinks, decode_or_give_up
 from ssgovern.client.connecting.shard_map import MAP_GAP, ClientMap, MapChange, MapGap
 from ssgovern.client.connecting.spread import Spread
 from ssgovern.client.following.feeds import Feeder
@@ -47,7 +47,7 @@ _logger = logging.getLogger("ssgovern.client")
 GOODBYE_TIMEOUT_S = 1.0
 MAP_TIMEOUT_S = 1.0
 MAP_PAUSE_S = 0.2
-WAITING_SAID_AFTER_S = 0.5
+CONNECT_WARNING_S = 0.5
 """A client that is not connected after this long logs a warning."""
 
 
@@ -76,9 +76,9 @@ class Nodes:
         """Called with the old and the new address of this machine."""
         self.map = ClientMap()
         self.spread = Spread(hello.session_id, self.map)
-        self.links = Links(hello, runtime, self, tls, credential)
+        self.links = NodeLinks(hello, runtime, self, tls, credential)
         self._claims = Claims(holdings, self.map, runtime, self.want_map)
-        self.home: Link | None = None
+        self.home: NodeLink | None = None
         """The node that supplies the map and serves requests that have no key."""
         self._refusals: dict[Address, str] = {}
         """Addresses that rejected the token on the last attempt, with the error message."""
@@ -88,7 +88,7 @@ class Nodes:
         """This client's identity according to the last hello; empty: no access control."""
         self.changed = asyncio.Event()
         """Wakes requests that are waiting for a connection."""
-        self.news = asyncio.Event()
+        self.map_changed = asyncio.Event()
         """Set, and replaced, when the map changes."""
         self._map_wanted = asyncio.Event()
         self._closed = False
@@ -99,7 +99,7 @@ class Nodes:
         return f"<Nodes {self.map!r} home={self.home!r}>"
 
     @property
-    def is_misled(self) -> bool:
+    def is_wrong_protocol(self) -> bool:
         """Whether every known address responded with another protocol."""
         foreign = self._foreign
         return bool(foreign) and all(address in foreign for address in self.known_addresses())
@@ -146,12 +146,12 @@ class Nodes:
                 turn = 0 if self.map.version > version else turn + 1
             await asyncio.sleep(MAP_PAUSE_S)
 
-    def _map_order(self, link: Link) -> tuple[int, bool]:
+    def _map_order(self, link: NodeLink) -> tuple[int, bool]:
         newer = max(0, link.map_version - self.map.version)
         return -newer, link is not self.home
 
     async def _fetch_map(
-        self, link: Link, channel: Channel, *, follow: bool, timeout_s: float = MAP_TIMEOUT_S
+        self, link: NodeLink, channel: Channel, *, follow: bool, timeout_s: float = MAP_TIMEOUT_S
     ) -> None:
         """Fetch the changes to the map from a node, or the whole map after a gap."""
         known = self.map.version
@@ -170,16 +170,18 @@ class Nodes:
                 # map later.
                 self._assume_single(link)
                 return
-            outcome = self._take_update(link, update)
+            outcome = self._apply_update(link, update)
             if outcome is not MAP_GAP or not known:
                 return
             known = 0
 
-    def _assume_single(self, link: Link) -> None:
+    def _assume_single(self, link: NodeLink) -> None:
         assert link.address is not None, "a connected link has an address"
         self._on_map_change(self.map.assume_single(link.node_id, link.name, link.address))
 
-    def _take_update(self, link: Link, update: native_pb2.ShardMapUpdate) -> MapChange | MapGap:
+    def _apply_update(
+        self, link: NodeLink, update: native_pb2.ShardMapUpdate
+    ) -> MapChange | MapGap:
         assert link.address is not None, "a connected link has an address"
         link.map_version = update.version
         outcome = self.map.apply(update, link.address)
@@ -192,13 +194,13 @@ class Nodes:
         if not change:
             return
         if self._claims.on_led(change.led):
-            self._see_to_claims()
+            self._schedule_claims()
         self._watches.on_map(None if change.nodes else dict.fromkeys(change.rows))
-        self.news.set()
-        self.news = asyncio.Event()
+        self.map_changed.set()
+        self.map_changed = asyncio.Event()
         self.changed.set()
 
-    def _see_to_claims(self) -> None:
+    def _schedule_claims(self) -> None:
         """Connect, with jitter, to the primaries of our instances and wake their due claims."""
         for node in dict.fromkeys(map(self.map.primary_of, self._holdings_of().shards())):
             if node:
@@ -215,11 +217,11 @@ class Nodes:
             shard = shard_of(*key)
             row = self.map.rows.get(shard)
             if row is not None and position.epoch < row.epoch and self._claims.on_led([shard]):
-                self._see_to_claims()
+                self._schedule_claims()
 
     # --- LinkOwner and FeederHost ----------------------------------------------------------
 
-    def is_needed(self, link: Link) -> bool:
+    def is_needed(self, link: NodeLink) -> bool:
         """Return whether a connection to the node is currently needed."""
         return (
             link.waiting > 0
@@ -229,10 +231,10 @@ class Nodes:
             or (link.channel is not None and link.map_version > self.map.version)
         )
 
-    def addresses_of(self, link: Link) -> list[Address]:
+    def addresses_of(self, link: NodeLink) -> list[Address]:
         """Return a node's advertised address and the one at which it last responded."""
-        told = self.map.address_of(link.node_id)
-        found = [address for address in (told, link.address) if address is not None]
+        advertised = self.map.address_of(link.node_id)
+        found = [address for address in (advertised, link.address) if address is not None]
         return list(dict.fromkeys(found)) or list(self._addresses)
 
     def known_addresses(self) -> list[Address]:
@@ -255,7 +257,7 @@ class Nodes:
         self.links.ensure(link)
         return link.feeder
 
-    def on_hello(self, link: Link, address: Address, hello: native_pb2.HelloResponse) -> None:
+    def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
         """Check that the node belongs to our cluster. Raises UnavailableError otherwise."""
         self._refusals.clear()
         self._foreign.clear()
@@ -279,7 +281,9 @@ class Nodes:
         self.map.cluster_id = hello.cluster_id
         self._watches.on_cluster(hello.cluster_id)
 
-    async def prepare(self, link: Link, channel: Channel, hello: native_pb2.HelloResponse) -> None:
+    async def prepare(
+        self, link: NodeLink, channel: Channel, hello: native_pb2.HelloResponse
+    ) -> None:
         """Fetch the map and restore this client's registrations before requests are sent."""
         home = self.home
         if home is None or not self.map or hello.map_version > self.map.version:
@@ -289,7 +293,7 @@ class Nodes:
         if link.unsure or not self.map.is_single:
             await self._claims.restore(link, channel, resumed=hello.resumed)
 
-    def on_ready(self, link: Link) -> None:
+    def on_ready(self, link: NodeLink) -> None:
         """Resume the subscriptions, claims and requests that wait for this node."""
         if self.home is None:
             self._make_home(link)
@@ -299,13 +303,13 @@ class Nodes:
             link.claims_due.set()
         self.changed.set()
 
-    async def attend(self, link: Link, channel: Channel) -> None:
+    async def attend(self, link: NodeLink, channel: Channel) -> None:
         """Maintain subscriptions and claims for the lifetime of the connection."""
         async with TaskGroup() as group:
             group.create_task(self._claims.run(link, channel))
             await link.feeder.run(channel)
 
-    def on_lost(self, link: Link, address: Address, cause: SsGovernError | None) -> None:
+    def on_lost(self, link: NodeLink, address: Address, cause: SsGovernError | None) -> None:
         """Move the home role and subscriptions to other nodes; redial if still needed."""
         link.reason = "not needed" if cause is None else str(cause)
         if self.home is link:
@@ -313,7 +317,7 @@ class Nodes:
             if ready := self.links.ready():
                 self._make_home(self.spread_best(ready))
         if cause is not None:
-            self._leave_out(link)
+            self._avoid(link)
         else:
             self._watches.on_node_lost(link.feeder)
         self._note_disconnected(address, cause)
@@ -321,39 +325,41 @@ class Nodes:
             self.links.ensure(link)
         self.changed.set()
 
-    def on_unreachable(self, link: Link | None, address: Address, cause: SsGovernError) -> None:
+    def on_unreachable(self, link: NodeLink | None, address: Address, cause: SsGovernError) -> None:
         """Record why an address failed, and move its subscriptions to other nodes."""
         self._refusals.pop(address, None)
         if isinstance(cause, UnauthenticatedError):
             self._refusals[address] = cause.message
             self.changed.set()
             if self.home is None and self.is_refused:
-                self._watches.on_stranger(cause)
+                self._watches.on_rejected_everywhere(cause)
         self._foreign.pop(address, None)
         if isinstance(cause, RemoteProtocolError):
             self._foreign[address] = None
             self.changed.set()
-            if self.home is None and self.is_misled:
-                self._watches.on_stranger(UnavailableError(f"no node at {address}: {cause}"))
+            if self.home is None and self.is_wrong_protocol:
+                self._watches.on_rejected_everywhere(
+                    UnavailableError(f"no node at {address}: {cause}")
+                )
         # Meanwhile it may have been reached at another address.
         if link is not None and link.open is None:
             known = link.reason == str(cause)
             link.reason = str(cause)
-            self._leave_out(link)
+            self._avoid(link)
             if known and self.home is not None:
                 return
         self._note_disconnected(address, cause)
 
-    def on_push(self, link: Link, type_: int, body: bytes) -> None:
+    def on_push(self, link: NodeLink, type_: int, body: bytes) -> None:
         """Handle a push from a node."""
         if type_ == MessageType.SHARD_MAP:
-            outcome = self._take_update(link, decode(native_pb2.ShardMapUpdate, body))
+            outcome = self._apply_update(link, decode(native_pb2.ShardMapUpdate, body))
             if outcome is MAP_GAP:
                 self.want_map()
         elif type_ == MessageType.APPLIED:
             # A request on the node is waiting for our applied positions.
             now_s = asyncio.get_running_loop().time()
-            if link.open is not None and (frames := link.feeder.applied.take_all(now_s)):
+            if link.open is not None and (frames := link.feeder.applied.all_frames(now_s)):
                 link.open.send(frames)
         elif type_ == MessageType.DEREGISTER:
             # Another client removed the instance: a later claim must not bring it back.
@@ -367,17 +373,17 @@ class Nodes:
         else:
             self._watches.on_push(link.feeder, type_, body)
 
-    def on_map_version(self, link: Link, version: int) -> None:
+    def on_map_version(self, link: NodeLink, version: int) -> None:
         """Schedule a refresh if the node has a newer map."""
         if version > self.map.version and not self.map.is_single:
             self.want_map()
 
-    def spread_best(self, links: list[Link]) -> Link:
+    def spread_best(self, links: list[NodeLink]) -> NodeLink:
         """Return the preferred link, which probably also serves the subscriptions."""
         best = self.spread.best([link.node_id for link in links])
         return next(link for link in links if link.node_id == best)
 
-    def _leave_out(self, link: Link) -> None:
+    def _avoid(self, link: NodeLink) -> None:
         rng = self._runtime.rng
         now_s = asyncio.get_running_loop().time()
         self.spread.avoid(
@@ -392,7 +398,7 @@ class Nodes:
     async def run(self) -> None:
         """Maintain connections until `close`."""
         loop = asyncio.get_running_loop()
-        waiting = loop.call_later(WAITING_SAID_AFTER_S, self._say_what_is_waited_for)
+        waiting = loop.call_later(CONNECT_WARNING_S, self._warn_if_unconnected)
         try:
             async with TaskGroup() as group:
                 keeping = group.create_task(self._keep_map(), name="ssgovern shard map")
@@ -406,7 +412,7 @@ class Nodes:
         finally:
             waiting.cancel()
 
-    def _say_what_is_waited_for(self) -> None:
+    def _warn_if_unconnected(self) -> None:
         if self.home is None and not self._closed:
             addresses = ", ".join(map(str, self._addresses))
             reason = self.refusal or self.state.reason or "no answer yet"
@@ -416,7 +422,7 @@ class Nodes:
                 reason.removeprefix(f"{addresses}: "),
             )
 
-    def _make_home(self, link: Link) -> None:
+    def _make_home(self, link: NodeLink) -> None:
         self.home = link
         was = self.state
         self.state = ConnectionState(
@@ -459,7 +465,7 @@ class Nodes:
 
     # --- shutdown --------------------------------------------------------------------------
 
-    async def say_goodbye(self) -> None:
+    async def send_goodbye(self) -> None:
         """End the session on all nodes, which removes its ephemeral instances. Never raises."""
         self.links.leave()
         deadline = asyncio.get_running_loop().time() + GOODBYE_TIMEOUT_S
@@ -479,5 +485,5 @@ class Nodes:
         self._closed = True
         self.links.close(error)
         self._map_wanted.set()
-        self.news.set()
+        self.map_changed.set()
         self.changed.set()

@@ -15,21 +15,21 @@ from ssgovern.runtime import Rng
 
 FIRST_S = 0.02
 MOST_S = 2.0
-NEWS_MOST_S = 0.5
+MAP_WAIT_MAX_S = 0.5
 """The longest pause while waiting for a new primary without a map change."""
 
 
 class Tries:
     """The retry state of one call. Create it before the first attempt."""
 
-    __slots__ = ("_backoff", "_deadline", "_heard", "_news", "_rng")
+    __slots__ = ("_backoff", "_deadline", "_map_changed", "_next_change", "_rng")
 
-    def __init__(self, news: Callable[[], asyncio.Event], rng: Rng, deadline: float) -> None:
-        """`news` returns the event that the next map change sets; `deadline` is loop time."""
-        self._news = news
+    def __init__(self, map_changed: Callable[[], asyncio.Event], rng: Rng, deadline: float) -> None:
+        """`map_changed` returns the event set by the next map change; `deadline` is loop time."""
+        self._map_changed = map_changed
         self._rng = rng
         self._deadline = deadline
-        self._heard = news()
+        self._next_change = map_changed()
         self._backoff: Backoff | None = None
 
     async def pause(self, last: SsGovernError) -> bool:
@@ -40,13 +40,13 @@ class Tries:
         pause_s = backoff.next_pause_s()
         waits_for_map = last.retry is Retry.AFTER_REFRESH
         if waits_for_map:
-            pause_s = min(pause_s, NEWS_MOST_S)
+            pause_s = min(pause_s, MAP_WAIT_MAX_S)
         if asyncio.get_running_loop().time() + pause_s >= self._deadline:
             return False
         if waits_for_map:
             try:
                 async with asyncio.timeout(pause_s):
-                    await self._heard.wait()
+                    await self._next_change.wait()
             except TimeoutError:
                 pass
             else:
@@ -54,5 +54,5 @@ class Tries:
                 backoff.reset()
         else:
             await asyncio.sleep(pause_s)
-        self._heard = self._news()
+        self._next_change = self._map_changed()
         return True

@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from ssgovern import limits
 from ssgovern.client.connecting.addresses import Address
 from ssgovern.client.connecting.credentials import Credential, TokenSource
-from ssgovern.client.connecting.links import Link, decode_or_give_up
+from ssgovern.client.connecting.links import NodeLink, decode_or_give_up
 from ssgovern.client.connecting.nodes import Nodes
 from ssgovern.client.connecting.retries import Tries
 from ssgovern.client.connecting.shard_map import NOBODY
@@ -49,14 +49,14 @@ M = TypeVar("M", bound=Message)
 
 STALE_READ_S = 1.0
 """Timeout per node for a stale read, before another copy is tried."""
-_ASK_THE_MAP = (
+_REFRESH_MAP = (
     ErrorCode.SHARD_MOVED,
     ErrorCode.SHARD_UNAVAILABLE,
     ErrorCode.OUTCOME_UNKNOWN,
     ErrorCode.NOT_CONTROLLER,
 )
 _IN_DOUBT = (ErrorCode.UNAVAILABLE, ErrorCode.OUTCOME_UNKNOWN)
-_ASK_THE_MAP_IF_MANY = (ErrorCode.SHUTTING_DOWN, ErrorCode.FENCED, ErrorCode.UNAVAILABLE)
+_REFRESH_MAP_IN_CLUSTER = (ErrorCode.SHUTTING_DOWN, ErrorCode.FENCED, ErrorCode.UNAVAILABLE)
 
 
 class ClientSession:
@@ -144,7 +144,7 @@ class ClientSession:
         body = encode(request)
         tries = self.tries(deadline)
         if self._in_flight.locked():
-            await self._wait_turn(deadline)
+            await self._wait_for_slot(deadline)
         else:
             await self._in_flight.acquire()
         try:
@@ -214,7 +214,7 @@ class ClientSession:
         """
         body = encode(request)
         if self._in_flight.locked():
-            await self._wait_turn(deadline)
+            await self._wait_for_slot(deadline)
         else:
             await self._in_flight.acquire()
         try:
@@ -247,7 +247,7 @@ class ClientSession:
 
     def tries(self, deadline: float) -> Tries:
         """Return the retry schedule for a new call."""
-        return Tries(lambda: self._nodes.news, self.runtime.rng, deadline)
+        return Tries(lambda: self._nodes.map_changed, self.runtime.rng, deadline)
 
     async def connected(self, deadline: float) -> Channel:
         """Return a connection to any node, waiting for one until the deadline."""
@@ -279,20 +279,20 @@ class ClientSession:
                     self._refresh(link, link.ready, outcome)
                 return
 
-    def _refresh(self, link: Link, channel: Channel, error: SsGovernError) -> None:
+    def _refresh(self, link: NodeLink, channel: Channel, error: SsGovernError) -> None:
         """Refresh the map or drop the connection, as the error requires before a retry."""
         if error.retry is not Retry.AFTER_REFRESH or isinstance(error, DeadlineExceededError):
             return
         many = not self.map.is_single
-        if error.code in _ASK_THE_MAP or (many and error.code in _ASK_THE_MAP_IF_MANY):
-            told = error.fields.get("map_version", "")
-            if told.isdecimal():
-                link.map_version = max(link.map_version, int(told))
+        if error.code in _REFRESH_MAP or (many and error.code in _REFRESH_MAP_IN_CLUSTER):
+            reported = error.fields.get("map_version", "")
+            if reported.isdecimal():
+                link.map_version = max(link.map_version, int(reported))
             self._nodes.want_map()
         elif link.open is channel:
             channel.give_up(error)
 
-    async def _wait_turn(self, deadline: float) -> None:
+    async def _wait_for_slot(self, deadline: float) -> None:
         try:
             async with asyncio.timeout_at(deadline):
                 await self._in_flight.acquire()
@@ -303,7 +303,7 @@ class ClientSession:
 
     # --- routes ----------------------------------------------------------------------------
 
-    def _route(self, key: ServiceKey | None) -> Link | None:
+    def _route(self, key: ServiceKey | None) -> NodeLink | None:
         """Return the link for a request if it is ready."""
         if key is None or self.map.is_single:
             link = self._nodes.home
@@ -326,7 +326,7 @@ class ClientSession:
         best = self._nodes.spread.holder(shard, asyncio.get_running_loop().time())
         return best if best != skip or not holders else self._nodes.spread.best(holders)
 
-    async def _reach(self, key: ServiceKey | None, deadline: float) -> Link:
+    async def _reach(self, key: ServiceKey | None, deadline: float) -> NodeLink:
         """Wait until a request can be sent."""
         while True:
             self._check_open()
@@ -339,22 +339,22 @@ class ClientSession:
                 if not node:
                     self._nodes.want_map()
             if not await self._wait_for(node, deadline):
-                raise UnavailableError(self._why_not(key, node))
+                raise UnavailableError(self._unavailable_reason(key, node))
 
-    async def _reach_node(self, node: NodeId, deadline: float) -> Link:
+    async def _reach_node(self, node: NodeId, deadline: float) -> NodeLink:
         if not node:
             self._nodes.want_map()
             raise ShardUnavailableError("the shard is currently unavailable")
-        news = self._nodes.news
+        map_changed = self._nodes.map_changed
         while True:
             self._check_open()
             link = self._links.of(node)
             if link.channel is not None:
                 return link
-            if news is not self._nodes.news:
+            if map_changed is not self._nodes.map_changed:
                 raise ConnectionLostError(f"node {node}: {link.reason}", sent=False)
             if not await self._wait_for(node, deadline):
-                raise UnavailableError(self._why_not(None, node))
+                raise UnavailableError(self._unavailable_reason(None, node))
 
     def _check_open(self) -> None:
         self.check_started()
@@ -364,8 +364,8 @@ class ClientSession:
         if self._nodes.home is None:
             if self._nodes.is_refused:
                 raise UnauthenticatedError(self._nodes.refusal)
-            if self._nodes.is_misled:
-                raise UnavailableError(self._why_not(None, NOBODY))
+            if self._nodes.is_wrong_protocol:
+                raise UnavailableError(self._unavailable_reason(None, NOBODY))
 
     async def _wait_for(self, node: NodeId, deadline: float) -> bool:
         """Start connecting to a node, and wait for any change of connections or the map.
@@ -388,7 +388,7 @@ class ClientSession:
                 link.waiting -= 1
         return True
 
-    def _why_not(self, key: ServiceKey | None, node: NodeId) -> str:
+    def _unavailable_reason(self, key: ServiceKey | None, node: NodeId) -> str:
         if node and not self.map.is_single:
             link = self._links.of(node)
             at = ", ".join(map(str, self._nodes.addresses_of(link)))
@@ -420,9 +420,9 @@ class ClientSession:
         """Maintain connections until `close`."""
         await self._nodes.run()
 
-    async def say_goodbye(self) -> None:
+    async def send_goodbye(self) -> None:
         """End the session on all nodes, which removes its ephemeral instances. Never raises."""
-        await self._nodes.say_goodbye()
+        await self._nodes.send_goodbye()
 
     def close(self, error: SsGovernError) -> None:
         """Fail pending and future requests; `run` then returns, or may be cancelled."""

@@ -29,7 +29,7 @@ class MapNode(NamedTuple):
     live: bool
 
 
-class Row(NamedTuple):
+class ShardRoute(NamedTuple):
     """The nodes that hold a shard; `primary` 0: currently none."""
 
     epoch: int
@@ -70,7 +70,7 @@ class ClientMap:
         self.cluster_id = b""
         self.version = 0
         self.nodes: dict[NodeId, MapNode] = {}
-        self.rows: dict[ShardId, Row] = {}
+        self.rows: dict[ShardId, ShardRoute] = {}
         self.is_single = True
         """At most one node is known, so no routing is needed."""
 
@@ -82,34 +82,34 @@ class ClientMap:
 
     # --- updates ---------------------------------------------------------------------------
 
-    def apply(self, update: native_pb2.ShardMapUpdate, said_by: Address) -> MapChange | MapGap:
-        """Apply an update; `said_by` is the address of the node that sent it.
+    def apply(self, update: native_pb2.ShardMapUpdate, sender: Address) -> MapChange | MapGap:
+        """Apply an update; `sender` is the address of the node that sent it.
 
         Raises RemoteProtocolError if it is invalid or from another cluster.
         """
         if self.cluster_id and update.cluster_id and update.cluster_id != self.cluster_id:
             raise RemoteProtocolError(
-                f"{said_by} sent the shard map of another cluster, {update.cluster_id.hex()}"
+                f"{sender} sent the shard map of another cluster, {update.cluster_id.hex()}"
             )
         if update.version < self.version:
             return NOTHING
         if update.since > self.version:
             return MAP_GAP
         # Parse everything first, so that an invalid update changes nothing.
-        nodes = {NodeId(each.node_id): self._node(each, said_by) for each in update.nodes}
+        nodes = {NodeId(each.node_id): self._node(each, sender) for each in update.nodes}
         rows = {ShardId(each.shard): _row(each) for each in update.rows}
         if any(shard >= SHARDS for shard in rows):
-            raise RemoteProtocolError(f"{said_by} sent a map of more than {SHARDS} shards")
+            raise RemoteProtocolError(f"{sender} sent a map of more than {SHARDS} shards")
         self.cluster_id = self.cluster_id or update.cluster_id
         self.version = update.version
-        return self._take(nodes or self.nodes, rows)
+        return self._merge(nodes or self.nodes, rows)
 
     def assume_single(self, node_id: NodeId, name: str, address: Address) -> MapChange:
         """Assign all shards to one node, which has no shard map or is too old to send one."""
         node = MapNode(node_id, name, address, "", live=True)
-        row = Row(0, node_id, (node_id,), (node_id,))
+        row = ShardRoute(0, node_id, (node_id,), (node_id,))
         self.version = 0
-        return self._take({node_id: node}, {ShardId(number): row for number in range(SHARDS)})
+        return self._merge({node_id: node}, {ShardId(number): row for number in range(SHARDS)})
 
     def start_over(self, cluster_id: bytes) -> None:
         """Clear the map, because the client has reached a different cluster."""
@@ -119,7 +119,7 @@ class ClientMap:
         self.rows = {}
         self.is_single = True
 
-    def _take(self, nodes: dict[NodeId, MapNode], rows: dict[ShardId, Row]) -> MapChange:
+    def _merge(self, nodes: dict[NodeId, MapNode], rows: dict[ShardId, ShardRoute]) -> MapChange:
         led: list[ShardId] = []
         changed: list[ShardId] = []
         for shard, row in rows.items():
@@ -138,11 +138,11 @@ class ClientMap:
         self.is_single = len(nodes) <= 1
         return MapChange(tuple(led), tuple(changed), nodes_changed)
 
-    def _node(self, each: native_pb2.MapNode, said_by: Address) -> MapNode:
+    def _node(self, each: native_pb2.MapNode, sender: Address) -> MapNode:
         try:
-            address = parse_addresses(each.address)[0] if each.address else said_by
+            address = parse_addresses(each.address)[0] if each.address else sender
         except InvalidArgumentError as error:
-            raise RemoteProtocolError(f"{said_by} sent an invalid shard map: {error}") from None
+            raise RemoteProtocolError(f"{sender} sent an invalid shard map: {error}") from None
         return MapNode(NodeId(each.node_id), each.name, address, each.zone, each.live)
 
     # --- queries ---------------------------------------------------------------------------
@@ -171,8 +171,8 @@ def mask_of(shards: list[ShardId]) -> bytes:
     return mask.to_bytes(SHARDS // 8, "little")
 
 
-def _row(each: native_pb2.MapRow) -> Row:
-    return Row(
+def _row(each: native_pb2.MapRow) -> ShardRoute:
+    return ShardRoute(
         each.epoch,
         NodeId(each.primary),
         tuple(map(NodeId, each.holders)),

@@ -59,10 +59,12 @@ class FileDialler:
     def __init__(self, tls: Tls) -> None:
         self._tls = tls
         self._ca = None if tls.ca is None else os.fspath(tls.ca)
-        self._shown = _shown(tls)
-        self._paths = [path for path in (self._ca, *(self._shown or ())) if path is not None]
+        self._own_certificate = _own_certificate(tls)
+        self._paths = [
+            path for path in (self._ca, *(self._own_certificate or ())) if path is not None
+        ]
         self._marks: Marks = marks_of(self._paths)
-        self._context = dialling_context(self._ca, self._shown)
+        self._context = dialling_context(self._ca, self._own_certificate)
 
     def __repr__(self) -> str:
         return f"<FileDialler {self._tls}>"
@@ -73,7 +75,7 @@ class FileDialler:
         if marks != self._marks:
             self._marks = marks
             try:
-                self._context = dialling_context(self._ca, self._shown)
+                self._context = dialling_context(self._ca, self._own_certificate)
             except InvalidArgumentError as error:
                 _logger.warning("cannot reload the TLS files, using the previous ones: %s", error)
         return Trust(self._context, self._tls.server_name or host)
@@ -87,7 +89,7 @@ class _ContextDialler:
         return Trust(self._context, host)
 
 
-def _shown(tls: Tls) -> OwnCertificate | None:
+def _own_certificate(tls: Tls) -> OwnCertificate | None:
     if tls.cert is None:
         if tls.key is not None:
             raise InvalidArgumentError("tls: a key without its certificate", field="cert")

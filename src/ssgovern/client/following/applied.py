@@ -23,58 +23,58 @@ _AGE_MS_MAX = 3_600_000
 class Applied:
     """The pending reports for one node."""
 
-    __slots__ = ("_unsaid", "is_wanted")
+    __slots__ = ("_pending", "is_wanted")
 
     def __init__(self) -> None:
         self.is_wanted = False
-        self._unsaid: dict[ServiceView, float] = {}
+        self._pending: dict[ServiceView, float] = {}
         """Views that the node updated since their last report, with the time of the update."""
 
     def __repr__(self) -> str:
-        return f"<Applied wanted={self.is_wanted} pending={len(self._unsaid)}>"
+        return f"<Applied wanted={self.is_wanted} pending={len(self._pending)}>"
 
     def begin(self) -> bytes:
         """Start reporting on a new connection; return the frame that announces it."""
-        self._unsaid.clear()
+        self._pending.clear()
         self.is_wanted = True
         return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
 
     def end(self) -> None:
         """Stop reporting, because the connection is lost."""
-        self._unsaid.clear()
+        self._pending.clear()
         self.is_wanted = False
 
     def note(self, view: ServiceView, now_s: float) -> None:
         """Queue a report for a view that has just processed an update from the node."""
-        self._unsaid[view] = now_s
+        self._pending[view] = now_s
 
-    def take(self, now_s: float) -> bytes:
+    def next_frame(self, now_s: float) -> bytes:
         """Dequeue as many reports as fit in one frame and return it; empty if there are none."""
-        if not self._unsaid:
+        if not self._pending:
             return b""
-        said = applied_pb2.Applied()
+        report = applied_pb2.Applied()
         chars = 0
-        for view in list(islice(self._unsaid, limits.APPLIED_PER_MESSAGE_MAX)):
+        for view in list(islice(self._pending, limits.APPLIED_PER_MESSAGE_MAX)):
             chars += sum(map(len, view.key))
             if chars > limits.NAMED_CHARS_MAX:
                 break
-            applied_s = self._unsaid.pop(view)
+            applied_s = self._pending.pop(view)
             if view.has_gap or view.position == ORIGIN:
                 # The awaited snapshot will queue the view again.
                 continue
-            said.services.add(
+            report.services.add(
                 service=key_to_wire(view.key),
                 epoch=view.position.epoch,
                 revision=view.position.revision,
                 age_ms=min(int((now_s - applied_s) * 1000.0), _AGE_MS_MAX),
             )
-        if not said.services:
+        if not report.services:
             return b""
-        return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, said.SerializeToString())
+        return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, report.SerializeToString())
 
-    def take_all(self, now_s: float) -> bytes:
+    def all_frames(self, now_s: float) -> bytes:
         """Dequeue all reports and return their frames."""
         frames = []
-        while self._unsaid:
-            frames.append(self.take(now_s))
+        while self._pending:
+            frames.append(self.next_frame(now_s))
         return b"".join(frames)

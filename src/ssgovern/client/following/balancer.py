@@ -139,7 +139,7 @@ class Balancer:
 class _Pool:
     """Candidate instances, with precomputed data for choosing quickly."""
 
-    __slots__ = ("_rng", "_sums", "_turns", "instances")
+    __slots__ = ("_rng", "_schedule", "_sums", "instances")
 
     def __init__(
         self, instances: Sequence[Instance], rng: Rng, *, before: _Pool | None = None
@@ -147,9 +147,9 @@ class _Pool:
         self.instances = instances
         self._rng = rng
         self._sums = list(accumulate(instance.weight for instance in instances))
-        self._turns: list[tuple[float, str, Instance]] | None = None
-        if before is not None and before._turns is not None:
-            self._turns = self._new_turns(before._turns)
+        self._schedule: list[tuple[float, str, Instance]] | None = None
+        if before is not None and before._schedule is not None:
+            self._schedule = self._new_schedule(before._schedule)
 
     def weighted_random(self, avoided: Container[str]) -> Instance | None:
         if not self.instances:
@@ -173,39 +173,39 @@ class _Pool:
         Equal weights give plain round robin. Starting offsets are random, so that callers that
         start together do not all call the same instance first.
         """
-        if self._turns is None:
-            self._turns = self._new_turns([])
-        turns = self._turns
+        if self._schedule is None:
+            self._schedule = self._new_schedule([])
+        schedule = self._schedule
         passed_over = []
         chosen = None
-        while turns:
-            had, instance_id, instance = heapq.heappop(turns)
+        while schedule:
+            usage, instance_id, instance = heapq.heappop(schedule)
             if instance_id not in avoided:
                 chosen = instance
-                heapq.heappush(turns, (had + 1.0 / instance.weight, instance_id, instance))
+                heapq.heappush(schedule, (usage + 1.0 / instance.weight, instance_id, instance))
                 break
-            passed_over.append((had, instance_id, instance))
-        now = turns[0][0] if turns else 0.0
-        for had, instance_id, instance in passed_over:
+            passed_over.append((usage, instance_id, instance))
+        now = schedule[0][0] if schedule else 0.0
+        for usage, instance_id, instance in passed_over:
             # No credit for missed calls, or the instance would get all traffic on its return.
-            heapq.heappush(turns, (max(had, now), instance_id, instance))
+            heapq.heappush(schedule, (max(usage, now), instance_id, instance))
         return chosen
 
-    def _new_turns(
+    def _new_schedule(
         self, before: list[tuple[float, str, Instance]]
     ) -> list[tuple[float, str, Instance]]:
-        had = {instance_id: had for had, instance_id, _ in before}
+        usage = {instance_id: usage for usage, instance_id, _ in before}
         start = before[0][0] if before else 0.0
-        turns = [
+        schedule = [
             (
-                had[i.id] if i.id in had else start + self._rng.random() / i.weight,
+                usage[i.id] if i.id in usage else start + self._rng.random() / i.weight,
                 i.id,
                 i,
             )
             for i in self.instances
         ]
-        heapq.heapify(turns)
-        return turns
+        heapq.heapify(schedule)
+        return schedule
 
 
 def _lacks_only_health(instance: Instance) -> bool:

@@ -23,7 +23,7 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 
-class Discovering(RegistryBase):
+class DiscoveryCalls(RegistryBase):
     """The service discovery calls of `Registry`."""
 
     async def get(

@@ -59,7 +59,7 @@ class FeedOwner(Protocol):
         """Whether there is only one node, so that requests need no shard mask."""
 
 
-class _Asked(NamedTuple):
+class _PendingSubscription(NamedTuple):
     """A subscribe request in flight."""
 
     feed: Feed
@@ -165,12 +165,14 @@ class Feeder:
             await self._woken(probe_at)
             refused: list[Feed] = []
             while self._dirty:
-                asked: list[_Asked] = []
+                requested: list[_PendingSubscription] = []
                 for feed in list(self._dirty)[:PIPELINED_MAX]:
                     del self._dirty[feed]
                     sent = self._ask(channel, feed)
-                    asked += [] if sent is None else [sent]
-                refused += [each.feed for each in asked if not await self._on_answer(channel, each)]
+                    requested += [] if sent is None else [sent]
+                refused += [
+                    each.feed for each in requested if not await self._on_answer(channel, each)
+                ]
             if probe_at is not None and loop.time() >= probe_at:
                 probe_at = None
                 for feed in list(self._lagging):
@@ -196,7 +198,7 @@ class Feeder:
 
     # --- requests --------------------------------------------------------------------------
 
-    def _ask(self, channel: Channel, feed: Feed) -> _Asked | None:
+    def _ask(self, channel: Channel, feed: Feed) -> _PendingSubscription | None:
         """Send a feed's requests; return the pending subscription, or None if it was removed."""
         deadline = asyncio.get_running_loop().time() + ANSWER_TIMEOUT_S
         if feed.subscription_id is not None:
@@ -219,25 +221,25 @@ class Feeder:
         known, left_out = self._owner.known_of(feed)
         request.known.extend(known)
         answer = channel.send_request(MessageType.SUBSCRIBE, encode(request), deadline)
-        return _Asked(feed, answer, loaded, left_out)
+        return _PendingSubscription(feed, answer, loaded, left_out)
 
     def _mask(self, feed: Feed) -> bytes:
         return b"" if self._owner.is_single else mask_of(list(feed.shards))
 
-    async def _on_answer(self, channel: Channel, asked: _Asked) -> bool:
+    async def _on_answer(self, channel: Channel, requested: _PendingSubscription) -> bool:
         """Handle a subscribe response; return False if the request must be retried later."""
-        feed = asked.feed
+        feed = requested.feed
         try:
-            response = decode(native_pb2.SubscribeResponse, await asked.answer)
+            response = decode(native_pb2.SubscribeResponse, await requested.answer)
             feed.subscription_id = response.subscription_id
             if not feed.wanted:
                 # Removed while the request was in flight: there are no shards left to list.
                 self.ask(feed)
                 return True
-            for key in asked.left_out:
+            for key in requested.left_out:
                 await self._read(channel, key)
             if isinstance(feed.watch.target, Pattern):
-                await self._await_listed(channel, feed, feed.watch.target, asked.loaded)
+                await self._await_listed(channel, feed, feed.watch.target, requested.loaded)
         except SsGovernError as error:
             feed.stop()
             if error.code in MOVED and self._owner.is_single:
@@ -255,7 +257,7 @@ class Feeder:
         return True
 
     async def _await_listed(
-        self, channel: Channel, feed: Feed, pattern: Pattern, asked: dict[ServiceKey, None]
+        self, channel: Channel, feed: Feed, pattern: Pattern, requested: dict[ServiceKey, None]
     ) -> None:
         """Determine which services of a pattern the node has yet to send.
 
@@ -264,25 +266,25 @@ class Feeder:
         not be pushed; if another node has sent it in the meantime, fetch it explicitly.
         """
         listed = dict.fromkeys(await self._list(channel, pattern, self._mask(feed)))
-        while feed.told is not None:
-            seen = (asked, listed, feed.told)
-            unasked = [
+        while feed.received is not None:
+            seen = (requested, listed, feed.received)
+            unrequested = [
                 key for key in self._owner.loaded_of(feed) if not any(key in each for each in seen)
             ]
-            if not unasked:
+            if not unrequested:
                 break
-            asked.update(dict.fromkeys(unasked))
-            for key in unasked:
+            requested.update(dict.fromkeys(unrequested))
+            for key in unrequested:
                 await self._read(channel, key)
-        if feed.told is None:
+        if feed.received is None:
             # The feed was stopped for a resubscription in the meantime.
             return
         # If the cluster shrank to one node, the request had no mask and lists other feeds' shards
         # too.
         mine = (key for key in listed if shard_of(*key) in feed.shards)
         expected = (*mine, *self._owner.loaded_of(feed))
-        feed.awaited = {key: None for key in expected if key not in feed.told}
-        feed.told = None
+        feed.awaited = {key: None for key in expected if key not in feed.received}
+        feed.received = None
         if feed.is_settled:
             self._owner.on_settled(feed)
 
@@ -293,7 +295,9 @@ class Feeder:
             namespace=pattern.namespace, group=pattern.group, prefix=pattern.prefix, shards=mask
         )
         while True:
-            body = await self._insist(channel, MessageType.LIST_SERVICES, encode(request))
+            body = await self._request_with_retry(
+                channel, MessageType.LIST_SERVICES, encode(request)
+            )
             answer = decode(native_pb2.ListServicesResponse, body)
             found += [key_from_wire(line.service) for line in answer.services]
             if not answer.next_page_token:
@@ -303,8 +307,8 @@ class Feeder:
     async def _probe(self, channel: Channel, feed: Feed) -> None:
         """Poll a lagging node for its position."""
         try:
-            asked = [*(key for _, key in feed.behind.values()), *feed.outdated]
-            for key in dict.fromkeys(asked):
+            requested = [*(key for _, key in feed.behind.values()), *feed.outdated]
+            for key in dict.fromkeys(requested):
                 await self._read(channel, key)
         except SsGovernError as error:
             if error.code in MOVED:
@@ -317,10 +321,10 @@ class Feeder:
     async def _read(self, channel: Channel, key: ServiceKey) -> None:
         """Fetch a list that the node will not push."""
         request = native_pb2.GetRequest(service=key_to_wire(key), replica_too=True)
-        body = await self._insist(channel, MessageType.GET, encode(request))
+        body = await self._request_with_retry(channel, MessageType.GET, encode(request))
         self._owner.on_read(self, key, decode(raw_pb2.RawGetResponse, body))
 
-    async def _insist(self, channel: Channel, type_: int, body: bytes) -> bytes:
+    async def _request_with_retry(self, channel: Channel, type_: int, body: bytes) -> bytes:
         """Send a request, retrying as long as the node rejects it temporarily."""
         backoff = Backoff(self._runtime.rng, first_s=0.1, most_s=5.0)
         while True:

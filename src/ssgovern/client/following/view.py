@@ -146,14 +146,14 @@ class ServiceView:
         self.position = position
         self.loaded = True
 
-    def complete(self, told: ReceivedDocument, whole: ReceivedDocument) -> bool:
+    def complete(self, received: ReceivedDocument, whole: ReceivedDocument) -> bool:
         """Replace a partial document by the complete one; False if it was superseded meanwhile.
 
         Readers are not notified.
         """
-        if self._by_id.get(told.id) != cast("Instance", told):
+        if self._by_id.get(received.id) != cast("Instance", received):
             return False
-        self._by_id[told.id] = cast("Instance", whole)
+        self._by_id[received.id] = cast("Instance", whole)
         self._ordered = None
         return True
 

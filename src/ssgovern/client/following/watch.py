@@ -155,9 +155,9 @@ class Feed:
         "feeder",
         "is_current",
         "outdated",
+        "received",
         "shards",
         "subscription_id",
-        "told",
         "wanted",
         "watch",
     )
@@ -170,7 +170,7 @@ class Feed:
         self.subscription_id: int | None = None
         self.awaited: dict[ServiceKey, None] | None = None
         """Services that the node has yet to send; None: not known yet."""
-        self.told: dict[ServiceKey, None] | None = None
+        self.received: dict[ServiceKey, None] | None = None
         """For a pattern, the services received while `awaited` is still unknown."""
         self.behind: dict[ShardId, tuple[LogPosition, ServiceKey]] = {}
         """Shards in which the node lags: the position it must reach, and a service to poll."""
@@ -195,14 +195,14 @@ class Feed:
         self.behind.clear()
         self.outdated.clear()
         if isinstance(self.watch.target, Pattern):
-            self.awaited, self.told = None, {}
+            self.awaited, self.received = None, {}
         else:
             self.awaited = {self.watch.target: None}
 
     def stop(self) -> None:
         """Mark the feed as unsubscribed, so that pushes for other feeds cannot make it current."""
         self.is_current = False
-        self.awaited = self.told = None
+        self.awaited = self.received = None
 
     def narrow(self) -> bool:
         """Stop waiting for shards that moved to other feeds; return whether that settles it."""
@@ -215,7 +215,7 @@ class Feed:
             self.awaited = {key: None for key in self.awaited if shard_of(*key) in shards}
         return self.is_settled
 
-    def on_told(
+    def on_received(
         self,
         key: ServiceKey,
         shard: ShardId,
@@ -231,8 +231,8 @@ class Feed:
             self.expect(key)
         else:
             self.outdated.pop(key, None)
-        if self.told is not None:
-            self.told[key] = None
+        if self.received is not None:
+            self.received[key] = None
         if self.awaited is not None:
             self.awaited.pop(key, None)
         target = self.behind.get(shard)

@@ -171,10 +171,12 @@ class Watches:
             return
         self._drop(watch)
 
-    def complete(self, topic: ServiceKey, told: ReceivedDocument, whole: ReceivedDocument) -> None:
+    def complete(
+        self, topic: ServiceKey, received: ReceivedDocument, whole: ReceivedDocument
+    ) -> None:
         """Replace a partially pushed document by the complete one, in the disk cache too."""
         entry = self._entries.get(topic)
-        if entry is not None and entry.view.complete(told, whole) and self.cache is not None:
+        if entry is not None and entry.view.complete(received, whole) and self.cache is not None:
             self.cache.mark(entry.view, self._cluster_id)
 
     def close(self, error: SsGovernError) -> None:
@@ -411,7 +413,7 @@ class Watches:
             self._move(watch, host.feeder_of(node), shards)
         return True
 
-    def on_stranger(self, error: SsGovernError) -> None:
+    def on_rejected_everywhere(self, error: SsGovernError) -> None:
         """All nodes reject this client: fail the watches that have no list yet."""
         for watch in [each for each in self._watches.values() if not each.is_loaded]:
             self._drop(watch)
@@ -423,7 +425,7 @@ class Watches:
         entry = self._entries.get(key)
         if entry is not None:
             instances = read_documents(key, answer.instances)
-            self._tell(feeder, entry, entry.view.on_snapshot(position, instances), position)
+            self._after_update(feeder, entry, entry.view.on_snapshot(position, instances), position)
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
         """Return the feed's services that have a list or an acknowledged write."""
@@ -474,7 +476,7 @@ class Watches:
             position = LogPosition(push.epoch, push.revision)
             instances = read_documents(entry.view.key, push.instances)
             outcome = entry.view.on_snapshot(position, instances)
-            self._tell(feeder, entry, outcome, position)
+            self._after_update(feeder, entry, outcome, position)
 
     def _on_delta(self, feeder: Feeder, push: raw_pb2.RawDelta) -> None:
         entry = self._wanted(push.service)
@@ -488,13 +490,13 @@ class Watches:
             return
         upserted = read_documents(entry.view.key, push.upserted)
         outcome = entry.view.on_delta(push.since, position, upserted, push.removed)
-        self._tell(feeder, entry, outcome, position)
+        self._after_update(feeder, entry, outcome, position)
 
     def _on_current(self, feeder: Feeder, push: native_pb2.Current) -> None:
         entry = self._wanted(push.service)
         if entry is not None:
             position = LogPosition(push.epoch, push.revision)
-            self._tell(feeder, entry, entry.view.on_current(position), position)
+            self._after_update(feeder, entry, entry.view.on_current(position), position)
 
     def _wanted(self, wire_key: model_pb2.ServiceKey) -> _Entry | None:
         key = key_from_wire(wire_key)
@@ -504,7 +506,7 @@ class Watches:
         # None: the push was sent before the node processed our unsubscribe.
         return entry
 
-    def _tell(
+    def _after_update(
         self, feeder: Feeder, entry: _Entry, outcome: Change | Gap | None, position: LogPosition
     ) -> None:
         view = entry.view
@@ -515,7 +517,7 @@ class Watches:
         elif not view.has_gap:
             for feed in _waiting_for(feeder, entry):
                 acknowledged = self._acknowledged.of(view.key)
-                feed.on_told(view.key, entry.shard, position, view.position, acknowledged)
+                feed.on_received(view.key, entry.shard, position, view.position, acknowledged)
                 if feed.is_settled:
                     self.on_settled(feed)
         if isinstance(outcome, Change):

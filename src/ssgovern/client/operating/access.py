@@ -92,8 +92,8 @@ class AccessAdministration:
         answers, _ = await ask_all(
             self._session, MessageType.ACCESS, request, native_pb2.AccessResponse, deadline
         )
-        told = [answer.secrets for answer in answers if answer.HasField("secrets")]
-        return {each.node_id: each for each in told}
+        reports = [answer.secrets for answer in answers if answer.HasField("secrets")]
+        return {each.node_id: each for each in reports}
 
     async def set_user(
         self,

@@ -22,7 +22,7 @@ COMMAND_TIMEOUT_S = 15.0
 _SETTINGS = frozenset(native_pb2.ChangeSettings.DESCRIPTOR.fields_by_name)
 
 
-class Administration(RegistryBase):
+class ClusterCalls(RegistryBase):
     """The cluster administration calls of `Registry`."""
 
     async def status(self, *, timeout: float | None = None) -> NodeStatus:

@@ -66,13 +66,13 @@ async def audit_page(
         )
         return answer.entries
 
-    said, failed = await ask_each(session, ask, deadline)
-    entries, reached, is_more = merged(said, places, limit)
+    by_node, failed = await ask_each(session, ask, deadline)
+    entries, reached, is_more = merged(by_node, places, limit)
     return AuditPage(tuple(entries), _text(reached) if is_more else "", failed)
 
 
 def merged(
-    said: Mapping[NodeId, Sequence[native_pb2.AuditEntry]], places: Places, limit: int
+    by_node: Mapping[NodeId, Sequence[native_pb2.AuditEntry]], places: Places, limit: int
 ) -> tuple[list[native_pb2.AuditEntry], dict[int, int], bool]:
     """Return the newest entries, the new cursor of each node, and whether more may follow.
 
@@ -80,23 +80,23 @@ def merged(
     if the node's clock was set back.
     """
     in_time = heapq.merge(
-        *([(each.time_ms, node, each) for each in entries] for node, entries in said.items()),
+        *([(each.time_ms, node, each) for each in entries] for node, entries in by_node.items()),
         key=lambda each: each[:2],
         reverse=True,
     )
-    taken = [(node, entry) for _, node, entry in in_time][:limit]
+    page = [(node, entry) for _, node, entry in in_time][:limit]
     # Pin the cursor of a node with no entry on this page, to exclude its later writes.
     places = {
-        **{node: entries[0].number + 1 if entries else 1 for node, entries in said.items()},
+        **{node: entries[0].number + 1 if entries else 1 for node, entries in by_node.items()},
         **places,
-        **{node: entry.number for node, entry in taken},
+        **{node: entry.number for node, entry in page},
     }
-    total = sum(len(entries) for entries in said.values())
-    is_full = any(len(entries) == limit for entries in said.values())
-    return [entry for _, entry in taken], places, total > limit or is_full
+    total = sum(len(entries) for entries in by_node.values())
+    is_full = any(len(entries) == limit for entries in by_node.values())
+    return [entry for _, entry in page], places, total > limit or is_full
 
 
-class AuditNews:
+class AuditTail:
     """Tails the audit logs of all nodes, returning each new entry once.
 
     If a node does not respond, a later call fetches the entries that were missed.
@@ -105,7 +105,7 @@ class AuditNews:
     def __init__(self, session: ClientSession, who: str = "") -> None:
         self._session = session
         self._who = who
-        self._told: dict[NodeId, int] = {}
+        self._last_numbers: dict[NodeId, int] = {}
         self._began_ms = 0
 
     async def read(self, deadline: float, newest: int = 0) -> list[native_pb2.AuditEntry]:
@@ -114,14 +114,16 @@ class AuditNews:
         Raises only errors that a retry cannot fix.
         """
         # Every call counts as the first until a node has responded.
-        is_first = not self._told
+        is_first = not self._last_numbers
         if not self._began_ms:
             self._began_ms = self._session.runtime.wall_ms()
 
         async def ask(node: NodeId) -> list[native_pb2.AuditEntry]:
             # For a node seen for the first time, skip entries from before following began.
-            since_ms = 0 if is_first or node in self._told else self._began_ms
-            return [each for each in await self._behind(node, deadline) if each.time_ms >= since_ms]
+            since_ms = 0 if is_first or node in self._last_numbers else self._began_ms
+            return [
+                each for each in await self._read_new(node, deadline) if each.time_ms >= since_ms
+            ]
 
         nodes = await live_nodes(self._session, deadline)
         answers, errors = split_errors(await ask_nodes(nodes, ask))
@@ -132,20 +134,20 @@ class AuditNews:
         found.sort(key=lambda each: (each.time_ms, each.node_id, each.number))
         return found[max(0, len(found) - newest) :] if is_first else found
 
-    async def _behind(self, node: NodeId, deadline: float) -> list[native_pb2.AuditEntry]:
-        told = self._told.get(node)
+    async def _read_new(self, node: NodeId, deadline: float) -> list[native_pb2.AuditEntry]:
+        last_number = self._last_numbers.get(node)
         request = native_pb2.AuditRequest(limit=limits.AUDIT_PAGE_MAX, who=self._who)
         found: list[native_pb2.AuditEntry] = []
         while True:
             answer = await ask_node(
                 self._session, node, MessageType.AUDIT, request, native_pb2.AuditResponse, deadline
             )
-            fresh = [entry for entry in answer.entries if entry.number > (told or 0)]
+            fresh = [entry for entry in answer.entries if entry.number > (last_number or 0)]
             found += fresh
-            if told is None or len(fresh) < limits.AUDIT_PAGE_MAX:
+            if last_number is None or len(fresh) < limits.AUDIT_PAGE_MAX:
                 break
             request.before = fresh[-1].number
-        self._told[node] = found[0].number if found else told or 0
+        self._last_numbers[node] = found[0].number if found else last_number or 0
         return found
 
 

@@ -98,7 +98,7 @@ async def subscribers_of(
 class _Answers:
     """The responses and errors of one round."""
 
-    said: dict[NodeId, applied_pb2.AwaitAppliedResponse] = field(default_factory=dict)
+    responses: dict[NodeId, applied_pb2.AwaitAppliedResponse] = field(default_factory=dict)
     failed: dict[NodeId, SsGovernError] = field(default_factory=dict)
 
 
@@ -127,10 +127,10 @@ async def wait_for_delivery(
         if on_progress is not None:
             on_progress(delivery)
         older = answers.failed and all(map(_is_older, answers.failed.values()))
-        only_older = older and all(each.applied for each in answers.said.values())
+        only_older = older and all(each.applied for each in answers.responses.values())
         if only_older or ended_s + PAUSE_S + MARGIN_S >= deadline:
             return delivery
-        if answers.failed or not answers.said:
+        if answers.failed or not answers.responses:
             await asyncio.sleep(PAUSE_S)
 
 
@@ -158,25 +158,29 @@ async def _poll(
 def _delivery(
     key: ServiceKey, position: LogPosition, answers: _Answers, nodes_changed: bool
 ) -> Delivery:
-    said = answers.said
-    lacking = [subscriber_from_wire(row, node) for node in said for row in said[node].lacking]
-    silent = [subscriber_from_wire(row, node) for node in said for row in said[node].silent]
+    responses = answers.responses
+    lacking = [
+        subscriber_from_wire(row, node) for node in responses for row in responses[node].lacking
+    ]
+    silent = [
+        subscriber_from_wire(row, node) for node in responses for row in responses[node].silent
+    ]
     named = {each.session_id for each in lacking}
     return Delivery(
         key,
         position,
-        complete=bool(said)
+        complete=bool(responses)
         and not (answers.failed or nodes_changed)
-        and all(each.applied for each in said.values()),
-        subscribers=sum(each.subscribers_total for each in said.values()),
+        and all(each.applied for each in responses.values()),
+        subscribers=sum(each.subscribers_total for each in responses.values()),
         lacking=merged(lacking),
         # Count a subscriber on two nodes once, as far as the samples reveal it.
-        lacking_total=sum(each.lacking_total for each in said.values())
+        lacking_total=sum(each.lacking_total for each in responses.values())
         - (len(lacking) - len(named)),
         silent=merged(silent),
-        silent_total=sum(each.silent_total for each in said.values()),
+        silent_total=sum(each.silent_total for each in responses.values()),
         unanswered=tuple(
-            sorted({*answers.failed, *(node for node in said if said[node].node_lacks)})
+            sorted({*answers.failed, *(node for node in responses if responses[node].node_lacks)})
         ),
     )
 

@@ -19,7 +19,14 @@ from typing import Self
 from ssgovern import limits
 from ssgovern.client.connecting.session import ClientSession
 from ssgovern.client.operating.all_nodes import ask_all, ask_node, live_nodes
-from ssgovern.client.operating.observed import Event, EventKind, Heard, event_of, in_order, merged
+from ssgovern.client.operating.observed import (
+    Event,
+    EventKind,
+    SeenEvents,
+    event_of,
+    in_order,
+    merged,
+)
 from ssgovern.errors import (
     ClosedError,
     InvalidArgumentError,
@@ -39,7 +46,7 @@ WAIT_MS = 10_000
 ANSWER_MARGIN_S = 5.0
 OPEN_TIMEOUT_S = 10.0
 UNSUPPORTED_PAUSE_S = 60.0
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 """The interval between checks for new nodes, and the pause after a failure."""
 REFUSED = (InvalidArgumentError, PermissionDeniedError, UnauthenticatedError)
 
@@ -55,7 +62,7 @@ class _Cursor:
         self.after_index = 0
         self.refuses = False
 
-    def take(self, answer: native_pb2.EventsResponse) -> None:
+    def record(self, answer: native_pb2.EventsResponse) -> None:
         self.life, self.after, self.after_index = answer.life, answer.last, answer.last_index
         self.refuses = False
 
@@ -71,9 +78,9 @@ class EventFeed:
         self._newest = newest
         self._cursors: dict[NodeId, _Cursor] = {}
         self._polled: dict[NodeId, None] = {}
-        self._heard = Heard()
+        self._seen = SeenEvents()
         self._queue: deque[Event] = deque()
-        self._came = asyncio.Event()
+        self._arrived = asyncio.Event()
         self._room = asyncio.Event()
         self._room.set()
         self._began_ms = 0
@@ -90,7 +97,7 @@ class EventFeed:
         """Fetch the newest events and start polling. Raises if no node responds."""
         assert self._task is None, "a feed is opened once"
         loop = asyncio.get_running_loop()
-        request = self._asked(_Cursor())
+        request = self._request_from(_Cursor())
         request.newest = True
         request.limit = max(1, self._newest)
         request.wait_ms = 0
@@ -103,10 +110,10 @@ class EventFeed:
             loop.time() + OPEN_TIMEOUT_S,
         )
         for answer in answers:
-            self._cursors.setdefault(NodeId(answer.node_id), _Cursor()).take(answer)
-        found = merged([event_of(said) for said in answer.events] for answer in answers)
+            self._cursors.setdefault(NodeId(answer.node_id), _Cursor()).record(answer)
+        found = merged([event_of(message) for message in answer.events] for answer in answers)
         for event in found:
-            self._heard.take(event)
+            self._seen.record(event)
         self._put(found[-self._newest :] if self._newest else [])
         self._task = loop.create_task(self._run(), name="ssgovern events")
         self._task.add_done_callback(self._on_ended)
@@ -114,7 +121,7 @@ class EventFeed:
     async def close(self) -> None:
         """Stop following; iteration ends."""
         self._closed = True
-        self._came.set()
+        self._arrived.set()
         if self._task is not None and not self._task.done():
             self._task.cancel()
             done = asyncio.Event()
@@ -123,7 +130,7 @@ class EventFeed:
 
     def _on_ended(self, task: asyncio.Task[None]) -> None:
         self._closed = True
-        self._came.set()
+        self._arrived.set()
         if not task.cancelled() and (failure := task.exception()) is not None:
             _logger.critical("the event feed failed", exc_info=failure)
 
@@ -148,8 +155,8 @@ class EventFeed:
                 raise self._refusal
             if self._closed:
                 raise ClosedError("the event feed is closed")
-            self._came.clear()
-            await self._came.wait()
+            self._arrived.clear()
+            await self._arrived.wait()
         event = self._queue.popleft()
         if len(self._queue) < limits.CLIENT_EVENTS_QUEUED_MAX:
             self._room.set()
@@ -171,7 +178,7 @@ class EventFeed:
             async with TaskGroup() as group:
                 while True:
                     await self._poll_new_nodes(group)
-                    await asyncio.sleep(LOOK_S)
+                    await asyncio.sleep(CHECK_INTERVAL_S)
         except* (ClosedError, *REFUSED) as errors:
             # `next_event` raises the error to the reader.
             _logger.debug("the event feed stopped: %s", errors)
@@ -202,7 +209,7 @@ class EventFeed:
                         self._session,
                         node,
                         MessageType.EVENTS,
-                        self._asked(cursor),
+                        self._request_from(cursor),
                         native_pb2.EventsResponse,
                         loop.time() + WAIT_MS / 1000.0 + ANSWER_MARGIN_S,
                     )
@@ -218,9 +225,9 @@ class EventFeed:
                         if self._is_refused():
                             self._refusal = error
                             raise
-                    await asyncio.sleep(LOOK_S)
+                    await asyncio.sleep(CHECK_INTERVAL_S)
                 else:
-                    self._take(cursor, answer)
+                    self._on_response(cursor, answer)
         finally:
             del self._polled[node]
 
@@ -233,7 +240,7 @@ class EventFeed:
         found = self._session.map.nodes.get(node)
         return found is not None and (found.live or self._session.map.is_single)
 
-    def _asked(self, cursor: _Cursor) -> native_pb2.EventsRequest:
+    def _request_from(self, cursor: _Cursor) -> native_pb2.EventsRequest:
         request = native_pb2.EventsRequest()
         request.CopyFrom(self._request)
         request.life, request.after = cursor.life, cursor.after
@@ -241,20 +248,20 @@ class EventFeed:
         request.wait_ms = WAIT_MS
         return request
 
-    def _take(self, cursor: _Cursor, answer: native_pb2.EventsResponse) -> None:
+    def _on_response(self, cursor: _Cursor, answer: native_pb2.EventsResponse) -> None:
         same_life = answer.life == cursor.life
-        cursor.take(answer)
+        cursor.record(answer)
         # A new or restarted node sends its whole history: skip events older than the feed.
         since_ms = 0 if same_life else self._began_ms
-        events = [event_of(said) for said in answer.events if said.time_ms >= since_ms]
-        news = in_order(event for event in events if self._heard.take(event))
+        events = [event_of(message) for message in answer.events if message.time_ms >= since_ms]
+        fresh = in_order(event for event in events if self._seen.record(event))
         if answer.lost:
-            news.insert(0, Event(EventKind.MISSED, 0, ORIGIN))
-        self._put(news)
+            fresh.insert(0, Event(EventKind.MISSED, 0, ORIGIN))
+        self._put(fresh)
 
     def _put(self, events: list[Event]) -> None:
         self._queue.extend(events)
         if events:
-            self._came.set()
+            self._arrived.set()
         if len(self._queue) >= limits.CLIENT_EVENTS_QUEUED_MAX:
             self._room.clear()

@@ -183,20 +183,20 @@ _KINDS = {
 }
 
 
-def event_of(said: native_pb2.Event) -> Event:
+def event_of(message: native_pb2.Event) -> Event:
     """Convert an event from its wire form."""
     return Event(
-        _KINDS.get(said.kind, EventKind.MISSED),
-        said.time_ms,
-        LogPosition(said.epoch, said.revision),
-        said.shard,
-        key_from_wire(said.service) if said.HasField("service") else None,
-        said.instance_id,
-        said.address,
-        said.session_id.hex(),
-        tuple(FieldChange(each.name, each.before, each.after) for each in said.changes),
-        said.reason,
-        _fact_of(said.fact) if said.HasField("fact") else ClusterFact(),
+        _KINDS.get(message.kind, EventKind.MISSED),
+        message.time_ms,
+        LogPosition(message.epoch, message.revision),
+        message.shard,
+        key_from_wire(message.service) if message.HasField("service") else None,
+        message.instance_id,
+        message.address,
+        message.session_id.hex(),
+        tuple(FieldChange(each.name, each.before, each.after) for each in message.changes),
+        message.reason,
+        _fact_of(message.fact) if message.HasField("fact") else ClusterFact(),
     )
 
 
@@ -206,13 +206,13 @@ _FACT_KINDS = {
 }
 
 
-def _fact_of(said: native_pb2.ClusterFact) -> ClusterFact:
+def _fact_of(message: native_pb2.ClusterFact) -> ClusterFact:
     return ClusterFact(
-        _FACT_KINDS.get(said.kind, "other"),
-        tuple(said.nodes),
-        tuple(said.nodes_before),
-        tuple(said.shards),
-        tuple(said.names),
+        _FACT_KINDS.get(message.kind, "other"),
+        tuple(message.nodes),
+        tuple(message.nodes_before),
+        tuple(message.shards),
+        tuple(message.names),
     )
 
 
@@ -249,7 +249,7 @@ class EventFilter:
         )
 
 
-class Heard:
+class SeenEvents:
     """The events seen so far: the newest position of each shard, and the events at it."""
 
     __slots__ = ("_places",)
@@ -257,21 +257,21 @@ class Heard:
     def __init__(self) -> None:
         self._places: dict[int, tuple[LogPosition, dict[tuple[object, ...], None]]] = {}
 
-    def take(self, event: Event) -> bool:
+    def record(self, event: Event) -> bool:
         """Record an event; return whether it is new. Nodes send a shard's events in log order."""
         place = -1 if event.is_cluster else event.shard
         # One log entry may yield several events, such as the end of a session with many instances.
         which = (event.reason,) if event.is_cluster else (event.key, event.instance_id)
-        position, told = self._places.get(place, (ORIGIN, {}))
+        position, seen = self._places.get(place, (ORIGIN, {}))
         if event.position < position:
             return False
         if event.position > position:
             # Includes a lower revision in a newer epoch, after the log was truncated.
             self._places[place] = event.position, {which: None}
             return True
-        if which in told:
+        if which in seen:
             return False
-        told[which] = None
+        seen[which] = None
         return True
 
 

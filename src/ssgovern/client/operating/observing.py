@@ -29,7 +29,7 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 
-class Observing(RegistryBase):
+class ActivityCalls(RegistryBase):
     """The session and event calls of `Registry`."""
 
     _reach: Reach | None = None
@@ -119,7 +119,7 @@ class Observing(RegistryBase):
             native_pb2.EventsResponse,
             self._deadline(timeout),
         )
-        found = merged([event_of(said) for said in answer.events] for answer in answers)
+        found = merged([event_of(message) for message in answer.events] for answer in answers)
         if only is not None:
             found = list(filter(only.matches, found))
         return EventPage(tuple(found[-limit:]), failed)

@@ -28,7 +28,7 @@ Outcome = int | SsGovernError
 """The revision at which an instance was committed, or why it was not."""
 
 
-class Registering:
+class BatchRegistration:
     """One call of `register` or `register_all`."""
 
     def __init__(self, session: ClientSession, holdings: Holdings) -> None:

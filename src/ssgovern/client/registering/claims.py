@@ -19,7 +19,7 @@ from typing import TypeAlias
 
 from ssgovern import limits
 from ssgovern.client.connecting.backoff import Backoff
-from ssgovern.client.connecting.links import Link, decode_or_give_up
+from ssgovern.client.connecting.links import NodeLink, decode_or_give_up
 from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.client.registering.holdings import Holdings, in_batches
 from ssgovern.errors import DeadlineExceededError, ErrorCode, Retry, SsGovernError
@@ -39,9 +39,9 @@ SPREAD_S = 1.0
 """Maximum jitter before claiming a shard after a failover; well below a session's time to live."""
 RETRY_FIRST_S = 0.05
 RETRY_MOST_S = 1.0
-RESTORE_PATIENCE_S = 2.0
+RESTORE_TIMEOUT_S = 2.0
 """How long other requests wait while a node rejects the restoring registrations."""
-TAKEN_PATIENCE_S = 30.0
+CONFLICT_RETRY_S = 30.0
 """How long to keep claiming an instance that another session owns; a dead one expires by then."""
 MOVED = (
     ErrorCode.SHARD_MOVED,
@@ -70,9 +70,9 @@ class Claims:
         self._want_map = want_map
         self._due: dict[ShardId, object] = {}
         """Each due shard has a marker, to detect that it became due again during a claim."""
-        self._taken: dict[ShardId, float] = {}
+        self._conflicts: dict[ShardId, float] = {}
         """Shards in which another session owns one of our instances, and when to stop claiming."""
-        self._known_to = b""
+        self._restored_in = b""
         """The id of the cluster in which the registrations were last restored."""
 
     def __repr__(self) -> str:
@@ -89,14 +89,14 @@ class Claims:
             self._make_due(found)
         return bool(self._due)
 
-    def due_at(self, link: Link) -> list[ShardId]:
+    def due_at(self, link: NodeLink) -> list[ShardId]:
         """Return the due shards of which a node is primary."""
         return [shard for shard in self._due if self._map.primary_of(shard) == link.node_id]
 
     def _make_due(self, shards: Iterable[ShardId]) -> None:
         self._due.update(dict.fromkeys(shards, object()))
 
-    def holds_at(self, link: Link) -> bool:
+    def holds_at(self, link: NodeLink) -> bool:
         """Return whether this client has instances in any shard of which a node is primary."""
         shards = self._holdings.shards()
         if self._map.is_single:
@@ -105,7 +105,7 @@ class Claims:
 
     # --- on a connection -------------------------------------------------------------------
 
-    async def restore(self, link: Link, channel: Channel, *, resumed: bool) -> None:
+    async def restore(self, link: NodeLink, channel: Channel, *, resumed: bool) -> None:
         """Restore the session's instances on a node, before other requests are sent to it."""
         shards = [
             shard
@@ -121,10 +121,10 @@ class Claims:
             _logger.info("session is new to %s: registering %d again", link.name, len(held))
             for shard in shards:
                 self._due.pop(shard, None)
-                self._taken.pop(shard, None)
+                self._conflicts.pop(shard, None)
             # Bound the wait: a disk may stay full for long, and the node can still serve reads.
-            until_s = asyncio.get_running_loop().time() + RESTORE_PATIENCE_S
-            if self._map.is_single and self._map.cluster_id == self._known_to:
+            until_s = asyncio.get_running_loop().time() + RESTORE_TIMEOUT_S
+            if self._map.is_single and self._map.cluster_id == self._restored_in:
                 # Claim first: the node may have lost only some, and the rest may have been updated
                 # since.
                 for claimed in _in_claims(held):
@@ -137,9 +137,9 @@ class Claims:
                         await self._register(channel, claimed, until_s)
             else:
                 await self._register(channel, held, until_s)
-        self._known_to = self._map.cluster_id
+        self._restored_in = self._map.cluster_id
 
-    async def run(self, link: Link, channel: Channel) -> None:
+    async def run(self, link: NodeLink, channel: Channel) -> None:
         """Claim a node's due shards for the lifetime of the connection."""
         rng = self._runtime.rng
         backoff = Backoff(rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
@@ -180,7 +180,7 @@ class Claims:
             # Otherwise it became due again: its primary changed, or a registration failed.
             if self._due.get(shard) is cause:
                 self._due.pop(shard, None)
-                self._taken.pop(shard, None)
+                self._conflicts.pop(shard, None)
         return not any(shard in self._due for shard in shards)
 
     async def _claim_batch(
@@ -253,7 +253,7 @@ class Claims:
     async def _register_batch(
         self, channel: Channel, batch: list[native_pb2.Registration]
     ) -> list[Held]:
-        for item in batch if self._known_to == self._map.cluster_id else ():
+        for item in batch if self._restored_in == self._map.cluster_id else ():
             # Do not overwrite a later registration: it may be this process's successor. A
             # persistent instance always exists, so it gets no condition.
             if not item.instance.persistent:
@@ -279,7 +279,7 @@ class Claims:
                 continue
             failure = error_from_message(result.error)
             if failure.code is ErrorCode.REVISION_CONFLICT:
-                self._on_taken(shard_of(*_held(item)[0]))
+                self._on_conflict(shard_of(*_held(item)[0]))
             elif failure.retry is Retry.NEVER:
                 _logger.error("cannot register %s again: %s", item.instance.id, failure)
             elif self._is_moved(failure):
@@ -299,10 +299,10 @@ class Claims:
         again = await self._register_once(channel, held[:half])
         return again + await self._register_once(channel, held[half:])
 
-    def _on_taken(self, shard: ShardId) -> None:
+    def _on_conflict(self, shard: ShardId) -> None:
         """Claim again after a conflict: the owner may be us, a dead process or a successor."""
         now_s = asyncio.get_running_loop().time()
-        if now_s < self._taken.setdefault(shard, now_s + TAKEN_PATIENCE_S):
+        if now_s < self._conflicts.setdefault(shard, now_s + CONFLICT_RETRY_S):
             self._make_due([shard])
 
     def _is_moved(self, error: SsGovernError) -> bool:

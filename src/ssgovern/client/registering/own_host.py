@@ -55,10 +55,10 @@ class OwnHost:
 
     def follow(self, registration: Registration) -> None:
         """Track a registration whose host was auto-detected."""
-        what = registration.key, registration.instance.id
-        self._following[what] = registration
+        ref = registration.key, registration.instance.id
+        self._following[ref] = registration
         # Cancel a pending removal: the machine has returned to this address.
-        self._left.pop(what, None)
+        self._left.pop(ref, None)
 
     def forget(self, key: ServiceKey, name: str) -> None:
         """Stop following an instance, which is being deregistered."""
@@ -85,31 +85,31 @@ class OwnHost:
         backoff = Backoff(self._runtime.rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
         while True:
             moving = [
-                what
-                for what, each in self._following.items()
-                if each.instance.host in self._moves or what in self._tried
+                ref
+                for ref, each in self._following.items()
+                if each.instance.host in self._moves or ref in self._tried
             ]
             if not (moving or self._left):
                 self._moves.clear()
                 return
-            for what in moving:
-                await self._try(self._move(*what), self._following, what)
-            for what in list(self._left):
-                await self._try(self._remove(*what), self._left, what)
+            for ref in moving:
+                await self._try(self._move(*ref), self._following, ref)
+            for ref in list(self._left):
+                await self._try(self._remove(*ref), self._left, ref)
             await asyncio.sleep(backoff.next_pause_s())
 
     async def _try(
         self,
-        deed: Coroutine[Any, Any, None],
+        step: Coroutine[Any, Any, None],
         todo: dict[tuple[ServiceKey, str], Any],
-        what: tuple[ServiceKey, str],
+        ref: tuple[ServiceKey, str],
     ) -> None:
         try:
-            await deed
+            await step
         except SsGovernError as error:
-            _logger.info("%s is not at its new address yet: %s", what[1], error)
+            _logger.info("%s is not at its new address yet: %s", ref[1], error)
             if error.retry is Retry.NEVER:
-                todo.pop(what, None)
+                todo.pop(ref, None)
 
     async def _move(self, key: ServiceKey, name: str) -> None:
         registration = self._following.get((key, name))

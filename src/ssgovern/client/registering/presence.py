@@ -46,7 +46,7 @@ class Place(TypedDict, total=False):
 class Presence:
     """One instance of a program. Use with `async with`; leaving the block removes the instance.
 
-    `tell` receives a `logging` level and a message for operators. `listens_at` checks whether the
+    `log` receives a `logging` level and a message for operators. `listens_at` checks whether the
     program is reachable at a local address. Raises the errors that `register` would raise for these
     values.
     """
@@ -56,7 +56,7 @@ class Presence:
         registry: Registry,
         service: str,
         port: int,
-        tell: Callable[[int, str], None],
+        log: Callable[[int, str], None],
         listens_at: Callable[[str], Awaitable[bool]],
         **place: Unpack[Place],
     ) -> None:
@@ -75,12 +75,12 @@ class Presence:
         self._registry = registry
         self._service = service
         self.port = instance.port
-        self._tell = tell
+        self._log = log
         self._place = place
         self._wanted: Status | None = None
         self._listens_at = listens_at
         self._changed = asyncio.Event()
-        self._asking = asyncio.Lock()
+        self._in_flight = asyncio.Lock()
         """Held while a request is in flight."""
         self._registration: Registration | None = None
         self._keeping: asyncio.Task[None] | None = None
@@ -117,12 +117,12 @@ class Presence:
     async def drain(self, *, timeout: float = DRAIN_S, grace: float = GRACE_S) -> None:
         """Take the instance out of traffic; return when no subscriber sends calls to it any more.
 
-        Registry errors are reported through `tell`, never raised.
+        Registry errors are reported through `log`, never raised.
         """
         if self._registry.connection.connected:
             # Wait for a request in flight: it may already have registered the instance.
             with suppress(TimeoutError):
-                async with asyncio.timeout(min(timeout, _AWAY_S)), self._asking:
+                async with asyncio.timeout(min(timeout, _AWAY_S)), self._in_flight:
                     pass
         await self._stop_keeping()
         held = self._registration
@@ -132,19 +132,17 @@ class Presence:
         try:
             await self._registry.wait_connected(timeout=min(timeout, _AWAY_S))
         except SsGovernError:
-            self._tell(
+            self._log(
                 WARNING, f"the registry is unreachable: subscribers do not know that {name} stops"
             )
             return
         try:
             release = await held.drain(deregister=False, timeout=timeout)
         except SsGovernError as error:
-            self._tell(WARNING, f"{name} was not drained: {error}")
+            self._log(WARNING, f"{name} was not drained: {error}")
             return
         if release.drained is not None and not release.complete:
-            self._tell(
-                WARNING, f"after {timeout:g} s {_lacking(release.drained)} that {name} stops"
-            )
+            self._log(WARNING, f"after {timeout:g} s {_lacking(release.drained)} that {name} stops")
         await asyncio.sleep(grace)
 
     async def _stop_keeping(self) -> None:
@@ -160,12 +158,12 @@ class Presence:
             self._changed.clear()
             assert self._wanted is not None, "it is set before the event"
             try:
-                async with self._asking:
+                async with self._in_flight:
                     await self._apply(self._wanted)
                 has_failed = False
             except SsGovernError as error:
                 if not has_failed:
-                    self._tell(
+                    self._log(
                         WARNING,
                         f"{self._service} is not registered yet, retrying: {error}",
                     )
@@ -186,13 +184,13 @@ class Presence:
                 self._service, port=self.port, status=status, **self._place
             )
             if not await self._listens_at(held.instance.host):
-                self._tell(
+                self._log(
                     WARNING,
                     f"callers are sent to {held.instance.address}, and {self._service} does not "
                     "listen there: let it listen at 0.0.0.0, or specify another host",
                 )
         taking = "takes calls" if status is Status.UP else "is out of traffic"
-        self._tell(INFO, f"{self._service} {held.instance.id} is registered and {taking}")
+        self._log(INFO, f"{self._service} {held.instance.id} is registered and {taking}")
 
 
 def _lacking(delivery: Delivery) -> str:

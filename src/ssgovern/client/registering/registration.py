@@ -135,13 +135,13 @@ class Registration:
         if self._pending is not None:
             await self._pending.wait(self._registry._seconds(timeout))
 
-    async def _gives_up(self) -> bool:
+    async def _cancel_pending(self) -> bool:
         """Stop trying to register it; return True if no request was ever sent."""
         pending = self._pending
         if pending is None:
             return False
         await pending.cancel()
-        return not pending.may_be_there
+        return not pending.may_exist
 
     @overload
     async def deregister(
@@ -158,7 +158,7 @@ class Registration:
 
         With `wait`, also wait until every live subscriber knows; see `Registry.release`.
         """
-        if await self._gives_up():
+        if await self._cancel_pending():
             return self._not_there() if wait else False
         service, name, group = self.key.service, self.instance.id, self.key.group
         if wait:
@@ -176,7 +176,7 @@ class Registration:
 
         See `Registry.drain`.
         """
-        if await self._gives_up():
+        if await self._cancel_pending():
             return self._not_there()
         if not self.is_registered:
             return await self.deregister(wait=True, timeout=timeout)
@@ -254,7 +254,7 @@ class Pending:
         self._registration = registration
         self.error: SsGovernError | None = None
         """The reason for a permanent failure."""
-        self.may_be_there = False
+        self.may_exist = False
         """A request was sent and not refused: the instance may be registered."""
         self._ended = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
@@ -299,14 +299,14 @@ class Pending:
         loop = asyncio.get_running_loop()
         backoff = Backoff(session.runtime.rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
         while True:
-            was_there = self.may_be_there
+            might_exist = self.may_exist
             try:
                 channel = await session.connected(loop.time() + CONNECT_S)
                 instance = registration.instance
                 if not instance.host:
                     instance = replace(instance, host=channel.local_host)
                 registration.instance = checked(instance)
-                self.may_be_there = True
+                self.may_exist = True
                 made = await self._register(
                     registration.key, registration.instance, loop.time() + timeout_s
                 )
@@ -315,7 +315,7 @@ class Pending:
             except SsGovernError as error:
                 if error.retry is Retry.NEVER:
                     self.error = error
-                    self.may_be_there = was_there
+                    self.may_exist = might_exist
                     _logger.error("%s is not registered: %s", registration.key, error)
                     return
                 _logger.info("%s is not registered yet: %s", registration.key, error)

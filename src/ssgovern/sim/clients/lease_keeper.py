@@ -27,7 +27,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 _TTLS_MS = (limits.LEASE_TTL_MS_MIN, 4_000, 8_000, 12_000)
 _HELD_MAX = 4
-_LOOK_S = 0.2
+_CHECK_INTERVAL_S = 0.2
 
 
 @dataclass(slots=True)
@@ -122,7 +122,7 @@ class LeaseKeeper(RawClient):
     async def _renew_for_ever(self) -> None:
         loop = asyncio.get_running_loop()
         while True:
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_CHECK_INTERVAL_S)
             now = loop.time()
             due = [
                 held

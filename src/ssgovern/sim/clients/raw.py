@@ -167,12 +167,9 @@ class RawWatcher(RawClient):
         super().__init__(plan, stage, runtime)
         self.lists: dict[ServiceKey, dict[str, Instance]] = {}
         self.positions: dict[ServiceKey, tuple[int, int]] = {}
-        self.asked: dict[ServiceKey, None] = {}
-        self.assembled = 0
 
     async def live(self, channel: Channel) -> None:
         await self.hello(channel)
-        self.asked = dict.fromkeys(self.positions)
         request = native_pb2.SubscribeRequest()
         request.pattern.namespace = DEFAULT_NAMESPACE
         request.pattern.group = DEFAULT_GROUP

@@ -38,7 +38,7 @@ T = TypeVar("T")
 NODE_ADDRESS = "node:7420"
 _WAITING_SHARE = 0.3
 """The share of deregistrations that wait for all subscribers."""
-_LOOKING_SHARE = 0.3
+_READ_BACK_SHARE = 0.3
 """The probability of subscribing to the service that was last written."""
 
 # Errors that injected faults can cause. Any other error is a bug.
@@ -99,7 +99,7 @@ class Stage:
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ExpectedInstance:
     """The values of an acknowledged registration."""
 
     weight: float
@@ -131,9 +131,9 @@ class Life:
         )
         # Separate generators, so that these choices do not shift the rest of the workload.
         self._waiting_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/wait")
-        self._looking_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/look")
+        self._read_back_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/look")
         stage.change_client(self.registry)
-        self.expected: dict[tuple[ServiceKey, str], Wanted | None] = {}
+        self.expected: dict[tuple[ServiceKey, str], ExpectedInstance | None] = {}
         """The acknowledged state of each instance; None: unknown or removed."""
         self.registrations: dict[tuple[ServiceKey, str], Registration] = {}
         self.acknowledged: dict[ServiceKey, tuple[int, int]] = {}
@@ -193,10 +193,10 @@ class Life:
                 await self._update()
             else:
                 await self._deregister()
-            if self.acknowledged and self._looking_rng.random() < _LOOKING_SHARE:
-                await self._look(next(reversed(self.acknowledged)))
+            if self.acknowledged and self._read_back_rng.random() < _READ_BACK_SHARE:
+                await self._read_back(next(reversed(self.acknowledged)))
 
-    async def _look(self, key: ServiceKey) -> None:
+    async def _read_back(self, key: ServiceKey) -> None:
         """Briefly subscribe to the service that this client wrote last."""
         floor = self.acknowledged[key]
         subscription = self.registry.subscribe(key.service)
@@ -240,14 +240,14 @@ class Life:
     def _service(self) -> str:
         return self.rng.choice(self.stage.services)
 
-    def _draw_instance(self) -> tuple[ServiceKey, str, Wanted]:
+    def _draw_instance(self) -> tuple[ServiceKey, str, ExpectedInstance]:
         """Choose a random instance, and tell the checker that it may appear."""
         self._counter += 1
         rng = self.rng
         key = key_of(self._service())
         life = "" if self.plan.reuses_ids else f".{self.incarnation}"
         name = f"{self.plan.name}{life}-{rng.randrange(3)}"
-        wanted = Wanted(
+        wanted = ExpectedInstance(
             weight=float(rng.randrange(100)),
             metadata={"n": str(self._counter), "pad": "x" * rng.choice([0, 0, 10, 300, 2000])},
             ephemeral=rng.random() < 0.8,
@@ -287,7 +287,7 @@ class Life:
         self,
         key: ServiceKey,
         name: str,
-        wanted: Wanted,
+        wanted: ExpectedInstance,
         registration: Registration,
         floor: tuple[int, int],
     ) -> None:
@@ -367,7 +367,7 @@ class Life:
             self._check_updated(key, name, result, floor)
             if before is not None:
                 metadata = {**before.metadata, "n": str(self._counter)}
-                self.expected[key, name] = Wanted(weight, metadata, before.ephemeral)
+                self.expected[key, name] = ExpectedInstance(weight, metadata, before.ephemeral)
         elif result.code is ErrorCode.REVISION_CONFLICT:
             self.expected[key, name] = before
 

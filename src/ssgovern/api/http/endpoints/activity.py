@@ -20,7 +20,7 @@ from ssgovern.client.operating.observed import Event, SessionStatus
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.wire.pb import native_pb2
 
-_LOOK_S = limits.HTTP_WATCH_LOOK_MS / 1000.0
+_CHECK_INTERVAL_S = limits.HTTP_WATCH_LOOK_MS / 1000.0
 _BEAT_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
 
 
@@ -76,7 +76,7 @@ async def events(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     if (query.group or query.service) and not query.namespace:
         raise InvalidArgumentError("a group or a service requires a namespace", field="namespace")
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
-        context.event_streams.check_room(request.asker)
+        context.event_streams.check_room(request.caller)
         return Stream(_followed(context, request, query))
     registry = await context.backend.gateway.registry(query.namespace, request.reach)
     page = await registry.events(
@@ -98,7 +98,7 @@ async def _followed(
 ) -> AsyncGenerator[bytes]:
     """Yield events as they happen, and a keep-alive comment when idle."""
     reach = request.reach
-    with context.event_streams.one_more(asyncio.Event(), request.asker):
+    with context.event_streams.one_more(asyncio.Event(), request.caller):
         try:
             registry = await context.backend.gateway.registry(query.namespace, reach)
             feed = registry.follow_events(
@@ -113,11 +113,11 @@ async def _followed(
                 while not context.event_streams.stopping:
                     request.give_time(limits.HTTP_REQUEST_MS)
                     try:
-                        async with asyncio.timeout(_LOOK_S):
+                        async with asyncio.timeout(_CHECK_INTERVAL_S):
                             found = await feed.next_event()
                     except TimeoutError:
                         check_reach(request, reach)
-                        quiet_s += _LOOK_S
+                        quiet_s += _CHECK_INTERVAL_S
                         if quiet_s >= _BEAT_S:
                             quiet_s = 0.0
                             yield BEAT

@@ -106,11 +106,11 @@ async def take_out(
             key.service, position, group=key.group, timeout=timeout_ms / 1000.0 + _ANSWER_S
         )
 
-    asker = asker_of(scope)
-    gateway.drains.check(asker, "requests to drain an instance wait at this node")
-    gateway.drains.take(asker)
+    caller = asker_of(scope)
+    gateway.drains.check(caller, "requests to drain an instance wait at this node")
+    gateway.drains.take(caller)
     try:
         with writes.changing(gateway, scope, target) as registrar:
             return await registrar.drain(target, wait, deregister=deregister)
     finally:
-        gateway.drains.give_back(asker)
+        gateway.drains.give_back(caller)

@@ -26,11 +26,11 @@ from ssgovern.api.http.endpoints.positions import Known, known_at, position_of
 from ssgovern.api.http.endpoints.reads import instance_body
 from ssgovern.api.http.endpoints.watching import (
     BEAT_S,
-    LOOK_S,
+    CHECK_INTERVAL_S,
     Waker,
     check_reach,
     seconds_of,
-    told,
+    service_events,
 )
 from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.api.http.sse import event_bytes, failure
@@ -138,14 +138,14 @@ class _Primaries:
         self._gateway = context.backend.gateway
         self._pattern = pattern
         self._reach = reach
-        self._news: RemoteChanges | None = None
+        self._notifications: RemoteChanges | None = None
         self._loop = asyncio.get_running_loop()
         self._unread: dict[ShardId, None] = {}
         self._failing: dict[ShardId, None] = {}
         """Shards that could not be read the last time."""
         self._all_read_s = -_REFRESH_S
         self._behind_since_s: float | None = None
-        self._was_told = False
+        self._was_current = False
         """Whether notifications covered all shards at the last read."""
 
     @property
@@ -158,13 +158,13 @@ class _Primaries:
 
     async def read(self, known: Known) -> Changes:
         now_s = self._loop.time()
-        is_told = self._news is not None and self._news.is_current
-        if now_s - self._all_read_s >= _REFRESH_S or (is_told and not self._was_told):
+        is_current = self._notifications is not None and self._notifications.is_current
+        if now_s - self._all_read_s >= _REFRESH_S or (is_current and not self._was_current):
             # Read unchanged shards too: resuming from an old position would resend too much, and
             # changes made before a shard's feed was current raise no notification.
             self._unread = dict.fromkeys(known)
             self._all_read_s = now_s
-        self._was_told = is_told
+        self._was_current = is_current
         found = Changes({}, [], [])
         failed = await self._ask_nodes(known, found)
         self._unread = {shard: None for shard in self._unread if shard not in found.told}
@@ -225,23 +225,23 @@ class _Primaries:
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
         # Do not wait until it is current: a shard may be unavailable.
-        self._news = await self._gateway.news(self._pattern, self._reach)
+        self._notifications = await self._gateway.news(self._pattern, self._reach)
         self._all_read_s = -_REFRESH_S
         try:
             yield
         finally:
             # Keep the subscription, so that the next long poll need not fetch everything again.
-            self._context.lingering.keep(self._pattern, self._news)
+            self._context.lingering.keep(self._pattern, self._notifications)
 
     async def woken(self, seconds: float) -> None:
-        assert self._news is not None, "called only inside `following`"
+        assert self._notifications is not None, "called only inside `following`"
         if not self._unread:
-            await self._news.woken(seconds)
-            self._unread |= self._news.take()
+            await self._notifications.woken(seconds)
+            self._unread |= self._notifications.take()
         if self._unread:
             # Changes that follow closely are read together.
             await asyncio.sleep(_PAUSE_S)
-            self._unread |= self._news.take()
+            self._unread |= self._notifications.take()
 
 
 def _size_of(found: Changes) -> int:
@@ -264,7 +264,7 @@ def _add(found: Changes, answer: raw_pb2.RawChangesResponse) -> None:
         )
 
 
-class Teller(Protocol):
+class ChangeRenderer(Protocol):
     """Renders the changes of a capability's topics."""
 
     def answer(self, found: Changes, position: str, *, more: bool) -> BaseModel:
@@ -285,7 +285,7 @@ class _Reader:
         reach: Reach | None,
         position: str,
     ) -> None:
-        self._asked = request
+        self._request = request
         self._reach_then = request.reach
         self._reach = reach
         self._pattern = pattern
@@ -307,7 +307,7 @@ class _Reader:
     async def read(self) -> Changes:
         """Return new changes and advance the position. Raises if permissions have changed."""
         found = await self.source.read(self._known)
-        check_reach(self._asked, self._reach_then)
+        check_reach(self._request, self._reach_then)
         self._known |= found.told
         return found
 
@@ -318,7 +318,7 @@ async def services(context: ApiContext, request: ApiRequest) -> Answer | Stream:
 
 
 async def follow(
-    context: ApiContext, request: ApiRequest, capability: str, teller: Teller
+    context: ApiContext, request: ApiRequest, capability: str, renderer: ChangeRenderer
 ) -> Answer | Stream:
     """Return the changes of a capability's topics: immediately, by long poll, or as a stream."""
     query = request.query
@@ -334,10 +334,10 @@ async def follow(
             reach = Reach(topic_of(capability, each) for each in reach.patterns)
     pattern = Pattern(*plain)
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
-        context.watches.check_room(request.asker)
+        context.watches.check_room(request.caller)
         last = request.headers.get("last-event-id", "") or query.after
         return Stream(
-            _events(context, request, _Reader(context, request, pattern, reach, last), teller)
+            _events(context, request, _Reader(context, request, pattern, reach, last), renderer)
         )
     reader = _Reader(context, request, pattern, reach, query.after)
     wait_s = seconds_of(query.wait or "0")
@@ -348,17 +348,17 @@ async def follow(
         await asyncio.sleep(_PAUSE_S)
         found = await reader.read()
     if wait_s and not (found.services or found.whole):
-        found = await _next(context, reader, wait_s, request.asker)
+        found = await _next(context, reader, wait_s, request.caller)
     more = source.has_more or source.is_behind
-    return Answer(teller.answer(found, reader.position, more=more))
+    return Answer(renderer.answer(found, reader.position, more=more))
 
 
-async def _next(context: ApiContext, reader: _Reader, wait_s: float, asker: str) -> Changes:
+async def _next(context: ApiContext, reader: _Reader, wait_s: float, caller: str) -> Changes:
     """Wait for the next changes; the result is empty on timeout."""
     loop = asyncio.get_running_loop()
     until_s = loop.time() + wait_s
     source = reader.source
-    with context.watches.one_more(reader.waker.wakeup, asker):
+    with context.watches.one_more(reader.waker.wakeup, caller):
         async with source.following():
             while True:
                 found = await reader.read()
@@ -366,7 +366,7 @@ async def _next(context: ApiContext, reader: _Reader, wait_s: float, asker: str)
                 is_over = left_s <= 0 or context.watches.stopping or not source.is_good
                 if found.services or found.whole or is_over:
                     return found
-                await source.woken(min(left_s, LOOK_S))
+                await source.woken(min(left_s, CHECK_INTERVAL_S))
 
 
 class _Services:
@@ -384,7 +384,7 @@ class _Services:
         kind = "delta" if change.since else "snapshot"
         now = change.position
         since = LogPosition(now.epoch, change.since)
-        return told(kind, change.key, since, now, change.upserted, change.removed, id_)
+        return service_events(kind, change.key, since, now, change.upserted, change.removed, id_)
 
 
 def _change(each: ServiceChange) -> bodies.ServiceChange:
@@ -405,18 +405,18 @@ def _change(each: ServiceChange) -> bodies.ServiceChange:
 
 
 async def _events(
-    context: ApiContext, request: ApiRequest, reader: _Reader, teller: Teller
+    context: ApiContext, request: ApiRequest, reader: _Reader, renderer: ChangeRenderer
 ) -> AsyncGenerator[bytes]:
     source = reader.source
     is_complete = False
     quiet_s = 0.0
     try:
-        with context.watches.one_more(reader.waker.wakeup, request.asker):
+        with context.watches.one_more(reader.waker.wakeup, request.caller):
             async with source.following():
                 while source.is_good and not context.watches.stopping:
                     request.give_time(limits.HTTP_REQUEST_MS)
                     found = await reader.read()
-                    for event in _batch(found, reader, teller):
+                    for event in _batch(found, reader, renderer):
                         quiet_s = 0.0
                         # Only the last has an id: a reader that is cut off before it starts over.
                         request.give_time(limits.HTTP_REQUEST_MS)
@@ -431,9 +431,9 @@ async def _events(
                         # An id without data is no event; it only moves the point to resume from.
                         quiet_s = 0.0
                         yield f"id: {reader.position}\n\n".encode()
-                    await source.woken(LOOK_S)
+                    await source.woken(CHECK_INTERVAL_S)
                     await asyncio.sleep(_PAUSE_S)
-                    quiet_s += LOOK_S
+                    quiet_s += CHECK_INTERVAL_S
     except SsGovernError as error:
         # The status is sent already, so the error is an event; the reader then connects again.
         yield failure(error)
@@ -441,11 +441,11 @@ async def _events(
         yield failure(ShuttingDownError("this node is stopping: ask another"))
 
 
-def _batch(found: Changes, reader: _Reader, teller: Teller) -> Iterator[bytes]:
+def _batch(found: Changes, reader: _Reader, renderer: ChangeRenderer) -> Iterator[bytes]:
     """Yield the events for a set of changes; the last carries the resulting position."""
     if found.whole:
         id_ = "" if found.services else reader.position
         yield event_bytes("reset", {"shards": found.whole}, id_)
     for number, each in enumerate(found.services, start=1):
         id_ = reader.position if number == len(found.services) else ""
-        yield from teller.events(each, id_)
+        yield from renderer.events(each, id_)

@@ -36,11 +36,11 @@ from ssgovern.wire.pb import native_pb2
 P = TypeVar("P", bound=Message)
 
 _PAUSE_S = 0.2
-_ALL_JOINT = " "
+_TOKEN_SEPARATOR = " "
 """Separates group and service, as in the nodes' page tokens. Names contain no spaces."""
 
 
-class Source(Protocol):
+class PageSource(Protocol):
     """Where pages of services come from."""
 
     async def page(
@@ -56,9 +56,9 @@ def held_shards(placement: Placement) -> int:
 # --- services -----------------------------------------------------------------------------
 
 
-async def services(context: ApiContext, asked: ApiRequest) -> Answer:
+async def services(context: ApiContext, api_request: ApiRequest) -> Answer:
     """Return a page of the services of a namespace. With a filter it may be short."""
-    query = asked.query
+    query = api_request.query
     assert isinstance(query, parameters.ServicesQuery), "the operation declares this type"
     prefix = query.prefix or _head_of(query.name)
     # Scan by the longer prefix, to skip names that the pattern cannot match.
@@ -66,12 +66,12 @@ async def services(context: ApiContext, asked: ApiRequest) -> Answer:
         prefix = _head_of(query.name)
     held = held_shards(context.backend.registry.placement)
     request = native_pb2.ListServicesRequest(
-        namespace=asked.path["namespace"],
+        namespace=api_request.path["namespace"],
         group=query.group,
         prefix=prefix,
         page_size=query.page_size,
         page_token=query.page_token,
-        reach=reach_to_wire(asked.reach),
+        reach=reach_to_wire(api_request.reach),
     )
     complete = held == ALL_SHARDS
     if complete or query.scope == "node":
@@ -79,7 +79,7 @@ async def services(context: ApiContext, asked: ApiRequest) -> Answer:
             return Answer(_services_page(request, [], "", complete=False))
         request.shards = b"" if complete else mask_to_wire(held)
 
-        found, token = await _filtered(_Here(context, asked), request, query)
+        found, token = await _filtered(_Here(context, api_request), request, query)
     else:
         complete = True
         found, token = await _filtered(_Primaries(context), request, query)
@@ -87,7 +87,7 @@ async def services(context: ApiContext, asked: ApiRequest) -> Answer:
 
 
 async def _filtered(
-    source: Source, request: native_pb2.ListServicesRequest, query: parameters.ServicesQuery
+    source: PageSource, request: native_pb2.ListServicesRequest, query: parameters.ServicesQuery
 ) -> tuple[list[native_pb2.ServiceSummary], str]:
     """Return up to one page of matching services, and the next page token."""
     found: list[native_pb2.ServiceSummary] = []
@@ -146,11 +146,11 @@ def _services_page(
 
 
 def _token_after(each: native_pb2.ServiceSummary) -> str:
-    return f"{each.service.group}{_ALL_JOINT}{each.service.service}"
+    return f"{each.service.group}{_TOKEN_SEPARATOR}{each.service.service}"
 
 
 def _place_of(token: str) -> tuple[str, str]:
-    group, _, service = token.partition(_ALL_JOINT)
+    group, _, service = token.partition(_TOKEN_SEPARATOR)
     return group, service
 
 
@@ -159,19 +159,19 @@ class _Here:
 
     def __init__(self, context: ApiContext, request: ApiRequest) -> None:
         self._registry = context.backend.registry
-        self._asked = request
+        self._request = request
 
     async def page(
         self, request: native_pb2.ListServicesRequest
     ) -> native_pb2.ListServicesResponse:
-        return self._registry.list_services(request, self._asked.reach)
+        return self._registry.list_services(request, self._request.reach)
 
 
 class _Primaries:
     """Reads pages from all primaries and merges them."""
 
     def __init__(self, context: ApiContext) -> None:
-        self._asking = Primaries(
+        self._primaries = Primaries(
             context.backend.gateway, MessageType.LIST_SERVICES, native_pb2.ListServicesResponse
         )
 
@@ -184,7 +184,7 @@ class _Primaries:
             wanted.shards = shards
             return wanted
 
-        return _merged(await self._asking.pages(of_shards), request.page_size)
+        return _merged(await self._primaries.pages(of_shards), request.page_size)
 
 
 class Primaries(Generic[P]):
@@ -232,7 +232,7 @@ def _merged(
         lambda each: (each.service.group, each.service.service),
         size,
     )
-    token = "" if end is None else _ALL_JOINT.join(end)
+    token = "" if end is None else _TOKEN_SEPARATOR.join(end)
     return native_pb2.ListServicesResponse(services=found, next_page_token=token)
 
 
@@ -270,9 +270,9 @@ def _head_of(pattern: str) -> str:
 # --- namespaces ---------------------------------------------------------------------------
 
 
-async def namespaces(context: ApiContext, asked: ApiRequest) -> Answer:
+async def namespaces(context: ApiContext, api_request: ApiRequest) -> Answer:
     """Return a page of the namespaces that have services anywhere in the cluster."""
-    query = asked.query
+    query = api_request.query
     assert isinstance(query, parameters.NamespacesQuery), "the operation declares this type"
     check_prefix("prefix", query.prefix)
     if query.page_token:
@@ -284,11 +284,11 @@ async def namespaces(context: ApiContext, asked: ApiRequest) -> Answer:
         prefix=query.prefix,
         after=query.page_token,
         page_size=query.page_size,
-        reach=reach_to_wire(asked.reach),
+        reach=reach_to_wire(api_request.reach),
     )
     registry = context.backend.registry
     if held_shards(registry.placement) == ALL_SHARDS:
-        found = page_of_namespaces(registry.directory, request, asked.reach)
+        found = page_of_namespaces(registry.directory, request, api_request.reach)
         names, more = list(found.namespaces), found.more
     else:
         names, more = await _of_all_nodes(context, request)
@@ -314,9 +314,9 @@ async def _of_all_nodes(
         raise next(iter(failed.values()), ShardUnavailableError("no node is known to be live"))
     if failed:
         for row in context.backend.cluster_status(shards=True).shards:
-            asked = [NodeId(node) for node in row.in_sync if node in outcomes]
-            if asked and all(node in failed for node in asked):
-                raise failed[asked[0]]
+            queried = [NodeId(node) for node in row.in_sync if node in outcomes]
+            if queried and all(node in failed for node in queried):
+                raise failed[queried[0]]
     names, end = merge_pages(
         dict.fromkeys(name for page in pages.values() for name in page.namespaces),
         (page.namespaces[-1] for page in pages.values() if page.more),

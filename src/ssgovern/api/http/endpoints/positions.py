@@ -37,14 +37,14 @@ def _bound_to(cluster_id: bytes, reach: Reach | None) -> str:
 
 def position_of(cluster_id: bytes, reach: Reach | None, pattern: Pattern, known: Known) -> str:
     """Encode a reader's positions as a token."""
-    said = native_pb2.ChangesRequest(
+    message = native_pb2.ChangesRequest(
         pattern=pattern_to_wire(pattern),
         known=[
             native_pb2.KnownShard(shard=shard, epoch=at.epoch, revision=at.revision)
             for shard, at in sorted(known.items())
         ],
     )
-    packed = urlsafe_b64encode(zlib.compress(said.SerializeToString()))
+    packed = urlsafe_b64encode(zlib.compress(message.SerializeToString()))
     return f"{_bound_to(cluster_id, reach)}-{packed.decode().rstrip('=')}"
 
 
@@ -56,15 +56,15 @@ def known_at(cluster_id: bytes, reach: Reach | None, pattern: Pattern, position:
         return known
     try:
         raw = urlsafe_b64decode(packed + "=" * (-len(packed) % 4))
-        said = native_pb2.ChangesRequest.FromString(
+        message = native_pb2.ChangesRequest.FromString(
             zlib.decompressobj().decompress(raw, _RAW_BYTES_MAX)
         )
     except (binascii.Error, ValueError, zlib.error, DecodeError):
         return known
-    if pattern_from_wire(said.pattern) == pattern:
+    if pattern_from_wire(message.pattern) == pattern:
         known.update(
             (ShardId(at.shard), LogPosition(at.epoch, at.revision))
-            for at in said.known
+            for at in message.known
             if at.shard < SHARDS
         )
     return known

@@ -41,7 +41,7 @@ class Encoded(Protocol):
     def __iter__(self) -> Iterator[bytes]: ...
 
 
-class List(NamedTuple):
+class InstanceList(NamedTuple):
     """The instances of a service at one revision."""
 
     key: ServiceKey
@@ -87,12 +87,12 @@ async def instances(context: ApiContext, request: ApiRequest) -> Answer:
     key = key_of(request)
     if is_here(context, key, fresh=query.fresh):
         return page_here(context, key, query)
-    found = await _asked_of_primary(context.backend.gateway, key)
+    found = await _read_from_primary(context.backend.gateway, key)
     position = LogPosition(found.epoch, found.service_revision)
-    return page_of(List(key, position, found.instances), query)
+    return page_of(InstanceList(key, position, found.instances), query)
 
 
-async def _asked_of_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGetResponse:
+async def _read_from_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGetResponse:
     """Fetch the whole list undecoded: decoding a large one would stall the event loop."""
     return await gateway.call(
         MessageType.GET,
@@ -105,7 +105,7 @@ async def _asked_of_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGet
 
 async def positions_there(context: ApiContext, key: ServiceKey) -> tuple[LogPosition, LogPosition]:
     """Fetch from the primary the position of a service's last change, and that of its shard."""
-    found = await _asked_of_primary(context.backend.gateway, key)
+    found = await _read_from_primary(context.backend.gateway, key)
     epoch = found.epoch
     return LogPosition(epoch, found.service_revision), LogPosition(epoch, found.revision)
 
@@ -123,7 +123,7 @@ def page_here(context: ApiContext, key: ServiceKey, query: parameters.InstancesQ
             return Answer(kept, f"{tag}.0.{query.page_size}")
     entries = {} if service is None else service.instances
     shown = _Entries(entries)
-    answer = page_of(List(key, position, shown), query)
+    answer = page_of(InstanceList(key, position, shown), query)
     if usual:
         assert not isinstance(answer.body, bytes), "`page_of` returns a model"
         encoded = answer.body.model_dump_json().encode()
@@ -147,7 +147,7 @@ class _Entries:
         return (entry.encoded for entry in self._by_id.values())
 
 
-def page_of(shown: List, query: parameters.InstancesQuery) -> Answer:
+def page_of(shown: InstanceList, query: parameters.InstancesQuery) -> Answer:
     """Return the page of a list that a query asks for.
 
     Instances come in storage order, which is stable for a given revision. Sorting a service of
@@ -155,16 +155,16 @@ def page_of(shown: List, query: parameters.InstancesQuery) -> Answer:
     """
     first = _first_of(query.page_token, shown.tag)
     found: list[bodies.Instance] = []
-    looked_at = first
+    scanned = first
     wanted = _Filter(query)
     for encoded in islice(shown.encoded, first, None):
-        if len(found) == query.page_size or looked_at - first == limits.HTTP_SCAN_MAX:
+        if len(found) == query.page_size or scanned - first == limits.HTTP_SCAN_MAX:
             break
-        looked_at += 1
+        scanned += 1
         message = model_pb2.Instance.FromString(encoded)
-        if wanted.takes_all or wanted.takes(message):
+        if wanted.matches_all or wanted.matches(message):
             found.append(instance_body(message))
-    more = looked_at < len(shown.encoded)
+    more = scanned < len(shown.encoded)
     # Stored instances were validated on write; validating again would double the cost.
     page = bodies.InstancePage.model_construct(
         namespace=shown.key.namespace,
@@ -174,7 +174,7 @@ def page_of(shown: List, query: parameters.InstancesQuery) -> Answer:
         revision=shown.position.revision,
         total=len(shown.encoded),
         instances=found,
-        next_page_token=f"{shown.tag}.{looked_at}" if more else None,
+        next_page_token=f"{shown.tag}.{scanned}" if more else None,
     )
     return Answer(page, f"{shown.tag}.{first}.{query.page_size}")
 
@@ -185,12 +185,12 @@ class _Filter:
     def __init__(self, query: parameters.InstancesQuery) -> None:
         self._query = query
         self._pairs = dict(pair.partition("=")[::2] for pair in query.metadata)
-        self.takes_all = not (
+        self.matches_all = not (
             query.model_fields_set
             & {"zone", "version", "healthy", "enabled", "available", "metadata"}
         )
 
-    def takes(self, message: model_pb2.Instance) -> bool:
+    def matches(self, message: model_pb2.Instance) -> bool:
         query = self._query
         return (
             (not query.zone or message.zone == query.zone)

@@ -35,7 +35,7 @@ from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.wire.codec import instance_to_wire
 from ssgovern.wire.pb import model_pb2
 
-LOOK_S = limits.HTTP_WATCH_LOOK_MS / 1000.0
+CHECK_INTERVAL_S = limits.HTTP_WATCH_LOOK_MS / 1000.0
 BEAT_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
 _PAUSE_S = 0.02
 BEAT = b": still here\n\n"
@@ -121,13 +121,13 @@ async def _wait(
     known = position_in(query.after)
     until_s = asyncio.get_running_loop().time() + wait_s
     waker = Waker(context, request)
-    with context.watches.one_more(waker.wakeup, request.asker):
-        if is_here(context, key, fresh=query.fresh) and _may_judge(context, key, known):
-            is_news = await _changed_here(context, key, known, waker, until_s)
+    with context.watches.one_more(waker.wakeup, request.caller):
+        if is_here(context, key, fresh=query.fresh) and _has_reached(context, key, known):
+            has_changed = await _changed_here(context, key, known, waker, until_s)
         else:
-            is_news = await _changed_there(context, key, known, until_s)
+            has_changed = await _changed_there(context, key, known, until_s)
     answer = await reads.instances(context, request)
-    if is_news or _position_of(answer) > known:
+    if has_changed or _position_of(answer) > known:
         return answer
     return Answer(b"", answer.tag, status=304)
 
@@ -136,7 +136,7 @@ def _position_of(answer: Answer) -> LogPosition:
     return position_in(".".join(answer.tag.split(".")[:2]))
 
 
-def _may_judge(context: ApiContext, key: ServiceKey, known: LogPosition) -> bool:
+def _has_reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> bool:
     """Return whether this node is the primary, or a replica that has reached a position."""
     reached = context.backend.registry.state_of(key).position
     return known <= reached or is_here(context, key, fresh=True)
@@ -166,7 +166,7 @@ async def _changed_here(
         while (
             not context.watches.stopping
             and is_here(context, key)
-            and _may_judge(context, key, known)
+            and _has_reached(context, key, known)
         ):
             reached = context.backend.registry.state_of(key).position
             if _is_newer(position_here(context, key), known, reached):
@@ -174,7 +174,7 @@ async def _changed_here(
             left_s = until_s - loop.time()
             if left_s <= 0:
                 break
-            await waker.woken(min(left_s, LOOK_S))
+            await waker.woken(min(left_s, CHECK_INTERVAL_S))
         return False
     finally:
         push.forget(waker, [key])
@@ -197,7 +197,7 @@ async def _changed_there(
                 left_s = until_s - loop.time()
                 if context.watches.stopping or left_s <= 0:
                     return False
-                await news.woken(min(left_s, LOOK_S))
+                await news.woken(min(left_s, CHECK_INTERVAL_S))
     finally:
         # Keep the subscription, so that the next long poll need not fetch everything again.
         context.lingering.keep(key, news)
@@ -213,7 +213,7 @@ def _stream(context: ApiContext, request: ApiRequest, query: parameters.Instance
     known = _resume_from(request, query)
     waker = Waker(context, request)
     # A refusal needs a status, so it has to come before the stream begins.
-    context.watches.check_room(request.asker)
+    context.watches.check_room(request.caller)
     return Stream(_events(context, request, key, known, waker))
 
 
@@ -228,7 +228,7 @@ def _resume_from(request: ApiRequest, query: parameters.InstancesQuery) -> LogPo
 async def _events(
     context: ApiContext, request: ApiRequest, key: ServiceKey, known: LogPosition, waker: Waker
 ) -> AsyncGenerator[bytes]:
-    with context.watches.one_more(waker.wakeup, request.asker):
+    with context.watches.one_more(waker.wakeup, request.caller):
         here = is_here(context, key)
         source = _here(context, key, known, waker) if here else _there(context, key, known)
         try:
@@ -260,15 +260,17 @@ async def _here(
         while not context.watches.stopping and is_here(context, key):
             state = context.backend.registry.state_of(key)
             missing = state.catch_up(key, known)
-            is_news = missing.kind == "delta" and bool(missing.upserted or missing.removed)
+            has_changed = missing.kind == "delta" and bool(missing.upserted or missing.removed)
             if missing.kind == "snapshot" and not first:
                 # An empty service always comes as a snapshot, and has no revision once evicted.
                 # Send it only if the reader still has instances.
-                is_news = bool(missing.upserted) or not has_none
-            if first or is_news:
+                has_changed = bool(missing.upserted) or not has_none
+            if first or has_changed:
                 quiet_s = 0.0
                 now = state.position
-                for event in told(missing.kind, key, known, now, missing.upserted, missing.removed):
+                for event in service_events(
+                    missing.kind, key, known, now, missing.upserted, missing.removed
+                ):
                     yield event
                 known = now
                 has_none = missing.kind == "snapshot" and not missing.upserted
@@ -276,8 +278,8 @@ async def _here(
                 quiet_s = 0.0
                 yield BEAT
             first = False
-            await waker.woken(LOOK_S)
-            quiet_s += LOOK_S
+            await waker.woken(CHECK_INTERVAL_S)
+            quiet_s += CHECK_INTERVAL_S
     finally:
         push.forget(waker, [key])
 
@@ -288,8 +290,8 @@ async def _reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> 
     Otherwise a reader that switches nodes could briefly see an older list.
     """
     loop = asyncio.get_running_loop()
-    until_s = loop.time() + LOOK_S
-    while not _may_judge(context, key, known) and loop.time() < until_s:
+    until_s = loop.time() + CHECK_INTERVAL_S
+    while not _has_reached(context, key, known) and loop.time() < until_s:
         await asyncio.sleep(_PAUSE_S)
 
 
@@ -299,15 +301,17 @@ async def _there(context: ApiContext, key: ServiceKey, known: LogPosition) -> As
     async with registry.subscribe(key.service, group=key.group) as subscription:
         position = subscription.position
         kind = "current" if known == position and position != ORIGIN else "snapshot"
-        for event in told(kind, key, known, position, _encoded(subscription.instances), ()):
+        for event in service_events(
+            kind, key, known, position, _encoded(subscription.instances), ()
+        ):
             yield event
         quiet_s = 0.0
         while not context.watches.stopping:
             try:
-                async with asyncio.timeout(LOOK_S):
+                async with asyncio.timeout(CHECK_INTERVAL_S):
                     change = await subscription.next_change()
             except TimeoutError:
-                quiet_s += LOOK_S
+                quiet_s += CHECK_INTERVAL_S
                 if quiet_s >= BEAT_S:
                     quiet_s = 0.0
                     yield BEAT
@@ -318,7 +322,7 @@ async def _there(context: ApiContext, key: ServiceKey, known: LogPosition) -> As
             now = LogPosition(subscription.position.epoch, change.revision)
             upserted = _encoded([*change.added, *change.changed])
             removed = [gone.id for gone in change.removed]
-            for event in told("delta", key, position, now, upserted, removed):
+            for event in service_events("delta", key, position, now, upserted, removed):
                 yield event
             position = now
 
@@ -327,7 +331,7 @@ def _encoded(instances: Iterable[Instance]) -> list[bytes]:
     return [instance_to_wire(each).SerializeToString() for each in instances]
 
 
-def told(
+def service_events(
     kind: str,
     key: ServiceKey,
     since: LogPosition,

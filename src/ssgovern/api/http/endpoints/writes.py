@@ -140,15 +140,15 @@ async def update(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 def _change_of(body: parameters.PatchAsk) -> native_pb2.InstanceChange:
-    said = body.model_fields_set
+    given = body.model_fields_set
     status = model_pb2.Status.Name(STATUS_NAMES.index(body.status))
     wanted = native_pb2.InstanceChange(
-        weight=body.weight if "weight" in said else None,
-        status=status if "status" in said else None,
-        out_of_service=not body.enabled if "enabled" in said else None,
+        weight=body.weight if "weight" in given else None,
+        status=status if "status" in given else None,
+        out_of_service=not body.enabled if "enabled" in given else None,
         reset=body.reset,
     )
-    if "metadata" in said:
+    if "metadata" in given:
         wanted.metadata_clear = body.metadata is None
         for name, value in (body.metadata or {}).items():
             if value is None:

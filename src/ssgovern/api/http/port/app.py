@@ -60,13 +60,13 @@ _ON_EVERY_ANSWER = {
     "referrer-policy": "same-origin",
 }
 """Default headers, which a response may override."""
-_NOT_KEPT = {"cache-control": "no-store"}
-_ASKED_AGAIN = {"cache-control": "no-cache"}
+_NO_STORE = {"cache-control": "no-store"}
+_REVALIDATE = {"cache-control": "no-cache"}
 _JSON = {"content-type": reading.JSON_MEDIA_TYPE}
 _READING = ("GET", "HEAD")
 _EVENTS = {
     "content-type": reading.EVENTS_MEDIA_TYPE,
-    **_NOT_KEPT,
+    **_NO_STORE,
     # Stops nginx from buffering the events.
     "x-accel-buffering": "no",
 }
@@ -100,7 +100,7 @@ class Front:
         self.context = ApiContext(backend)
         self._listeners = Listeners()
         if gate is not None:
-            gate.listeners.append(self._listeners.look)
+            gate.listeners.append(self._listeners.recheck)
         self._document = _openapi_json()
         self.answers = dict.fromkeys((2, 3, 4, 5), 0)
         """Answers so far, by the first digit of their status."""
@@ -180,7 +180,7 @@ class Front:
                 self._outside.check_origin(headers)
             if raw_path == LOGOUT_PATH:
                 with suppress(UnauthenticatedError, UnavailableError):
-                    gate.let_in(scope, headers)
+                    gate.authenticate(scope, headers)
             origin = str((scope["client"] or ("?", 0))[0])
             query = scope["query_string"]
             reply = await gate.serve(raw_path, scope["method"], headers, origin, receive, query)
@@ -192,7 +192,7 @@ class Front:
                 raise NotFoundError(f"no such path; see {DOCUMENT_PATH}")
             if gate is not None and gate.sends_to_login(scope["method"], raw_path, headers):
                 address = log_in_address(raw_path, scope["query_string"])
-                await _send(send, 303, {"location": address, **_NOT_KEPT}, b"")
+                await _send(send, 303, {"location": address, **_NO_STORE}, b"")
                 return
             await self._pages(scope, receive, send)
             return
@@ -207,8 +207,8 @@ class Front:
         if not isinstance(target, Operation):
             if gate is not None and target == self._metrics:
                 gate.check_metrics(headers)
-            status, said, body = await target(headers)
-            await _send(send, status, said, body)
+            status, response_headers, body = await target(headers)
+            await _send(send, status, response_headers, body)
             return
         if not (target.streams and method == "GET" and _wants_events(headers)):
             await self._operate(target, found.names, headers, scope, receive, send)
@@ -233,13 +233,13 @@ class Front:
         """Answer a request for an operation of the open API."""
         method, gate = scope["method"], self._gate
         # Authenticate before parsing anything else.
-        principal = None if gate is None else gate.let_in(scope, headers)
+        principal = None if gate is None else gate.authenticate(scope, headers)
         if method not in _READING:
             self._outside.check_origin(headers)
             if gate is not None:
                 gate.check_csrf(headers)
         query = reading.query_of(target.query, scope["query_string"].decode("latin-1"))
-        asked = ApiRequest(
+        request = ApiRequest(
             path=reading.names_of(names),
             query=query,
             headers=headers,
@@ -247,23 +247,25 @@ class Front:
         )
         if gate is not None and target.body_bytes_max > limits.HTTP_BODY_BYTES_MAX:
             # Authorise before reading a large body.
-            gate.check(principal, target, asked)
+            gate.check(principal, target, request)
         if target.body is not None:
-            asked.body = await reading.body_of(target.body, receive, headers, target.body_bytes_max)
-            scope[reading.WANTED] = reading.wanted_of(asked.body)
+            request.body = await reading.body_of(
+                target.body, receive, headers, target.body_bytes_max
+            )
+            scope[reading.WANTED] = reading.wanted_of(request.body)
         if gate is not None:
-            gate.check(principal, target, asked)
+            gate.check(principal, target, request)
 
         def check() -> None:
             """Raise if the caller is no longer authenticated or authorised."""
             if gate is not None:
-                gate.check(gate.who(headers), target, asked)
+                gate.check(gate.who(headers), target, request)
 
         if query.waits:
             async with self._listeners.listening(check, receive):
-                answer = await target.handle(self.context, asked)
+                answer = await target.handle(self.context, request)
         else:
-            answer = await target.handle(self.context, asked)
+            answer = await target.handle(self.context, request)
         if isinstance(answer, Stream):
             await self._stream(answer, method, receive, send, check)
         else:
@@ -330,16 +332,16 @@ class Front:
 
     async def _metrics(self, headers: Headers) -> tuple[int, Headers, bytes]:
         body, media_type = self._backend.metrics(headers.get("accept", ""))
-        return 200, {**_NOT_KEPT, "content-type": media_type}, body
+        return 200, {**_NO_STORE, "content-type": media_type}, body
 
     async def _openapi(self, _headers: Headers) -> tuple[int, Headers, bytes]:
-        return 200, {**_ASKED_AGAIN, **_JSON}, self._document
+        return 200, {**_REVALIDATE, **_JSON}, self._document
 
     async def _docs(self, _headers: Headers) -> tuple[int, Headers, bytes]:
-        said = {"content-type": "text/html; charset=utf-8"}
+        response_headers = {"content-type": "text/html; charset=utf-8"}
         return (
             200,
-            {**_ASKED_AGAIN, **said, "content-security-policy": reference_policy()},
+            {**_REVALIDATE, **response_headers, "content-security-policy": reference_policy()},
             reference_page(OPERATIONS),
         )
 
@@ -376,18 +378,18 @@ async def _send_document(
     send: Send, operation: Operation, answer: Answer, headers: Mapping[str, str]
 ) -> None:
     media = {"content-type": answer.media_type} if answer.media_type else _JSON
-    said = {**media, **_NOT_KEPT}
+    response_headers = {**media, **_NO_STORE}
     if answer.tag:
         tag = f'"{answer.tag}"'
-        said = {**media, **_ASKED_AGAIN, "etag": tag}
+        response_headers = {**media, **_REVALIDATE, "etag": tag}
         unchanged = operation.method == "GET" and reading.names_tag(
             headers.get("if-none-match", ""), tag
         )
         if answer.status == 304 or unchanged:
-            await _send(send, 304, {**_ASKED_AGAIN, "etag": tag}, b"")
+            await _send(send, 304, {**_REVALIDATE, "etag": tag}, b"")
             return
     body = answer.body if isinstance(answer.body, bytes) else answer.body.model_dump_json().encode()
-    await _send(send, answer.status, said, body)
+    await _send(send, answer.status, response_headers, body)
 
 
 async def _refuse(
@@ -397,9 +399,9 @@ async def _refuse(
     headers: Mapping[str, str] | None = None,
     detail: str = "",
 ) -> None:
-    problem, said = refusal(error, status, detail)
+    problem, response_headers = refusal(error, status, detail)
     body = problem.model_dump_json().encode()
-    await _send(send, problem.status, {**said, **(headers or {})}, body)
+    await _send(send, problem.status, {**response_headers, **(headers or {})}, body)
 
 
 _OUR_FAULT = (
@@ -419,7 +421,7 @@ _OUR_FAULT = (
 
 def _health(health: Health) -> tuple[int, Headers, bytes]:
     code = 200 if health.status == "ok" else 503
-    return code, {**_NOT_KEPT, **_JSON}, health.model_dump_json().encode()
+    return code, {**_NO_STORE, **_JSON}, health.model_dump_json().encode()
 
 
 def _without_port(named: str) -> str:

@@ -56,7 +56,7 @@ _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
 """A path that no browser reads as another origin, unlike `//host`, `/\\host` or `/<tab>/host`."""
 
 
-class Passwords(Protocol):
+class PasswordVerifier(Protocol):
     """Verifies passwords off the event loop."""
 
     async def verify(self, hashed: str, password: str) -> bool:
@@ -85,7 +85,7 @@ class Gate:
     def __init__(
         self,
         access: Access,
-        passwords: Passwords,
+        passwords: PasswordVerifier,
         wall_ms: Callable[[], int],
         random_bytes: Callable[[int], bytes],
         *,
@@ -104,11 +104,11 @@ class Gate:
         self._audit = audit
         self.listeners: list[Callable[[], None]] = []
         """Called whenever permissions change or a user logs out."""
-        access.listeners.append(lambda _changed: self._tell())
+        access.listeners.append(lambda _changed: self._notify())
         self.stylesheet = ""
         """The path of the console's stylesheet, for the log-in page."""
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         for listener in self.listeners:
             listener()
 
@@ -118,9 +118,9 @@ class Gate:
         """Return the caller; None if access control is off. Raises UnauthenticatedError."""
         if not self.access.enforced:
             return None
-        said = headers.get("authorization")
-        if said is not None:
-            scheme, _, token = said.partition(" ")
+        header = headers.get("authorization")
+        if header is not None:
+            scheme, _, token = header.partition(" ")
             if scheme.lower() != "bearer":
                 raise UnauthenticatedError("the scheme of `Authorization` must be Bearer")
             return self.access.authenticate(token.strip())
@@ -129,7 +129,7 @@ class Gate:
             return self.access.authenticate("")
         return self.access.user(found.user)
 
-    def let_in(self, scope: Scope, headers: Mapping[str, str]) -> Principal | None:
+    def authenticate(self, scope: Scope, headers: Mapping[str, str]) -> Principal | None:
         """Authenticate the caller, and store the principal in the scope for the audit.
 
         By the time a long request is answered its log-in may be over, or its token revoked.
@@ -274,8 +274,8 @@ class Gate:
             if "text/html" not in headers.get("accept", ""):
                 raise
             self._note_log_in(user, origin, error)
-            told = f"{error.message} / {fault('zh', error)}"
-            return self._page(STATUSES[error.code], told, page)
+            message = f"{error.message} / {fault('zh', error)}"
+            return self._page(STATUSES[error.code], message, page)
         self._note_log_in(user, origin)
         secret = self._random_bytes(_SECRET_BYTES).hex()
         csrf = self._random_bytes(_SECRET_BYTES).hex()
@@ -286,11 +286,11 @@ class Gate:
             del self._logged_in[key]
         while len(self._logged_in) > limits.HTTP_LOGINS_MAX:
             self._logged_in.popitem(last=False)
-        said = {
+        response_headers = {
             "location": page,
             "set-cookie": self._set_cookie(secret, limits.HTTP_LOGIN_COOKIE_MS),
         }
-        return Reply(303, {**said, "cache-control": "no-store"}, b"")
+        return Reply(303, {**response_headers, "cache-control": "no-store"}, b"")
 
     async def confirm(self, user: str, password: str, scope: Scope) -> str:
         """Return the user's password hash if the password matches; otherwise an empty string.
@@ -335,12 +335,12 @@ class Gate:
     def _page(self, status: int, fault: str, page: str) -> Reply:
         """Return the bilingual log-in form, which redirects to `page`."""
         style = f'<link rel="stylesheet" href="{self.stylesheet}">' if self.stylesheet else ""
-        said = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
+        alert = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
         html = (
             '<!doctype html><html lang="en"><head><meta charset="utf-8"><title>ss-govern</title>'
             f'<meta name="viewport" content="width=device-width">{style}</head>'
             '<body class="alone"><main class="panel login"><h1>ss-govern</h1>'
-            f'{said}<form method="post" action="{escape(_log_in_to(page))}"><label>User / 用户 '
+            f'{alert}<form method="post" action="{escape(_log_in_to(page))}"><label>User / 用户 '
             '<input type="text" name="user" autocomplete="username" required autofocus></label>'
             '<label>Password / 密码 <input name="password" type="password" '
             'autocomplete="current-password" required></label>'
@@ -358,9 +358,9 @@ class Gate:
         key = self._key(headers)
         if key is not None:
             self._logged_in.pop(key, None)
-            self._tell()
-        said = {"set-cookie": self._set_cookie("", 0), "cache-control": "no-store"}
-        return Reply(204, said, b"")
+            self._notify()
+        response_headers = {"set-cookie": self._set_cookie("", 0), "cache-control": "no-store"}
+        return Reply(204, response_headers, b"")
 
     def _set_cookie(self, value: str, ms: int) -> str:
         secure = "; Secure" if self._secure else ""

@@ -1,6 +1,6 @@
 """Limits the connections of a port, and chooses which one to evict for a new one.
 
-Pure. A connection is `idle` between requests, `asking` while a request head arrives, `busy` while
+Pure. A connection is `idle` between requests, `receiving` while a head arrives, `busy` while
 it is handled, or `leaving`, which does not count against the limit.
 
 Busy connections are never evicted, and are shared fairly among addresses (`transport.shares`). Idle
@@ -18,7 +18,7 @@ from ssgovern.transport.shares import Shares
 T = TypeVar("T")
 
 
-class Room(Generic[T]):
+class ConnectionTable(Generic[T]):
     """The connections of one port."""
 
     def __init__(self, connections_max: int, spare: int) -> None:
@@ -27,7 +27,7 @@ class Room(Generic[T]):
         self._spare = spare
         self.idle: dict[T, None] = {}
         """Oldest first, as in the other states."""
-        self.asking: dict[T, None] = {}
+        self.receiving: dict[T, None] = {}
         self.busy: dict[T, str] = {}
         """Maps each busy connection to the client address that it counts against."""
         self.leaving: dict[T, None] = {}
@@ -40,21 +40,21 @@ class Room(Generic[T]):
 
     def __repr__(self) -> str:
         return (
-            f"<Room idle={len(self.idle)} asking={len(self.asking)} busy={len(self.busy)} "
-            f"leaving={len(self.leaving)}>"
+            f"<ConnectionTable idle={len(self.idle)} receiving={len(self.receiving)} "
+            f"busy={len(self.busy)} leaving={len(self.leaving)}>"
         )
 
     @property
     def _staying(self) -> int:
-        return len(self.idle) + len(self.asking) + len(self.busy)
+        return len(self.idle) + len(self.receiving) + len(self.busy)
 
     def all(self) -> list[T]:
         """Return every connection."""
-        return [*self.idle, *self.asking, *self.busy, *self.leaving]
+        return [*self.idle, *self.receiving, *self.busy, *self.leaving]
 
     def is_at_work(self, connection: T) -> bool:
-        """Tell whether a request has begun to arrive and is not answered."""
-        return connection in self.busy or connection in self.asking
+        """Return whether a request has begun to arrive and is not answered."""
+        return connection in self.busy or connection in self.receiving
 
     def on_opened(self, connection: T, address: str) -> None:
         """Add a new connection as idle."""
@@ -64,8 +64,8 @@ class Room(Generic[T]):
     def on_request(self, connection: T) -> None:
         """A request has begun to arrive."""
         if connection in self.idle:
-            self._take_out(connection)
-            self.asking[connection] = None
+            self._unlist(connection)
+            self.receiving[connection] = None
 
     def check(self, address: str) -> None:
         """Raise OverloadedError if an address has used up its share of busy connections."""
@@ -77,34 +77,34 @@ class Room(Generic[T]):
 
     def on_busy(self, connection: T, address: str) -> None:
         """Mark a connection as busy for a client address, which may be behind a proxy."""
-        if connection in self.asking:
-            del self.asking[connection]
+        if connection in self.receiving:
+            del self.receiving[connection]
             self.busy[connection] = address
             self._shares.take(address)
 
     def on_answered(self, connection: T) -> None:
         """Mark a connection as idle again."""
         if self.is_at_work(connection):
-            self._take_out(connection)
+            self._unlist(connection)
             self._rest(connection)
 
     def on_closed(self, connection: T) -> None:
         """A connection is gone."""
-        self._take_out(connection)
+        self._unlist(connection)
         self.leaving.pop(connection, None)
         self._addresses.pop(connection, None)
 
-    def let_go(self, connection: T) -> None:
+    def on_closing(self, connection: T) -> None:
         """Stop counting a connection that is being closed."""
-        self._take_out(connection)
+        self._unlist(connection)
         self.leaving[connection] = None
 
     def _rest(self, connection: T) -> None:
         self.idle[connection] = None
         self._idle_at.setdefault(self._addresses[connection], {})[connection] = None
 
-    def _take_out(self, connection: T) -> None:
-        self.asking.pop(connection, None)
+    def _unlist(self, connection: T) -> None:
+        self.receiving.pop(connection, None)
         if connection in self.busy:
             self._shares.give_back(self.busy.pop(connection))
         elif connection in self.idle:
@@ -129,7 +129,7 @@ class Room(Generic[T]):
         """Return the connection to evict in favour of this one; None: all others are busy."""
         own = self._idle_at.get(self._addresses[connection], {})
         has_most = 2 * len(own) > len(self.idle)
-        for waiting in (own if has_most else self.idle, self.idle, self.asking):
+        for waiting in (own if has_most else self.idle, self.idle, self.receiving):
             for other in islice(waiting, 2):
                 if other is not connection:
                     return other

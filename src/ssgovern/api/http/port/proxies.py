@@ -76,7 +76,7 @@ class Outside:
         return peer
 
     def is_proxy(self, address: str) -> bool:
-        """Tell whether an address is that of a trusted proxy."""
+        """Return whether an address is that of a trusted proxy."""
         return bool(self._trusted) and self._trusts(address_in(address))
 
     def _trusts(self, address: IPv4Address | IPv6Address | None) -> bool:
@@ -98,7 +98,7 @@ def is_of_browser(headers: Mapping[str, str]) -> bool:
 
 
 def may_be_of_anybody(name: str) -> bool:
-    """Tell whether a host may be a public DNS name, which its owner can point to any address.
+    """Return whether a host may be a public DNS name, which its owner can point to any address.
 
     IP addresses are excluded, and so are names without a dot, which belong to the local network.
     """

@@ -15,7 +15,7 @@ _ANY = ""
 """The key of a capturing segment; it cannot collide, because empty segments never match."""
 
 
-class Found(NamedTuple, Generic[T]):
+class RouteMatch(NamedTuple, Generic[T]):
     """A matched route."""
 
     by_method: dict[str, T]
@@ -52,7 +52,7 @@ class Routes(Generic[T]):
         place.names = tuple(names)
         place.by_method[method] = target
 
-    def find(self, raw_path: str) -> Found[T] | None:
+    def find(self, raw_path: str) -> RouteMatch[T] | None:
         """Return the route that matches a path, or None."""
         place = self._root
         values = []
@@ -66,4 +66,4 @@ class Routes(Generic[T]):
             place = following
         if not place.by_method:
             return None
-        return Found(place.by_method, dict(zip(place.names, values, strict=True)))
+        return RouteMatch(place.by_method, dict(zip(place.names, values, strict=True)))

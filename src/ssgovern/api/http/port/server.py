@@ -29,7 +29,7 @@ from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResp
 from uvicorn.server import ServerState
 
 from ssgovern import limits
-from ssgovern.api.http.port.connection_limits import Room
+from ssgovern.api.http.port.connection_limits import ConnectionTable
 from ssgovern.api.http.port.proxies import Outside
 from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, TIME_EXTENSION
@@ -89,13 +89,13 @@ class HttpServer:
     ) -> None:
         """`body_bytes_max` returns the body limit of a method and path, if above the default."""
         self.bounds = bounds or Bounds()
-        self.room: Room[HttpConnection] = Room(
+        self.room: ConnectionTable[HttpConnection] = ConnectionTable(
             self.bounds.connections_max, limits.HTTP_CONNECTIONS_SPARE
         )
         self._descriptors = descriptors or Descriptors()
         self.outside = outside or Outside()
         self.body_bytes_max = body_bytes_max
-        self._full_told_s = -math.inf
+        self._full_logged_s = -math.inf
         self._wall_ms = wall_ms
         self._config = Config(
             app,
@@ -164,12 +164,12 @@ class HttpServer:
         date = formatdate(self._wall_ms() // 1000, usegmt=True).encode()
         self._state.default_headers = [(b"date", date)]
         now_s = loop.time()
-        for connection in [*self.room.asking, *self.room.busy, *self.room.leaving]:
-            connection.look_at_time(now_s)
+        for connection in [*self.room.receiving, *self.room.busy, *self.room.leaving]:
+            connection.check_deadline(now_s)
         # Idle connections are ordered by deadline, so stop at the first that is not due.
         due = list(itertools.takewhile(lambda each: each.is_due(now_s), self.room.idle))
         for connection in due:
-            self._let_go(connection)
+            self._evict(connection)
         self._sweeping = loop.call_later(_SWEEP_S, self._sweep, loop)
 
     # --- called by connections -------------------------------------------------------------
@@ -182,7 +182,7 @@ class HttpServer:
         if self._descriptors.are_short(connection.transport):
             connection.is_spare = not self._make_room(connection)
         if self.room.is_crowded and not self._make_room(connection):
-            self._tell_full(connection.address)
+            self._log_full(connection.address)
             raise OverloadedError(_NO_ROOM)
 
     def make_busy(self, connection: HttpConnection, address: str) -> None:
@@ -199,7 +199,7 @@ class HttpServer:
         try:
             self.room.check(address)
         except OverloadedError:
-            self._tell_full(address)
+            self._log_full(address)
             raise
         if self.room.is_full:
             self._make_room(connection)
@@ -210,17 +210,17 @@ class HttpServer:
         other = self.room.first_to_go(connection)
         if other is None:
             return False
-        self._let_go(other)
+        self._evict(other)
         return True
 
-    def _let_go(self, connection: HttpConnection) -> None:
-        self.room.let_go(connection)
+    def _evict(self, connection: HttpConnection) -> None:
+        self.room.on_closing(connection)
         connection.transport.close()
 
-    def _tell_full(self, address: str) -> None:
+    def _log_full(self, address: str) -> None:
         now_s = asyncio.get_running_loop().time()
-        if now_s - self._full_told_s >= limits.FULL_TOLD_MS / 1000.0:
-            self._full_told_s = now_s
+        if now_s - self._full_logged_s >= limits.FULL_TOLD_MS / 1000.0:
+            self._full_logged_s = now_s
             log.error(
                 "HTTP is rejecting clients, such as %s: %d connections are busy, %d of them for "
                 "that address, and the limit is %d. If it is a proxy, name it in "
@@ -255,9 +255,9 @@ class HttpConnection(HttpToolsProtocol):
         self._is_offer = False
         """The client offers to switch to another protocol."""
         self._refusal: tuple[SsGovernError, int] | None = None
-        self._thrown_away: int | None = None
+        self._discarded_bytes: int | None = None
         """Bytes received after the refusal; None: the connection was not refused."""
-        self._is_asking = False
+        self._is_receiving = False
         """A request has arrived in part."""
         self.is_spare = False
         """It holds one of the last descriptors: only a health check is answered."""
@@ -265,14 +265,14 @@ class HttpConnection(HttpToolsProtocol):
     def __repr__(self) -> str:
         return f"<HttpConnection {self.client} head={self._head_bytes} body={self._body_bytes}>"
 
-    def _give(self, time_ms: int) -> None:
+    def _set_timeout(self, time_ms: int) -> None:
         self._deadline_s = self.loop.time() + time_ms / 1000.0
 
     # --- asyncio.Protocol ------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         super().connection_made(transport)
-        self._give(self._host.bounds.idle_ms)
+        self._set_timeout(self._host.bounds.idle_ms)
         if self.client is not None:
             self.address = counted_as(self.client[0])
             self._is_proxy = self._host.outside.is_proxy(self.client[0])
@@ -287,14 +287,14 @@ class HttpConnection(HttpToolsProtocol):
         super().connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
-        if self._thrown_away is not None:
-            self._thrown_away += len(data)
-            if self._thrown_away > limits.HTTP_LINGER_BYTES_MAX:
+        if self._discarded_bytes is not None:
+            self._discarded_bytes += len(data)
+            if self._discarded_bytes > limits.HTTP_LINGER_BYTES_MAX:
                 self.transport.abort()
             return
         if self._in_head:
             self._read_bytes += len(data)
-        self._on_asking()
+        self._on_receiving()
         self._parse(data)
         if self._in_head and self._read_bytes > limits.HTTP_HEAD_BYTES_MAX and self._is_open:
             # Count raw bytes, because the parser reports a header only once it is complete.
@@ -332,40 +332,40 @@ class HttpConnection(HttpToolsProtocol):
         """Return whether the connection's deadline has passed."""
         return now_s >= self._deadline_s
 
-    def look_at_time(self, now_s: float) -> None:
+    def check_deadline(self, now_s: float) -> None:
         """End the connection if it made no progress in time."""
         self._maybe_rest()
         if not self.is_due(now_s):
             return
         begun = self._in_head and self._read_bytes > 0
-        if begun and self._thrown_away is None and self._is_open:
+        if begun and self._discarded_bytes is None and self._is_open:
             self._refuse(DeadlineExceededError("the request came too slowly"), 408)
         else:
             self.transport.abort()
 
-    def _on_asking(self) -> None:
+    def _on_receiving(self) -> None:
         """A part of a request has arrived."""
-        if not self._is_asking:
-            self._is_asking = True
+        if not self._is_receiving:
+            self._is_receiving = True
             if self._is_idle:
                 self._host.room.on_request(self)
-                self._give(self._host.bounds.head_ms)
+                self._set_timeout(self._host.bounds.head_ms)
 
     def _maybe_rest(self) -> None:
         """Become idle and drop the last request, if the client has received all of its answer."""
-        if self._is_asking or not self._is_idle or not self._host.room.is_at_work(self):
+        if self._is_receiving or not self._is_idle or not self._host.room.is_at_work(self):
             return
         if not self.transport.get_write_buffer_size():
             self.cycle = self._answering = self.scope = self.headers = None  # type: ignore[assignment]
             self._host.room.on_answered(self)
-            self._give(self._host.bounds.idle_ms)
+            self._set_timeout(self._host.bounds.idle_ms)
 
     # --- the parser ------------------------------------------------------------------------
 
     def on_message_begin(self) -> None:
         super().on_message_begin()
         self._body_bytes = 0
-        self._on_asking()
+        self._on_receiving()
 
     def on_url(self, url: bytes) -> None:
         self._count_head(len(url))
@@ -389,7 +389,7 @@ class HttpConnection(HttpToolsProtocol):
             self._end_with(RemoteProtocolError(f"one Host header is needed, not {hosts}"), 400)
         if not self.url.startswith(_HEALTH):
             try:
-                self._host.make_busy(self, self._asker())
+                self._host.make_busy(self, self._client_address())
             except OverloadedError as error:
                 wants_events = any(
                     name == b"accept" and EVENTS_MEDIA_TYPE.encode() in value
@@ -400,8 +400,8 @@ class HttpConnection(HttpToolsProtocol):
             self._end_with(*_too_many_at_once())
         was_idle = self._is_idle
         if was_idle:
-            self._give(self._host.bounds.request_ms)
-        self.scope["extensions"] = {TIME_EXTENSION: self._give}  # type: ignore[dict-item]
+            self._set_timeout(self._host.bounds.request_ms)
+        self.scope["extensions"] = {TIME_EXTENSION: self._set_timeout}  # type: ignore[dict-item]
         super().on_headers_complete()
         if version == "1.0":
             self.cycle.send = _Unchunked(self.cycle).send  # type: ignore[method-assign]
@@ -419,7 +419,7 @@ class HttpConnection(HttpToolsProtocol):
         super().on_message_complete()
         self._in_head = True
         self._read_bytes = 0
-        self._is_asking = False
+        self._is_receiving = False
         self._maybe_rest()
 
     def on_response_complete(self) -> None:
@@ -428,19 +428,19 @@ class HttpConnection(HttpToolsProtocol):
         super().on_response_complete()
         # The server's sweep enforces the deadline; a timer per connection would cost memory.
         self._unset_keepalive_if_required()
-        self._give(self._host.bounds.request_ms)
+        self._set_timeout(self._host.bounds.request_ms)
         self._maybe_rest()
 
     def send_400_response(self, msg: str) -> None:
         error, status = self._refusal or (RemoteProtocolError("this is not HTTP"), 400)
         self._refuse(error, status)
 
-    def _asker(self) -> str:
+    def _client_address(self) -> str:
         """Return the client address that the request counts against."""
         if not self._is_proxy or self.client is None:
             return self.address
-        said = b", ".join(value for name, value in self.headers if name == _FORWARDED)
-        return counted_as(self._host.outside.client(self.client, said.decode("latin-1"))[0])
+        forwarded = b", ".join(value for name, value in self.headers if name == _FORWARDED)
+        return counted_as(self._host.outside.client(self.client, forwarded.decode("latin-1"))[0])
 
     # --- refusing --------------------------------------------------------------------------
 
@@ -487,12 +487,12 @@ class HttpConnection(HttpToolsProtocol):
         For a moment, what the client still sends is read and dropped: if the connection were closed
         with unread data, the system would discard the answer as well (RFC 9112, 9.6).
         """
-        if self._thrown_away is not None:
+        if self._discarded_bytes is not None:
             return
         self._host.refused += 1
-        self._host.room.let_go(self)
+        self._host.room.on_closing(self)
         log.debug("%r refused: %s", self, error)
-        self._thrown_away = 0
+        self._discarded_bytes = 0
         self.pipeline.clear()
         if self._hang_up():
             self.transport.abort()
@@ -500,7 +500,7 @@ class HttpConnection(HttpToolsProtocol):
         self.transport.write(_response(error, status))
         if self.transport.can_write_eof():
             self.transport.write_eof()
-        self._give(limits.HTTP_LINGER_MS)
+        self._set_timeout(limits.HTTP_LINGER_MS)
 
 
 class _Unchunked:

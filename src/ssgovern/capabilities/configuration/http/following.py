@@ -16,7 +16,7 @@ from ssgovern import limits
 from ssgovern.api.http.answers import Answer, Stream
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.following import follow
-from ssgovern.api.http.endpoints.watching import BEAT, BEAT_S, LOOK_S, seconds_of
+from ssgovern.api.http.endpoints.watching import BEAT, BEAT_S, CHECK_INTERVAL_S, seconds_of
 from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.api.http.sse import event_bytes, failure
 from ssgovern.api.remote_changes import RemoteChanges
@@ -84,7 +84,7 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
         if query.model_fields_set:
             raise InvalidArgumentError("a stream has no parameters", field="query")
-        context.watches.check_room(request.asker)
+        context.watches.check_room(request.caller)
         return Stream(_events(context, request, items.item_of(request)))
     if not query.wait:
         return await items.item(context, request)
@@ -108,7 +108,7 @@ async def _subscribed(
     context: ApiContext, request: ApiRequest, key: ServiceKey
 ) -> AsyncIterator[RemoteChanges]:
     topic = topic_of(CONFIG, key)
-    with context.watches.one_more(asyncio.Event(), request.asker):
+    with context.watches.one_more(asyncio.Event(), request.caller):
         news = await context.backend.gateway.news(topic)
         try:
             yield news
@@ -138,7 +138,7 @@ async def _other_than(
             left_s = until_s - asyncio.get_running_loop().time()
             if context.watches.stopping or left_s <= 0:
                 return None
-            await news.woken(min(left_s, LOOK_S))
+            await news.woken(min(left_s, CHECK_INTERVAL_S))
 
 
 async def _events(

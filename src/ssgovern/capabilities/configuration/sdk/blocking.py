@@ -35,7 +35,7 @@ class Config(Wrapper[AsyncConfig[T]]):
 
     def on_change(self, listener: OnChange[T]) -> None:
         """Call a function with the old and the new value, in the client's thread."""
-        self._thread.look(lambda: self._inner.on_change(listener))
+        self._thread.call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> T:
         """Wait for the next new value, and return it. Raises TimeoutError."""
@@ -53,7 +53,7 @@ class ConfigLayers(Wrapper[AsyncConfigLayers[T]]):
 
     def on_change(self, listener: OnChange[T]) -> None:
         """Call a function with the old and the new value, in the client's thread."""
-        self._thread.look(lambda: self._inner.on_change(listener))
+        self._thread.call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> T:
         """Wait for the next new value, and return it. Raises TimeoutError."""
@@ -73,7 +73,7 @@ class ConfigPrefix(Wrapper[AsyncConfigPrefix[T]]):
 
     def on_change(self, listener: Callable[[ConfigChange[T]], object]) -> None:
         """Call a function with the added, changed and removed items, in the client's thread."""
-        self._thread.look(lambda: self._inner.on_change(listener))
+        self._thread.call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> Mapping[str, T]:
         """Wait for the next new values, and return all. Raises TimeoutError."""
