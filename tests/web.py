@@ -342,6 +342,9 @@ class FarClient:
     async def sessions(self, **query: Any) -> SessionPage:
         return self._nodes.sessions
 
+    def _filtered(self, only: object) -> FarClient:
+        return self
+
     async def events(self, service: str = "", **query: Any) -> EventPage:
         return self._nodes.events
 

@@ -17,12 +17,12 @@ from typing import NamedTuple, TypeVar, cast
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
 from ssgovern.client.operating.access import TokenUses, merged_uses
+from ssgovern.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.client.operating.audit import AuditPage
 from ssgovern.client.operating.observed import EventFilter, EventPage, SessionPage
 from ssgovern.client.operating.subscribers import ServiceSubscribers
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_from_wire, reach_to_wire
 from ssgovern.wire.frames import MessageType
@@ -70,8 +70,7 @@ class QueryCache:
 
         async def ask() -> EventPage:
             client = await self.gateway.registry(key.namespace if key else namespace, reach)
-            registry = copy.copy(client)
-            registry._only = only
+            registry = client._filtered(only)
             if key is not None:
                 return await registry.events(
                     key.service, group=key.group, limit=limit, timeout=_TIMEOUT_S
@@ -99,18 +98,11 @@ class QueryCache:
 
         async def ask() -> Instances:
             by_node = await self.gateway.primaries_of(map(ShardId, range(SHARDS)))
-            found: list[tuple[ServiceKey, model_pb2.Instance]] = []
-            failed: list[NodeId] = []
-
-            async def ask_one(node: NodeId, shards: list[ShardId]) -> None:
-                try:
-                    found.extend(await self._find(node, shards, request))
-                except SsGovernError:
-                    failed.append(node)
-
-            async with TaskGroup() as tasks:
-                for node, shards in by_node.items():
-                    tasks.create_task(ask_one(node, shards))
+            outcomes = await ask_nodes(
+                by_node, lambda node: self._find(node, by_node[node], request)
+            )
+            matches, failed = split_errors(outcomes)
+            found = [each for of_node in matches.values() for each in of_node]
             found.sort(key=lambda each: (each[1].id != text, each[0], each[1].id))
             most = limits.CONSOLE_PAGE
             return Instances(found[:most], len(found) > most, sorted(failed))

@@ -24,6 +24,7 @@ from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.sdk.content import check_size, type_of
 from ssgovern.capabilities.configuration.secrets import Keys
+from ssgovern.client.operating.pages import merge_pages
 from ssgovern.errors import InvalidArgumentError, NotFoundError, RevisionConflictError
 from ssgovern.model import Reach, ServiceKey, valid_key
 from ssgovern.model.topics import topic_of
@@ -89,20 +90,17 @@ async def _next_page(
 
     asking = Primaries(gateway, MessageType.CAPABILITY, pb.ListConfigResponse)
     pages = await asking.pages(of_shards)
-    # Stop at the smallest cursor, because that node has not scanned beyond it.
-    end = min((page.next_page_token for page in pages if page.next_page_token), default="")
-    found = sorted(
-        (each for page in pages for each in page.items if not end or each.item.service <= end),
-        key=lambda each: each.item.service,
+    found, end = merge_pages(
+        (each for page in pages for each in page.items),
+        (page.next_page_token for page in pages if page.next_page_token),
+        lambda each: each.item.service,
+        request.page_size,
     )
-    if len(found) > request.page_size:
-        del found[request.page_size :]
-        end = found[-1].item.service
     return bodies.ConfigItems(
         namespace=request.namespace,
         group=request.group,
         items=[_item_body(each) for each in found],
-        next_page_token=end or None,
+        next_page_token=end,
     )
 
 
