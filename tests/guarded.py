@@ -5,7 +5,7 @@ from __future__ import annotations
 import httpx
 from web import Site
 
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.auth import Gate
 from ssgovern.controller.access import ACTIONS, AccessState, Grant, Role, Token, User
 from ssgovern.service.access import Access, token_hash
@@ -54,7 +54,7 @@ class Guarded(Site):
             secure=secure,
             audit=self.audit,
         )
-        self.front = Front(self, hosts=("site.example",), gate=self.gate)
+        self.front = HttpApp(self, hosts=("site.example",), gate=self.gate)
 
     def set_up(self, **changed: object) -> None:
         tokens = [Token(role, HASH, roles=(role,)) for role in (*ROLES, "shop")]

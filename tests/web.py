@@ -13,7 +13,7 @@ from rig import Answer, Places, Rig, Wire
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.native import replies
 from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.api.remote_changes import RemoteChanges
@@ -21,7 +21,7 @@ from ssgovern.capabilities.configuration.native import encoded_changes, publishe
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validation import validate
 from ssgovern.client.capability import CapabilityClient
-from ssgovern.client.connecting.retries import Tries
+from ssgovern.client.connecting.retries import RetrySchedule
 from ssgovern.client.following.watch import Reader, Target, Watch
 from ssgovern.client.operating.audit import AuditPage
 from ssgovern.client.operating.observed import EventPage, SessionPage
@@ -285,7 +285,7 @@ class FarNodes:
         except SsGovernError as error:
             return {NodeId(2): error}
 
-    async def news(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
+    async def notifications(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
         self.news_of.append(RemoteChanges(_Untold(), target, reach))
         return self.news_of[-1]
 
@@ -317,8 +317,8 @@ class FarCapability(CapabilityClient):
     def seconds(self, timeout: float | None) -> float:
         return 1.0
 
-    def tries(self, deadline: float) -> Tries:
-        return Tries(asyncio.Event, RealRuntime().rng, deadline)
+    def tries(self, deadline: float) -> RetrySchedule:
+        return RetrySchedule(asyncio.Event, RealRuntime().rng, deadline)
 
     async def ask(self, operation: str, request: Message, answer: type[M], **said: Any) -> M:
         wanted = request_to(self.name, operation, request)
@@ -371,7 +371,7 @@ class Site:
         self.why_not = ""
         self.gateway = FarNodes(self.rig)
         self.runtime = RealRuntime()
-        self.front = Front(self, hosts=("site.example",))
+        self.front = HttpApp(self, hosts=("site.example",))
         self._session, _, _ = self.rig.hello("app", Wire("app"))
 
     def register(self, *ids: str, key: ServiceKey = ORDERS, **fields: Any) -> None:

@@ -70,7 +70,7 @@ class Gateway:
         # The session is internal to the package and has no public accessor.
         return (await self.registry())._session
 
-    async def news(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
+    async def notifications(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
         """Subscribe to change notifications for a service or pattern. Raises like `registry`."""
         async with self._opening:
             self._check_open()

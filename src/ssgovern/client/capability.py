@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 
 from ssgovern.client import arguments
 from ssgovern.client.base import RegistryBase
-from ssgovern.client.connecting.retries import Tries
+from ssgovern.client.connecting.retries import RetrySchedule
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.watches import Watches
 from ssgovern.client.operating.delivery import OnDelivery, subscribers_of, wait_for_delivery
@@ -75,7 +75,7 @@ class CapabilityClient:
         """Return a timeout in seconds; None selects the client's default."""
         return self._client._seconds(timeout)
 
-    def tries(self, deadline: float) -> Tries:
+    def tries(self, deadline: float) -> RetrySchedule:
         """Return the retry schedule for an operation that spans several requests."""
         return self._client._session.tries(deadline)
 

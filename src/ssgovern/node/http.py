@@ -12,9 +12,9 @@ from typing import Any
 
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.auth import Gate
-from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.capability import with_piece
 from ssgovern.errors import ConfigError, ShuttingDownError, UnavailableError
@@ -43,7 +43,7 @@ from ssgovern.wire.pb import native_pb2
 class HttpPort:
     """What serves HTTP for a node, and what it asks other nodes with. `stop` it once."""
 
-    def __init__(self, front: Front, server: HttpServer, gateway: Gateway) -> None:
+    def __init__(self, front: HttpApp, server: HttpServer, gateway: Gateway) -> None:
         self._front = front
         self._server = server
         self._gateway = gateway
@@ -60,7 +60,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
     gateway = node.gateway
     backend = NodeBackend(node, gateway, runtime)
     reached = not all(map(is_loopback, config.hosts))
-    outside = Outside(config.public_url, config.trusted_proxies)
+    outside = ProxySettings(config.public_url, config.trusted_proxies)
     gate = Gate(
         node.access,
         node.access_commands.passwords,
@@ -71,7 +71,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
     )
     console = Console(backend, runtime.wall_ms, gate, outside)
     hosts = _names(whole) if whole.listen.insecure or not reached else None
-    front = Front(backend, hosts, console, gate, outside, reached=reached)
+    front = HttpApp(backend, hosts, console, gate, outside, reached=reached)
     server = HttpServer(
         front,
         runtime.wall_ms,
@@ -118,7 +118,7 @@ def _of_capabilities(node: Node) -> Families:
             yield from families(node.server.services[capability.name])
 
 
-def _of_http(front: Front, server: HttpServer) -> Families:
+def _of_http(front: HttpApp, server: HttpServer) -> Families:
     family = counter("http_requests", "Requests answered, by the class of their status", 0)
     family.samples.clear()
     for first, count in front.answers.items():

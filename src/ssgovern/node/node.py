@@ -21,7 +21,7 @@ from ssgovern.api.native.connection import NativeConnection
 from ssgovern.api.native.elsewhere import Elsewhere
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import with_piece
-from ssgovern.client.connecting.credentials import Answering
+from ssgovern.client.connecting.credentials import ChallengeResponder
 from ssgovern.client.registry import Registry, connect
 from ssgovern.controller.access import AccessState
 from ssgovern.errors import (
@@ -277,7 +277,7 @@ class Node:
             client_name="ss-govern node",
             runtime=self._runtime,
             tls=self.tls or False,
-            token=Answering(nodes.answer, nodes.older),
+            token=ChallengeResponder(nodes.answer, nodes.older),
         )
 
     # --- recovery --------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from web import in_loop
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.capabilities.configuration.secrets import Keys
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import native_pb2
@@ -30,7 +30,7 @@ FORM = {"x-ss-govern-console": "1", "content-type": "application/x-www-form-urle
 @pytest.fixture
 def site() -> Guarded:
     site = Guarded()
-    site.front = Front(site, pages=Console(site, lambda: 1_000, site.gate), gate=site.gate)
+    site.front = HttpApp(site, pages=Console(site, lambda: 1_000, site.gate), gate=site.gate)
     site.publish("pool: 3\n", KEY)
     site.publish("pool: 4\n", KEY)
     return site

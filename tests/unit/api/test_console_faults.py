@@ -7,7 +7,7 @@ from guarded import Guarded, bearer
 
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.console.error_texts import fault
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.controller.access import (
     AccessCommand,
     AccessState,
@@ -76,7 +76,7 @@ def test_what_is_not_known_stays_as_it_is() -> None:
 def test_the_page_says_it_in_its_language_and_the_audit_in_english() -> None:
     """What is answered to a page is for who reads it; what is written down is for everybody."""
     site = Guarded()
-    site.front = Front(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
+    site.front = HttpApp(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
     target = "/do/services/prod/default/orders/a/disable"
     ours = {**bearer("reader"), "x-ss-govern-console": "1", "accept-language": "zh-CN"}
     answer = site.ask(target, "POST", ours)

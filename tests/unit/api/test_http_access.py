@@ -14,7 +14,7 @@ from ssgovern import limits
 from ssgovern.api.http.console.console import Console
 from ssgovern.api.http.operation import Operation
 from ssgovern.api.http.operations import OPERATIONS
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.api.http.port.attempts import Attempts
 from ssgovern.api.http.port.auth import Gate
 from ssgovern.controller.access import AccessState, Grant, Role, Token, User
@@ -232,7 +232,7 @@ PAGE = "/services/prod/default/a%2Fb?q=x%26y&first=50"
 
 def test_a_login_leads_to_the_page_that_was_asked_for(site: Guarded) -> None:
     """Also after a wrong password; with names that hold anything."""
-    site.front = Front(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
+    site.front = HttpApp(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
     address = site.ask(PAGE, headers={"accept": "text/html"}).headers["location"]
     form = site.ask(address)
     for password, status in (("wrong", 401), ("correct horse", 303)):
@@ -265,7 +265,7 @@ def test_a_login_leads_to_the_page_that_was_asked_for(site: Guarded) -> None:
 )
 def test_nobody_is_sent_elsewhere(target: str, site: Guarded) -> None:
     """Whatever is named as the page to go on with, a log-in leads to one of this node."""
-    site.front = Front(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
+    site.front = HttpApp(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
     said = {"user": "ann", "password": "correct horse"}
     address = f"/login?{urlencode({'next': target})}"
     location = site.ask(address, "POST", content=urlencode(said).encode()).headers["location"]
@@ -437,7 +437,7 @@ def test_nothing_is_asked_where_access_is_not_controlled() -> None:
         site.runtime.random_bytes,
         secure=False,
     )
-    site.front = Front(site, gate=gate)
+    site.front = HttpApp(site, gate=gate)
     assert site.ask(ORDERS).status_code == 200
     assert site.ask("/metrics").status_code == 200
 

@@ -22,8 +22,8 @@ from ssgovern.api.http.endpoints.listing import glob_matches
 from ssgovern.api.http.openapi import openapi_document
 from ssgovern.api.http.operation import Operation
 from ssgovern.api.http.operations import DOCUMENT_PATH, OPERATIONS
-from ssgovern.api.http.port.app import Front
-from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.port.app import HttpApp
+from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.problems import STATUSES
 from ssgovern.errors import DeadlineExceededError, ErrorCode
 from ssgovern.model import NodeId, ServiceKey, shard_of
@@ -470,8 +470,8 @@ PROGRAMS: tuple[dict[str, str], ...] = (
 def test_without_access_control_browsers_name_the_node(host: str, status: int, site: Site) -> None:
     """A page whose own name was pointed at a node that others reach reads and changes nothing;
     programs call it as they like."""
-    outside = Outside("https://public.example")
-    site.front = Front(site, ("site.example",), outside=outside, reached=True)
+    outside = ProxySettings("https://public.example")
+    site.front = HttpApp(site, ("site.example",), outside=outside, reached=True)
     for headers in BROWSERS:
         answer = site.ask("/api/v1/status", headers={**headers, "host": host})
         assert answer.status_code == status, headers

@@ -22,7 +22,7 @@ from ssgovern.api.http.console.extensions import extensions
 from ssgovern.api.http.console.live import difference
 from ssgovern.api.http.console.rendering import View, count, dom_id, size, span
 from ssgovern.api.http.console.texts import LANGUAGES, OWN_TEXTS, TEXTS, language_of
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.client.registry import Registry
 from ssgovern.errors import UnavailableError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId
@@ -69,7 +69,7 @@ def ask(
     console: Console | None = None,
 ) -> httpx.Response:
     async def asking() -> httpx.Response:
-        front = Front(site, ("site.example",), console or console_of(site))
+        front = HttpApp(site, ("site.example",), console or console_of(site))
         transport = httpx.ASGITransport(app=front)
         async with httpx.AsyncClient(transport=transport, base_url=BASE) as client:
             return await client.request(method, target, headers=headers)

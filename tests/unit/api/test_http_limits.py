@@ -14,7 +14,7 @@ from web import FarNodes, Site, in_loop
 
 from ssgovern import limits
 from ssgovern.api.http.port.connection_limits import ConnectionTable
-from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.port.server import Bounds, HttpServer
 from ssgovern.errors import ClosedError
 from ssgovern.node.http import HttpPort
@@ -56,7 +56,9 @@ class Port:
 @asynccontextmanager
 async def serving(bounds: Bounds, proxies: str = "") -> AsyncIterator[Port]:
     site = Site()
-    server = HttpServer(site.front, lambda: 1_700_000_000_000, bounds, outside=Outside("", proxies))
+    server = HttpServer(
+        site.front, lambda: 1_700_000_000_000, bounds, outside=ProxySettings("", proxies)
+    )
     _, port = await server.start("127.0.0.1", 0)
     clients = Port(site, server, port)
     try:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.origins import origin_of
 from ssgovern.node.config.values import networks
@@ -21,7 +21,7 @@ from ssgovern.node.config.values import networks
 )
 def test_the_public_address_is_compared_as_browsers_name_it(text: str, is_named: str) -> None:
     """They leave out the port that the scheme has anyway."""
-    outside = Outside(origin_of(text))
+    outside = ProxySettings(origin_of(text))
     outside.check_origin({"origin": is_named, "host": "127.0.0.1:7421"})
     with pytest.raises(PermissionDeniedError):
         outside.check_origin({"origin": "https://evil.example", "host": "127.0.0.1:7421"})
@@ -41,12 +41,12 @@ def test_a_refusal_names_the_key_to_set() -> None:
     """As behind nginx with its defaults, which replaces the Host header."""
     headers = {"origin": "https://console.example", "host": "127.0.0.1:7421"}
     with pytest.raises(PermissionDeniedError, match=r"http\.public_url"):
-        Outside().check_origin(headers)
-    Outside().check_origin(headers | {"host": "console.example"})
-    Outside().check_origin({"host": "127.0.0.1:7421"})
+        ProxySettings().check_origin(headers)
+    ProxySettings().check_origin(headers | {"host": "console.example"})
+    ProxySettings().check_origin({"host": "127.0.0.1:7421"})
     with pytest.raises(PermissionDeniedError):
         # A page without an origin of its own, asking by HTTP/1.0.
-        Outside().check_origin({"origin": "null"})
+        ProxySettings().check_origin({"origin": "null"})
 
 
 PEER = ("10.0.0.1", 5000)
@@ -71,4 +71,4 @@ def test_only_what_trusted_proxies_wrote_counts(
     trusted: str, forwarded_for: str, client: tuple[str, int]
 ) -> None:
     """Whatever a client writes into the header stands before what its proxy adds."""
-    assert Outside("", networks(trusted)).client(PEER, forwarded_for) == client
+    assert ProxySettings("", networks(trusted)).client(PEER, forwarded_for) == client

@@ -15,7 +15,7 @@ from waiting import until
 from web import in_loop
 
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.controller.access import AccessState, Grant, Role, Token, User
 from ssgovern.errors import ErrorCode
 
@@ -223,7 +223,7 @@ def test_a_page_of_the_console_shows_less_when_less_may_be_read() -> None:
     async def run() -> None:
         site = Guarded()
         console = Console(site, lambda: site.now_ms, site.gate)
-        site.front = Front(site, pages=console, gate=site.gate)
+        site.front = HttpApp(site, pages=console, gate=site.gate)
         async with serving(site) as port:
             await body(site, port)
 

@@ -10,7 +10,7 @@ from guarded import Guarded, bearer
 
 from ssgovern import limits
 from ssgovern.api.http.console.console import Console
-from ssgovern.api.http.port.app import Front
+from ssgovern.api.http.port.app import HttpApp
 from ssgovern.controller.access import AccessChange, User, decide_access
 from ssgovern.controller.access_codec import command_from_wire
 from ssgovern.errors import ErrorCode
@@ -26,7 +26,7 @@ class Desk(Guarded):
 
     def __init__(self) -> None:
         super().__init__()
-        self.front = Front(self, pages=Console(self, lambda: 0, self.gate), gate=self.gate)
+        self.front = HttpApp(self, pages=Console(self, lambda: 0, self.gate), gate=self.gate)
         self.gateway: Any = self
         self._session = self
 

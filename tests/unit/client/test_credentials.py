@@ -8,7 +8,7 @@ from typing import cast
 
 import pytest
 
-from ssgovern.client.connecting.credentials import Answering, Credential, read_token
+from ssgovern.client.connecting.credentials import ChallengeResponder, Credential, read_token
 from ssgovern.errors import (
     HelloRequiredError,
     InvalidArgumentError,
@@ -61,7 +61,7 @@ class Far:
 
 def shown_to(far: Far, meant_for: int) -> str:
     """Return what a node shows as the client of another."""
-    said = Answering(
+    said = ChallengeResponder(
         lambda session_id, nonce, node: f"{session_id!r} {nonce!r} {node}",
         lambda session_id: f"older {session_id!r}",
     )

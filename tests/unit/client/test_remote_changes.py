@@ -33,18 +33,18 @@ def test_who_follows_all_hears_where_something_changes_and_keeps_no_lists() -> N
         for number in range(50):
             stage.cluster.nodes[1].put(service, instance(number, zone="told"))
 
-    async def hears(news: RemoteChanges, *services: ServiceKey) -> None:
-        await until(lambda: news.has_any)
+    async def hears(notifications: RemoteChanges, *services: ServiceKey) -> None:
+        await until(lambda: notifications.has_any)
         await asyncio.sleep(0.1)
-        assert sorted(news.take()) == sorted(shard_of(*each) for each in services)
+        assert sorted(notifications.take()) == sorted(shard_of(*each) for each in services)
 
     async def program(runtime: SimRuntime) -> None:
         gateway = Gateway(lambda: stage.connect(runtime))
-        news = await gateway.news(ALL, None)
-        some = await gateway.news(ALL, Reach([PAY[1]]))
-        one = await gateway.news(PAY[0])
-        await until(lambda: news.is_current and one.is_current)
-        await hears(news, *PAY)
+        notifications = await gateway.notifications(ALL, None)
+        some = await gateway.notifications(ALL, Reach([PAY[1]]))
+        one = await gateway.notifications(PAY[0])
+        await until(lambda: notifications.is_current and one.is_current)
+        await hears(notifications, *PAY)
         await hears(one, PAY[0])
         await hears(some, PAY[1])
         assert kept() == 0
@@ -52,18 +52,18 @@ def test_who_follows_all_hears_where_something_changes_and_keeps_no_lists() -> N
             if dead:
                 stage.kill(dead)
                 stage.cluster.fail_over(dead)
-                await until(lambda: news.is_current)
+                await until(lambda: notifications.is_current)
             there = stage.cluster.nodes[2]
             stage.at_node(there.put, PAY[0], instance(1, zone="told", weight=2.0 + dead))
-            await hears(news, PAY[0])
+            await hears(notifications, PAY[0])
             stage.at_node(there.take, PAY[1], f"i{dead}")
-            await hears(news, PAY[1])
+            await hears(notifications, PAY[1])
             await hears(some, PAY[1])
         assert kept() == 0
         await gateway.close()
         with pytest.raises(ShuttingDownError):
-            news.take()
+            notifications.take()
         with pytest.raises(ShuttingDownError):
-            await gateway.news(ALL, None)
+            await gateway.notifications(ALL, None)
 
     stage.play(program)

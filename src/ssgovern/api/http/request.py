@@ -65,8 +65,8 @@ class ApiRequest:
 
     @property
     def caller(self) -> str:
-        """The caller's key for fair shares; see `asker_of`."""
-        return asker_of(self.scope)
+        """The caller's key for fair shares; see `caller_of`."""
+        return caller_of(self.scope)
 
     def give_time(self, time_ms: int) -> None:
         """Give the answer this much more time before the server ends the connection."""
@@ -80,7 +80,7 @@ def give_time(scope: Scope, time_ms: int) -> None:
         extend(time_ms)
 
 
-def asker_of(scope: Scope) -> str:
+def caller_of(scope: Scope) -> str:
     """Return the caller's key for fair shares: its user or token, or else its client address."""
     principal: Principal | None = scope.get(WHO)
     if principal is not None:

@@ -26,7 +26,7 @@ VARIABLE = "SS_GOVERN_TOKEN"
 FILE_VARIABLE = "SS_GOVERN_TOKEN_FILE"
 
 
-class Answering(NamedTuple):
+class ChallengeResponder(NamedTuple):
     """Creates a token for each connection by responding to the node's challenge."""
 
     answer: Callable[[bytes, bytes, int], str]
@@ -35,7 +35,7 @@ class Answering(NamedTuple):
     """Called with the session id if the node is too old to support challenges."""
 
 
-TokenSource = str | Callable[[bytes], str] | Answering
+TokenSource = str | Callable[[bytes], str] | ChallengeResponder
 """A token, or a factory that creates one from the session id."""
 
 
@@ -46,7 +46,7 @@ class Credential:
         """Raises InvalidArgumentError if the token is malformed."""
         self._source = source
         self._session_id = session_id
-        self._last = "" if isinstance(source, Answering) else token_of(source, session_id)
+        self._last = "" if isinstance(source, ChallengeResponder) else token_of(source, session_id)
 
     async def show(self, channel: Channel, expected_node: int, deadline: float) -> str:
         """Return the token to send in the hello of a new connection.
@@ -54,7 +54,7 @@ class Credential:
         `expected_node` is 0 if unknown. Raises UnavailableError if another node
         sends the challenge, because it could relay the response.
         """
-        if isinstance(self._source, Answering):
+        if isinstance(self._source, ChallengeResponder):
             return await self._answer(self._source, channel, expected_node, deadline)
         try:
             self._last = token_of(self._source, self._session_id)
@@ -63,7 +63,7 @@ class Credential:
         return self._last
 
     async def _answer(
-        self, source: Answering, channel: Channel, expected_node: int, deadline: float
+        self, source: ChallengeResponder, channel: Channel, expected_node: int, deadline: float
     ) -> str:
         request = encode(native_pb2.ChallengeRequest())
         try:

@@ -22,7 +22,7 @@ from ssgovern.client.connecting.shard_map import MAP_GAP, ClientMap, MapChange, 
 from ssgovern.client.connecting.spread import Spread
 from ssgovern.client.following.feeds import Feeder
 from ssgovern.client.following.watches import REBALANCE_FIRST_S, REBALANCE_LAST_S, Watches
-from ssgovern.client.registering.claims import SPREAD_S, Claims
+from ssgovern.client.registering.claims import SPREAD_S, ShardClaims
 from ssgovern.client.registering.holdings import Holdings
 from ssgovern.client.values import ConnectionState
 from ssgovern.errors import (
@@ -77,7 +77,7 @@ class Nodes:
         self.map = ClientMap()
         self.spread = Spread(hello.session_id, self.map)
         self.links = NodeLinks(hello, runtime, self, tls, credential)
-        self._claims = Claims(holdings, self.map, runtime, self.want_map)
+        self._claims = ShardClaims(holdings, self.map, runtime, self.want_map)
         self.home: NodeLink | None = None
         """The node that supplies the map and serves requests that have no key."""
         self._refusals: dict[Address, str] = {}

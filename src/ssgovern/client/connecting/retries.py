@@ -19,7 +19,7 @@ MAP_WAIT_MAX_S = 0.5
 """The longest pause while waiting for a new primary without a map change."""
 
 
-class Tries:
+class RetrySchedule:
     """The retry state of one call. Create it before the first attempt."""
 
     __slots__ = ("_backoff", "_deadline", "_map_changed", "_next_change", "_rng")

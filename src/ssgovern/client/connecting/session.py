@@ -19,7 +19,7 @@ from ssgovern.client.connecting.addresses import Address
 from ssgovern.client.connecting.credentials import Credential, TokenSource
 from ssgovern.client.connecting.links import NodeLink, decode_or_give_up
 from ssgovern.client.connecting.nodes import Nodes
-from ssgovern.client.connecting.retries import Tries
+from ssgovern.client.connecting.retries import RetrySchedule
 from ssgovern.client.connecting.shard_map import NOBODY
 from ssgovern.client.following.watches import Watches
 from ssgovern.client.registering.holdings import Holdings
@@ -245,9 +245,9 @@ class ClientSession:
             return home.node_id
         return self.map.primary_of(shard)
 
-    def tries(self, deadline: float) -> Tries:
+    def tries(self, deadline: float) -> RetrySchedule:
         """Return the retry schedule for a new call."""
-        return Tries(lambda: self._nodes.map_changed, self.runtime.rng, deadline)
+        return RetrySchedule(lambda: self._nodes.map_changed, self.runtime.rng, deadline)
 
     async def connected(self, deadline: float) -> Channel:
         """Return a connection to any node, waiting for one until the deadline."""

@@ -54,7 +54,7 @@ REFUSED = (ErrorCode.PERMISSION_DENIED, ErrorCode.INVALID_ARGUMENT, ErrorCode.LI
 """Errors with which one unacceptable item fails the whole request."""
 
 
-class Claims:
+class ShardClaims:
     """Tracks the shards that are due for a claim, and claims them on their primaries."""
 
     def __init__(
@@ -76,7 +76,7 @@ class Claims:
         """The id of the cluster in which the registrations were last restored."""
 
     def __repr__(self) -> str:
-        return f"<Claims due={list(self._due)}>"
+        return f"<ShardClaims due={list(self._due)}>"
 
     @property
     def _holdings(self) -> Holdings:

@@ -28,7 +28,7 @@ from typing import NamedTuple, cast
 from ssgovern import limits
 from ssgovern.client.connecting.shard_map import NOTHING, ClientMap, MapChange
 from ssgovern.client.following.acknowledged import Acknowledged
-from ssgovern.client.registering.claims import Claims
+from ssgovern.client.registering.claims import ShardClaims
 from ssgovern.controller.rows import ShardRow
 from ssgovern.controller.rules import Rules
 from ssgovern.controller.state import ClusterState
@@ -262,7 +262,7 @@ def client_forgets_its_changes(taps: Taps) -> None:
 
 def client_never_claims(taps: Taps) -> None:
     """A client does not come to a new primary: its session ends there although it lives."""
-    taps.replace(Claims, "on_led", lambda _: lambda _self, _shards: False)
+    taps.replace(ShardClaims, "on_led", lambda _: lambda _self, _shards: False)
 
 
 def client_ignores_changes(taps: Taps) -> None:

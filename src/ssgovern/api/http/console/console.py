@@ -48,7 +48,7 @@ from ssgovern.api.http.console.rendering import View, part, points_json, rendere
 from ssgovern.api.http.console.site import Page, Site, action_response, html
 from ssgovern.api.http.console.summary import ClusterSummary
 from ssgovern.api.http.console.texts import LANGUAGES
-from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.problems import RefusedError, refusal
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.registering.registrar import InstanceRef
@@ -127,10 +127,10 @@ class Console:
         backend: Backend,
         wall_ms: Callable[[], int],
         gate: ConsoleGate | None = None,
-        outside: Outside | None = None,
+        outside: ProxySettings | None = None,
     ) -> None:
         self._backend = backend
-        self._outside = outside or Outside()
+        self._outside = outside or ProxySettings()
         self._gate = gate
         self._queries = QueryCache(backend.gateway)
         self._wall_ms = wall_ms
@@ -306,7 +306,7 @@ class Console:
             who = None if self._gate is None else self._gate.who(call.headers)
             return await page.make(wanted._replace(who=who))
 
-        token, asker = call.query.get("token", ""), reading.asker_of(call.scope)
+        token, asker = call.query.get("token", ""), reading.caller_of(call.scope)
         await self.streams.run(make, token, call.receive, send, asker)
 
     # --- pages -----------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints import writes
 from ssgovern.api.http.endpoints.reads import key_of
 from ssgovern.api.http.endpoints.watching import position_in
-from ssgovern.api.http.request import ApiRequest, asker_of
+from ssgovern.api.http.request import ApiRequest, caller_of
 from ssgovern.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.model import ORIGIN, LogPosition
@@ -106,7 +106,7 @@ async def take_out(
             key.service, position, group=key.group, timeout=timeout_ms / 1000.0 + _ANSWER_S
         )
 
-    caller = asker_of(scope)
+    caller = caller_of(scope)
     gateway.drains.check(caller, "requests to drain an instance wait at this node")
     gateway.drains.take(caller)
     try:

@@ -225,7 +225,7 @@ class _Primaries:
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
         # Do not wait until it is current: a shard may be unavailable.
-        self._notifications = await self._gateway.news(self._pattern, self._reach)
+        self._notifications = await self._gateway.notifications(self._pattern, self._reach)
         self._all_read_s = -_REFRESH_S
         try:
             yield

@@ -185,22 +185,22 @@ async def _changed_there(
 ) -> bool:
     """Like `_changed_here`, for a service on other nodes."""
     loop = asyncio.get_running_loop()
-    news = await context.backend.gateway.news(key)
+    notifications = await context.backend.gateway.notifications(key)
     try:
         while True:
             # The position reveals earlier changes; notifications cover all later ones.
-            news.take()
+            notifications.take()
             position, reached = await reads.positions_there(context, key)
             if _is_newer(position, known, reached):
                 return True
-            while not news.has_any:
+            while not notifications.has_any:
                 left_s = until_s - loop.time()
                 if context.watches.stopping or left_s <= 0:
                     return False
-                await news.woken(min(left_s, CHECK_INTERVAL_S))
+                await notifications.woken(min(left_s, CHECK_INTERVAL_S))
     finally:
         # Keep the subscription, so that the next long poll need not fetch everything again.
-        context.lingering.keep(key, news)
+        context.lingering.keep(key, notifications)
 
 
 # --- a stream -----------------------------------------------------------------------------

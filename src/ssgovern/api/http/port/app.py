@@ -31,7 +31,7 @@ from ssgovern.api.http.openapi import openapi_document
 from ssgovern.api.http.operation import Operation
 from ssgovern.api.http.operations import DOCUMENT_PATH, OPERATIONS
 from ssgovern.api.http.port.auth import LOGIN_PATH, LOGOUT_PATH, Gate, log_in_address
-from ssgovern.api.http.port.proxies import Outside, is_of_browser, may_be_of_anybody
+from ssgovern.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.api.http.port.routing import Routes
 from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES, RefusedError, refusal
 from ssgovern.api.http.reference import REFERENCE_PATH, reference_page, reference_policy
@@ -72,7 +72,7 @@ _EVENTS = {
 }
 
 
-class Front:
+class HttpApp:
     """The ASGI application. `hosts` are the accepted Host names; None accepts any.
 
     The check prevents DNS rebinding, by which any web page could read a node that has no access
@@ -87,13 +87,13 @@ class Front:
         hosts: tuple[str, ...] | None = None,
         pages: ASGIApp | None = None,
         gate: Gate | None = None,
-        outside: Outside | None = None,
+        outside: ProxySettings | None = None,
         *,
         reached: bool = False,
     ) -> None:
         self._reached = reached
         self._backend = backend
-        self._outside = outside or Outside()
+        self._outside = outside or ProxySettings()
         self._hosts = None if hosts is None else (*hosts, self._outside.host)
         self._pages = pages
         self._gate = gate

@@ -16,7 +16,7 @@ from ssgovern.model.hosts import address_in
 from ssgovern.model.origins import plain_origin
 
 
-class Outside:
+class ProxySettings:
     """The public address and the trusted proxies of one port."""
 
     def __init__(self, public_url: str = "", trusted_proxies: str = "") -> None:

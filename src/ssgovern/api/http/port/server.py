@@ -30,7 +30,7 @@ from uvicorn.server import ServerState
 
 from ssgovern import limits
 from ssgovern.api.http.port.connection_limits import ConnectionTable
-from ssgovern.api.http.port.proxies import Outside
+from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.api.http.request import EVENTS_MEDIA_TYPE, TIME_EXTENSION
 from ssgovern.api.http.sse import not_now
@@ -82,7 +82,7 @@ class HttpServer:
         wall_ms: Callable[[], int],
         bounds: Bounds | None = None,
         descriptors: Descriptors | None = None,
-        outside: Outside | None = None,
+        outside: ProxySettings | None = None,
         body_bytes_max: Callable[[str, str], int] = lambda _method, _path: (
             limits.HTTP_BODY_BYTES_MAX
         ),
@@ -93,7 +93,7 @@ class HttpServer:
             self.bounds.connections_max, limits.HTTP_CONNECTIONS_SPARE
         )
         self._descriptors = descriptors or Descriptors()
-        self.outside = outside or Outside()
+        self.outside = outside or ProxySettings()
         self.body_bytes_max = body_bytes_max
         self._full_logged_s = -math.inf
         self._wall_ms = wall_ms

@@ -97,8 +97,8 @@ async def item(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
     until_s = asyncio.get_running_loop().time() + wait_s
     key = items.item_of(request)
-    async with _subscribed(context, request, key) as news:
-        if await _other_than(context, key, query.after, news, until_s) is None:
+    async with _subscribed(context, request, key) as notifications:
+        if await _other_than(context, key, query.after, notifications, until_s) is None:
             return Answer(b"", str(query.after), status=304)
     return await items.item(context, request)
 
@@ -109,17 +109,17 @@ async def _subscribed(
 ) -> AsyncIterator[RemoteChanges]:
     topic = topic_of(CONFIG, key)
     with context.watches.one_more(asyncio.Event(), request.caller):
-        news = await context.backend.gateway.news(topic)
+        notifications = await context.backend.gateway.notifications(topic)
         try:
-            yield news
+            yield notifications
         finally:
             # Keep the subscription for a while, so that the next poll does not fetch the item
             # again.
-            context.lingering.keep(topic, news)
+            context.lingering.keep(topic, notifications)
 
 
 async def _other_than(
-    context: ApiContext, key: ServiceKey, known: int, news: RemoteChanges, until_s: float
+    context: ApiContext, key: ServiceKey, known: int, notifications: RemoteChanges, until_s: float
 ) -> int | None:
     """Wait until an item's current version differs from `known`, and return it (0 if absent).
 
@@ -127,18 +127,18 @@ async def _other_than(
     """
     while True:
         # Clear before reading: the read covers earlier changes, the subscription later ones.
-        news.take()
+        notifications.take()
         try:
             number = (await items.versions_of(context.backend.gateway, key, before=1)).present
         except NotFoundError:
             number = 0
         if number != known:
             return number
-        while not news.has_any:
+        while not notifications.has_any:
             left_s = until_s - asyncio.get_running_loop().time()
             if context.watches.stopping or left_s <= 0:
                 return None
-            await news.woken(min(left_s, CHECK_INTERVAL_S))
+            await notifications.woken(min(left_s, CHECK_INTERVAL_S))
 
 
 async def _events(
@@ -148,10 +148,10 @@ async def _events(
     known = int(last) if last.isascii() and last.isdigit() and len(last) < 20 else -1
     loop = asyncio.get_running_loop()
     try:
-        async with _subscribed(context, request, key) as news:
+        async with _subscribed(context, request, key) as notifications:
             while not context.watches.stopping:
                 request.give_time(limits.HTTP_REQUEST_MS)
-                number = await _other_than(context, key, known, news, loop.time() + BEAT_S)
+                number = await _other_than(context, key, known, notifications, loop.time() + BEAT_S)
                 if number is None:
                     yield BEAT
                     continue
