@@ -19,7 +19,7 @@ from ssgovern.capabilities.configuration.packing import (
     unpack,
     unpack_all,
 )
-from ssgovern.model import ServiceKey, ShardId, shard_of, valid_key
+from ssgovern.model import ServiceKey, valid_key
 from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode
@@ -38,12 +38,11 @@ _UNENCRYPTED: Mapping[int, str] = MappingProxyType({})
 
 
 class Location(NamedTuple):
-    """Where an item is stored."""
+    """The keys of an item. Its shard is not cached here: the simulator varies the mapping."""
 
     topic: ServiceKey
     counterpart: ServiceKey
     """The topic of the item's schema; for a schema, the topic of the item that it describes."""
-    shard: ShardId
     name: ServiceKey
     """As clients and access rules name the item."""
 
@@ -53,7 +52,7 @@ def locate(namespace: str, group: str, name: str) -> Location:
     """Return the location of an item that a request names. Raises if a name is invalid."""
     key = valid_key(namespace, group, name)
     topic, counterpart = topics_of(namespace, group, name)
-    return Location(topic, counterpart, shard_of(*topic), key)
+    return Location(topic, counterpart, key)
 
 
 @lru_cache(maxsize=16_384)

@@ -114,7 +114,8 @@ class ConfigService:
         """
         name, sent = request.item, request.version
         location = locate(name.namespace, name.group, name.service)
-        key, counterpart, shard, _ = location
+        key, counterpart, _ = location
+        shard = shard_of(*key)
         if sent.key_id:
             self.keys.open(key, sent)
         # Filled in place: each nested constructor would copy the content once more.
@@ -147,7 +148,8 @@ class ConfigService:
         compared_with: pb.ConfigVersion | None,
         now_ms: float,
     ) -> Validation | None:
-        key, counterpart, shard, _ = location
+        key, counterpart, _ = location
+        shard = shard_of(*key)
         item = self._items(shard).get(key)
         is_secret = _is_secret(item, request)
         if is_secret and key.service.endswith(SCHEMA):
@@ -190,7 +192,7 @@ class ConfigService:
         if self.is_protected(location.name):
             entry.published.person = person_of(entry.published.version.author)
             entry = pb.ConfigEntry(proposed=entry.published)
-        self._propose(location.shard, entry, waiter)
+        self._propose(shard_of(*location.topic), entry, waiter)
         self.publishes += 1
 
     def prepare(
@@ -210,12 +212,13 @@ class ConfigService:
         self._finish(request.publish, draft)
         prepared = pb.ConfigPrepared(published=published, attempt=request.attempt)
         release = pb.ConfigReleaseEntry(prepared=prepared)
-        self._propose(draft.location.shard, pb.ConfigEntry(release=release), waiter)
+        self._propose(shard_of(*draft.location.topic), pb.ConfigEntry(release=release), waiter)
         self.publishes += 1
 
     def _finish(self, request: pb.PublishConfigRequest, draft: VersionDraft) -> None:
         """Encrypt a draft if it is secret."""
-        key, _, shard, _ = draft.location
+        key, _, _ = draft.location
+        shard = shard_of(*key)
         # The shard may have moved during validation.
         self._registry.placement.check_write(shard)
         item = self._items(shard).get(key)
@@ -255,7 +258,8 @@ class ConfigService:
         """Return one version, or a page of version metadata. Secret content stays encrypted."""
         self.reads += 1
         named = request.item
-        key, _, shard, _ = locate(named.namespace, named.group, named.service)
+        key, _, _ = locate(named.namespace, named.group, named.service)
+        shard = shard_of(*key)
         self._registry.placement.check_read(shard, replica_too=False)
         item = self._items(shard).get(key)
         name = key.service
