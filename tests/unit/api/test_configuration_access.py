@@ -12,7 +12,7 @@ from test_access_native import command, new_token, set_up
 
 import ssgovern
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.model import ServiceKey
+from ssgovern.model import ServiceKey, shard_of
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -146,5 +146,25 @@ def test_the_audit_says_what_changed() -> None:
                 ("publish_config", ("version", "3", "4"), ("line 1", "2", "1")),
                 ("delete_config", ("version", "4", "5"), ("line 1", "1", "")),
             ]
+
+    run_world(0, life)
+
+
+def test_a_backup_of_configuration_needs_the_right_to_read_it() -> None:
+    """A shard's snapshot is no way around `config-read`."""
+
+    async def life(runtime: SimRuntime) -> None:
+        async with serving(config_of(), runtime) as stage:
+            raw, admin = await set_up(stage)
+            shard = shard_of("prod", "config@@default", "a.txt")
+            async with (
+                client(runtime, stage, admin) as owner,
+                client(runtime, stage, await new_token(raw, "reader")) as reader,
+            ):
+                assert [piece async for piece in reader.read_shard(shard)]
+                await owner.configuration.publish("a.txt", "internal")
+                assert [piece async for piece in owner.read_shard(shard)]
+                with pytest.raises(PermissionDeniedError, match="config-read"):
+                    await anext(reader.read_shard(shard))
 
     run_world(0, life)

@@ -34,9 +34,9 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
-from ssgovern.model import NodeId
+from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.service.access import TOKEN, Access, Principal
+from ssgovern.service.access import TO_READ, TOKEN, Access, Principal
 from ssgovern.service.audit import Audit
 from ssgovern.service.push import PushService
 from ssgovern.service.registry import RegistryService
@@ -360,6 +360,10 @@ class NativeServer:
     def read_shard(
         self, connection: NativeConnection, request: native_pb2.ReadShardRequest
     ) -> native_pb2.ReadShardResponse:
+        if request.shard < SHARDS:
+            # The snapshot includes every capability's data, which `read` alone does not cover.
+            for capability in self.registry.state_at(ShardId(request.shard)).parts:
+                self.access.check_everywhere(connection.principal, TO_READ[capability])
         return self._shard_reads.read(connection, request, self.now_ms())
 
     def cluster_command(
