@@ -324,6 +324,9 @@ class FarCapability(CapabilityClient):
         wanted = request_to(self.name, operation, request)
         return await self._nodes.call(MessageType.CAPABILITY, wanted, answer, repeatable=True)
 
+    async def followers(self, key: ServiceKey, **_: Any) -> ServiceSubscribers:
+        return ServiceSubscribers(key, None, self._nodes.subscribers, ())
+
     def note_written(self, key: ServiceKey, epoch: int, revision: int) -> None:
         """Nothing is followed."""
 

@@ -198,6 +198,8 @@ FAN_OUT_SLICE = 512
 """Subscribers written to before yielding to the loop."""
 APPLIED_SERVICES_MAX = 2_048
 """Applied positions cached per subscriber. Evicted ones are requested again when needed."""
+REJECTION_CHARS_MAX = 200
+"""A program's reason for rejecting a version is truncated to this."""
 APPLIED_PER_MESSAGE_MAX = 1_000
 """Services per `Applied` message."""
 APPLIED_CHANGES_MAX = 1_024

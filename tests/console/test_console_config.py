@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zipfile
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -216,3 +217,34 @@ def test_a_zip_file_is_imported(
     wait_until(lambda: registry.configuration.get("zipped.yaml").version == 2)
     wait_until(lambda: bool(registry.configuration.items("other.txt")))
     assert registry.configuration.get("other.txt").text == SCRIPT
+
+
+@dataclass
+class Pool:
+    size: int
+
+
+def test_the_page_shows_which_version_programs_use_and_reject(
+    registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
+) -> None:
+    """Live, and with the program's reason shown as text."""
+    registry.configuration.publish("pool.yaml", "size: 1")
+    page = open_page("/config/default/default/pool.yaml")
+    panel = page.locator("#config-followers")
+    expect(panel).to_contain_text("No running program")
+    pool = registry.config("pool.yaml", Pool)
+    expect(panel).to_contain_text("1 on version 1")
+
+    registry.configuration.publish("pool.yaml", "size: <b>many</b>")
+    expect(panel).to_contain_text("1 rejected an update")
+    expect(panel).to_contain_text("<b>many</b>")
+    shot(page, "config-followers")
+    found = page.request.get(
+        f"{page.url.partition('/config')[0]}/api/v1/namespaces/default/config/default/pool.yaml/followers"
+    )
+    assert found.json()["versions"] == [{"version": 1, "followers": 1}]
+
+    registry.configuration.publish("pool.yaml", "size: 3")
+    expect(panel).to_contain_text("1 on version 3")
+    expect(panel).not_to_contain_text("rejected")
+    pool.close()

@@ -13,12 +13,25 @@ Two naming rules co-locate the topics of other capabilities:
 from __future__ import annotations
 
 from functools import lru_cache
+from typing import NamedTuple
 
 from ssgovern.model.names import ServiceKey
 
 SCHEMA = ".schema.json"
 """The suffix that turns an item's name into the name of its JSON Schema."""
 _JOINT = "@@"
+
+
+class Usage(NamedTuple):
+    """How a program uses a topic that has versions."""
+
+    version: int = 0
+    """The version in use, or 0."""
+    rejection: str = ""
+    """Why the newest version received is not in use; empty if it is."""
+
+
+UNVERSIONED = Usage()
 
 
 @lru_cache(maxsize=16_384)

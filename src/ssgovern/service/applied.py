@@ -21,6 +21,7 @@ from typing import NamedTuple, Protocol
 
 from ssgovern import limits
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
+from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.service.receiver import PushReceiver
@@ -122,6 +123,8 @@ class AppliedPositions:
         self._shares: Shares[str] = Shares(limits.AWAIT_APPLIED_MAX)
         self._asking: dict[PushReceiver, None] = {}
         self._departed: dict[PushReceiver, _Departed] = {}
+        self._usages: dict[PushReceiver, dict[ServiceKey, Usage]] = {}
+        """For topics with versions. An entry is evicted together with its applied position."""
         self._recent: OrderedDict[ServiceKey, list[tuple[LogPosition, float]]] = OrderedDict()
         """Recently pushed positions of each service, with the time each was queued."""
         self.wake: Callable[[], None] = _nothing
@@ -173,10 +176,24 @@ class AppliedPositions:
             # Reinsert, so that the newest report is evicted last.
             applied.pop(key, None)
             applied[key] = position
+            if each.version or each.rejection:
+                usage = Usage(each.version, each.rejection[: limits.REJECTION_CHARS_MAX])
+                self._usages.setdefault(subscriber, {})[key] = usage
+            elif subscriber in self._usages:
+                self._usages[subscriber].pop(key, None)
             if self._waits and (waits := self._waits.get(key)):
                 self._on_progress(waits, subscriber, position)
         while len(applied) > limits.APPLIED_SERVICES_MAX:
-            del applied[next(iter(applied))]
+            self._evict(subscriber, next(iter(applied)))
+
+    def _evict(self, subscriber: PushReceiver, key: ServiceKey) -> None:
+        for reports in (subscriber.applied, self._usages.get(subscriber)):
+            if reports:
+                reports.pop(key, None)
+
+    def _usage(self, subscriber: PushReceiver, key: ServiceKey) -> Usage:
+        usages = self._usages.get(subscriber)
+        return UNVERSIONED if usages is None else usages.get(key, UNVERSIONED)
 
     def _on_progress(
         self, waits: dict[Wait, None], subscriber: PushReceiver, position: LogPosition
@@ -196,12 +213,13 @@ class AppliedPositions:
         """Handle the end of one subscription."""
         applied = subscriber.applied
         if applied and isinstance(target, ServiceKey) and not self._follows(subscriber, target):
-            applied.pop(target, None)
+            self._evict(subscriber, target)
         self.wake_waits()
 
     def gone(self, subscriber: PushReceiver, targets: Iterable[Target], now_s: float) -> None:
         """Remember a disconnected subscriber: it uses its cached lists until its session ends."""
         self._asking.pop(subscriber, None)
+        self._usages.pop(subscriber, None)
         for departed in list(islice(self._departed, 64)):
             if self._departed[departed].until_s > now_s:
                 break
@@ -392,6 +410,12 @@ class AppliedPositions:
         audience = self._audience(key)
         silent = [each for each in audience if each.applied is None]
         laggards = self._lacking(wait, now_s)
+        # A lagging subscriber's rejection is that of an earlier version.
+        rejected = [
+            each
+            for each in audience
+            if self._usage(each, key).rejection and each not in laggards.connected
+        ]
         named = limits.AWAIT_APPLIED_NAMED_MAX
         response = applied_pb2.AwaitAppliedResponse(
             applied=not laggards and wait.target is not None,
@@ -399,6 +423,8 @@ class AppliedPositions:
             silent_total=len(silent),
             subscribers_total=len(audience) + len(laggards.departed),
             node_lacks=wait.target is None,
+            rejected=[self._row(each, key, now_s) for each in rejected[:named]],
+            rejected_total=len(rejected),
         )
         for each in islice(laggards.connected, named):
             response.lacking.append(self._row(each, key, now_s))
@@ -443,6 +469,7 @@ class AppliedPositions:
         if applied is not None:
             position = applied.get(key, ORIGIN)
             row.epoch, row.revision = position
+            row.version, row.rejection = self._usage(subscriber, key)
             since_s = self._lacks_since(key, applied)
             if since_s is not None:
                 row.behind_ms = min(max(1, int((now_s - since_s) * 1000.0)), _UINT32_MAX)

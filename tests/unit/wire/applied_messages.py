@@ -46,4 +46,13 @@ PUSHES: dict[MessageType, Message] = {
 }
 OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
     "hello-wants-applied": (MessageType.HELLO, native_pb2.HelloResponse(wants_applied=True)),
+    "await-applied-rejected": (
+        MessageType.AWAIT_APPLIED,
+        applied_pb2.AwaitAppliedResponse(
+            rejected=[applied_pb2.ServiceSubscriber(version=3, rejection="no")], rejected_total=2
+        ),
+    ),
+}
+PARTS: dict[str, Message] = {
+    "applied-rejected": applied_pb2.AppliedService(service=KEY, version=3, rejection="no"),
 }

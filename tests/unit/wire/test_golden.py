@@ -309,7 +309,12 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
     cases["metadata-entry"] = cluster_messages.ENTRY, encode(cluster_messages.ENTRY)
     for name, part in access_messages.METADATA.items():
         cases[name] = part, encode(part)
-    for messages in (observing_messages, changing_messages, configuration_messages):
+    for messages in (
+        applied_messages,
+        observing_messages,
+        changing_messages,
+        configuration_messages,
+    ):
         for name, part in messages.PARTS.items():
             cases[name] = part, encode(part)
     batch = cluster_messages.OF_A_COPY

@@ -59,10 +59,13 @@ def show_subscribers(target: Target, kind: str, name: str, found: ServiceSubscri
         )
         return EXIT_OK
     if found.subscribers:
+        columns: tuple[str, ...] = ("CLIENT", "ADDRESS", "NODE", "SESSION", "REVISION", "BEHIND")
+        if any(each.version or each.rejection for each in found.subscribers):
+            columns += ("VERSION", "REJECTED")
         print_table(
-            ("CLIENT", "ADDRESS", "NODE", "SESSION", "REVISION", "BEHIND"),
-            [_row(each) for each in found.subscribers],
-            right=("REVISION", "BEHIND"),
+            columns,
+            [_row(each)[: len(columns)] for each in found.subscribers],
+            right=("REVISION", "BEHIND", "VERSION"),
         )
     else:
         click.echo(f"{name} has no subscribers.", err=True)
@@ -82,6 +85,8 @@ def _row(each: Subscriber) -> tuple[str | Cell, ...]:
         each.session_id[:8],
         revision,
         behind,
+        str(each.version or "-"),
+        Cell(visible(each.rejection), "bad"),
     )
 
 
@@ -96,6 +101,8 @@ def _document(each: Subscriber) -> dict[str, object]:
         "revision": None if each.position is None else each.position.revision,
         "behind_s": each.behind_s,
         "connected": each.connected,
+        "version": each.version or None,
+        "rejection": each.rejection or None,
     }
 
 
@@ -228,6 +235,12 @@ def tell_missing(delivery: Delivery) -> None:
 def missing(delivery: Delivery) -> str:
     """Describe the subscribers and nodes that have not confirmed yet."""
     parts = []
+    if delivery.rejected:
+        who = _names(delivery.rejected, delivery.rejected_total)
+        reason = visible(delivery.rejected[0].rejection)
+        parts.append(
+            f"{delivery.rejected_total} of {delivery.subscribers} rejected it ({who}): {reason}"
+        )
     if delivery.lacking_total:
         who = _names(delivery.lacking, delivery.lacking_total)
         parts.append(f"{delivery.lacking_total} of {delivery.subscribers} lack it ({who})")

@@ -55,18 +55,23 @@ class Applied:
         report = applied_pb2.Applied()
         chars = 0
         for view in list(islice(self._pending, limits.APPLIED_PER_MESSAGE_MAX)):
-            chars += sum(map(len, view.key))
+            usage = view.usage()
+            rejection = "" if usage is None else usage.rejection[: limits.REJECTION_CHARS_MAX]
+            chars += sum(map(len, view.key)) + len(rejection)
             if chars > limits.NAMED_CHARS_MAX:
                 break
             applied_s = self._pending.pop(view)
-            if view.has_gap or view.position == ORIGIN:
-                # The awaited snapshot will queue the view again.
+            if view.has_gap or view.position == ORIGIN or usage is None:
+                # The awaited snapshot, or the undecided reader, will queue the view again.
                 continue
             report.services.add(
                 service=key_to_wire(view.key),
                 epoch=view.position.epoch,
                 revision=view.position.revision,
                 age_ms=min(int((now_s - applied_s) * 1000.0), _AGE_MS_MAX),
+                version=usage.version,
+                # A reason may quote a lone surrogate, which protobuf cannot encode.
+                rejection=rejection.encode(errors="replace").decode(),
             )
         if not report.services:
             return b""

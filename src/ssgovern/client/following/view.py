@@ -14,13 +14,14 @@ apply once the view has reached that position from any source.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import cast
 
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.values import Change
 from ssgovern.model import ORIGIN, Instance, LogPosition, ServiceKey
+from ssgovern.model.topics import UNVERSIONED, Usage
 
 
 class Gap(Enum):
@@ -35,13 +36,15 @@ GAP = Gap.GAP
 class ServiceView:
     """The list of one service. `loaded` is False until the first list arrives."""
 
-    __slots__ = ("_by_id", "_gap", "_ordered", "key", "loaded", "position")
+    __slots__ = ("_by_id", "_gap", "_ordered", "key", "loaded", "position", "users")
 
     def __init__(self, key: ServiceKey) -> None:
         self.key = key
         self.position = ORIGIN
         """The position of the list; ORIGIN if it belongs to no known log."""
         self.loaded = False
+        self.users: tuple[Callable[[str], Usage | None], ...] = ()
+        """Readers that may reject a version. Each is called with the topic's name; see `usage`."""
         self._by_id: dict[str, Instance] = {}
         self._ordered: tuple[Instance, ...] | None = ()
         self._gap = False
@@ -76,6 +79,17 @@ class ServiceView:
     def has_gap(self) -> bool:
         """Whether the list is behind and waits for a snapshot."""
         return self._gap
+
+    def usage(self) -> Usage | None:
+        """Return the usage to report, a rejection first; None while a reader has yet to decide."""
+        worst = UNVERSIONED
+        for user in self.users:
+            usage = user(self.key.service)
+            if usage is None:
+                return None
+            if not worst.rejection:
+                worst = usage
+        return worst
 
     # --- pushes ----------------------------------------------------------------------------
 

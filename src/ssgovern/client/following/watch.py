@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import Protocol, TypeAlias
 
+from ssgovern.client.following.applied import Applied
 from ssgovern.client.following.view import ServiceView
 from ssgovern.client.values import Change
 from ssgovern.errors import SsGovernError
@@ -133,6 +134,8 @@ class Watch:
 
 class FeedSource(Protocol):
     """The node that a feed is subscribed at; implemented by `feeds.Feeder`."""
+
+    applied: Applied
 
     node_id: NodeId
 

@@ -179,6 +179,16 @@ class Watches:
         if entry is not None and entry.view.complete(received, whole) and self.cache is not None:
             self.cache.mark(entry.view, self._cluster_id)
 
+    def report_again(self, topic: ServiceKey) -> None:
+        """Queue a new report of a topic, because its usage has changed without a push."""
+        entry = self._entries.get(topic)
+        if entry is None:
+            return
+        for watch in entry.watches:
+            for feed in watch.feeds_of(entry.shard):
+                if feed.feeder.applied.is_wanted:
+                    feed.feeder.applied.note(entry.view, asyncio.get_running_loop().time())
+
     def close(self, error: SsGovernError) -> None:
         """End all watches. Their lists stay readable."""
         self._closed = error

@@ -109,7 +109,7 @@ async def wait_for_delivery(
     deadline: float,
     on_progress: OnDelivery | None,
 ) -> Delivery:
-    """Wait until every live subscriber has applied a position, or until the deadline."""
+    """Wait until every live subscriber has applied or rejected a position, or the deadline."""
     loop = asyncio.get_running_loop()
     while True:
         began_s = loop.time()
@@ -123,6 +123,8 @@ async def wait_for_delivery(
         ended_s = loop.time()
         delivery = _delivery(key, position, answers, nodes != queried_nodes(session))
         if delivery.complete and ended_s - began_s <= CONFIRM_S:
+            return delivery
+        if delivery.rejected and not delivery.lacking_total:
             return delivery
         if on_progress is not None:
             on_progress(delivery)
@@ -165,12 +167,15 @@ def _delivery(
     silent = [
         subscriber_from_wire(row, node) for node in responses for row in responses[node].silent
     ]
+    rejected = [
+        subscriber_from_wire(row, node) for node in responses for row in responses[node].rejected
+    ]
     named = {each.session_id for each in lacking}
     return Delivery(
         key,
         position,
         complete=bool(responses)
-        and not (answers.failed or nodes_changed)
+        and not (answers.failed or nodes_changed or rejected)
         and all(each.applied for each in responses.values()),
         subscribers=sum(each.subscribers_total for each in responses.values()),
         lacking=merged(lacking),
@@ -179,6 +184,8 @@ def _delivery(
         - (len(lacking) - len(named)),
         silent=merged(silent),
         silent_total=sum(each.silent_total for each in responses.values()),
+        rejected=merged(rejected),
+        rejected_total=sum(each.rejected_total for each in responses.values()),
         unanswered=tuple(
             sorted({*answers.failed, *(node for node in responses if responses[node].node_lacks)})
         ),

@@ -26,6 +26,10 @@ class Subscriber:
     """How long it has been missing a change; 0: it is up to date with its node."""
     connected: bool = True
     """False: its connection was lost a moment ago."""
+    version: int = 0
+    """For a configuration item: the version that the program uses; 0: none, or not reported."""
+    rejection: str = ""
+    """Why the program rejected the newest version of a configuration item; empty: it did not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +67,9 @@ class Delivery:
     silent_total: int
     unanswered: tuple[int, ...]
     """Nodes that did not answer."""
+    rejected: tuple[Subscriber, ...] = ()
+    """A sample of the programs that received a configuration version and rejected it."""
+    rejected_total: int = 0
 
     def __bool__(self) -> bool:
         return self.complete
@@ -106,6 +113,8 @@ def subscriber_from_wire(row: applied_pb2.ServiceSubscriber, node_id: int) -> Su
         position=LogPosition(row.epoch, row.revision) if row.revision else None,
         behind_s=row.behind_ms / 1000.0,
         connected=not row.disconnected,
+        version=row.version,
+        rejection=row.rejection,
     )
 
 

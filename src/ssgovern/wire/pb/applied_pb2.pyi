@@ -14,16 +14,20 @@ class Applied(_message.Message):
     def __init__(self, services: _Optional[_Iterable[_Union[AppliedService, _Mapping]]] = ...) -> None: ...
 
 class AppliedService(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "age_ms")
+    __slots__ = ("service", "epoch", "revision", "age_ms", "version", "rejection")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    REJECTION_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
     age_ms: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., age_ms: _Optional[int] = ...) -> None: ...
+    version: int
+    rejection: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., age_ms: _Optional[int] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ...) -> None: ...
 
 class SubscribersRequest(_message.Message):
     __slots__ = ("service", "page_size", "after")
@@ -48,7 +52,7 @@ class SubscribersResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., subscribers: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., next_after: _Optional[bytes] = ...) -> None: ...
 
 class ServiceSubscriber(_message.Message):
-    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected")
+    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -57,6 +61,8 @@ class ServiceSubscriber(_message.Message):
     REVISION_FIELD_NUMBER: _ClassVar[int]
     BEHIND_MS_FIELD_NUMBER: _ClassVar[int]
     DISCONNECTED_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    REJECTION_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     client_name: str
     address: str
@@ -65,7 +71,9 @@ class ServiceSubscriber(_message.Message):
     revision: int
     behind_ms: int
     disconnected: bool
-    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ...) -> None: ...
+    version: int
+    rejection: str
+    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ...) -> None: ...
 
 class AwaitAppliedRequest(_message.Message):
     __slots__ = ("service", "epoch", "revision", "timeout_ms")
@@ -80,7 +88,7 @@ class AwaitAppliedRequest(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class AwaitAppliedResponse(_message.Message):
-    __slots__ = ("applied", "lacking", "lacking_total", "silent", "silent_total", "subscribers_total", "node_lacks")
+    __slots__ = ("applied", "lacking", "lacking_total", "silent", "silent_total", "subscribers_total", "node_lacks", "rejected", "rejected_total")
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     LACKING_FIELD_NUMBER: _ClassVar[int]
     LACKING_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -88,6 +96,8 @@ class AwaitAppliedResponse(_message.Message):
     SILENT_TOTAL_FIELD_NUMBER: _ClassVar[int]
     SUBSCRIBERS_TOTAL_FIELD_NUMBER: _ClassVar[int]
     NODE_LACKS_FIELD_NUMBER: _ClassVar[int]
+    REJECTED_FIELD_NUMBER: _ClassVar[int]
+    REJECTED_TOTAL_FIELD_NUMBER: _ClassVar[int]
     applied: bool
     lacking: _containers.RepeatedCompositeFieldContainer[ServiceSubscriber]
     lacking_total: int
@@ -95,4 +105,6 @@ class AwaitAppliedResponse(_message.Message):
     silent_total: int
     subscribers_total: int
     node_lacks: bool
-    def __init__(self, applied: _Optional[bool] = ..., lacking: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., lacking_total: _Optional[int] = ..., silent: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., silent_total: _Optional[int] = ..., subscribers_total: _Optional[int] = ..., node_lacks: _Optional[bool] = ...) -> None: ...
+    rejected: _containers.RepeatedCompositeFieldContainer[ServiceSubscriber]
+    rejected_total: int
+    def __init__(self, applied: _Optional[bool] = ..., lacking: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., lacking_total: _Optional[int] = ..., silent: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., silent_total: _Optional[int] = ..., subscribers_total: _Optional[int] = ..., node_lacks: _Optional[bool] = ..., rejected: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., rejected_total: _Optional[int] = ...) -> None: ...

@@ -733,6 +733,7 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     ),
     "done_instance_enable": ("Enable {id} of {service}", "启用 {service} 的 {id}"),
     "done_instance_disable": ("Disable {id} of {service}", "停用 {service} 的 {id}"),
+    "done_instance_reset": ("Reset {id} of {service}", "重置 {service} 的 {id}"),
     "done_instance_drain": ("Drain {id} of {service}", "排空 {service} 的 {id}"),
     "done_instances_enable": ("Enable instances of {service}", "启用 {service} 的多个实例"),
     "done_instances_disable": ("Disable instances of {service}", "停用 {service} 的多个实例"),

@@ -302,7 +302,7 @@ async def _wait(target: Target, registry: Registry, name: str, wait_s: float) ->
 @click.argument("name")
 @client_command
 async def followers(target: Target, name: str) -> int:
-    """Show which programs follow an item, and the revision each has."""
+    """Show which programs follow an item, and the version that each uses or rejected."""
     async with connected(target) as registry:
         found = await registry.configuration.followers(name, group=target.group_name)
     return show_subscribers(target, "item", name, found)

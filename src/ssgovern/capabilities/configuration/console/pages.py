@@ -28,6 +28,7 @@ from ssgovern.capabilities.configuration.console.proposals import (
 )
 from ssgovern.capabilities.configuration.console.queries import (
     difference_of,
+    followers_of,
     items_of,
     of_versions,
     versions_of,
@@ -156,6 +157,9 @@ class ConfigPages:
         view.pieces["config-proposals"] = renderer.piece(
             "config_proposals", key, waiting, may_approve, me
         )
+        followers = await followers_of(call, key)
+        fault = renderer.fault(followers) if isinstance(followers, SsGovernError) else ""
+        view.pieces["config-followers"] = renderer.piece("config_followers", followers, fault)
         found = await versions_of(call, key)
         if isinstance(found, SsGovernError):
             is_new = bool(waiting) and isinstance(found, NotFoundError)

@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from ssgovern import limits
 from ssgovern.api.http.console.calls import ConsoleCall
-from ssgovern.capabilities.configuration.http import items
-from ssgovern.capabilities.configuration.http.bodies import ConfigItems
+from ssgovern.capabilities.configuration.http import followers, items
+from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers, ConfigItems
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -38,6 +39,15 @@ async def versions_of(call: ConsoleCall, key: ServiceKey) -> items.History | SsG
         return await items.versions_of(call.queries.gateway, key)
 
     return await call.queries.fetch(of_versions(key), ask)
+
+
+async def followers_of(call: ConsoleCall, key: ServiceKey) -> ConfigFollowers | SsGovernError:
+    """Return the programs that follow an item."""
+
+    async def ask() -> ConfigFollowers:
+        return await followers.followers_of(call.queries.gateway, key, limits.CONSOLE_PAGE)
+
+    return await call.queries.fetch(("config-followers", key), ask)
 
 
 async def version_of(

@@ -110,6 +110,36 @@ class ConfigVersions(Body):
     )
 
 
+class ConfigFollower(Body):
+    """A program that follows an item."""
+
+    session_id: str
+    client_name: str
+    address: str
+    version: int | None = Field(description="the version in use; null: none, or not reported")
+    rejection: str | None = Field(description="why it rejected the newest version, if it did")
+    behind_ms: int = Field(description="for how long it has lacked a change; 0: it has all")
+
+
+class ConfigVersionUse(Body):
+    """The number of programs that use one version."""
+
+    version: int | None = Field(description="null: none, or not reported")
+    followers: int
+
+
+class ConfigFollowers(Body):
+    """The programs that follow an item."""
+
+    total: int
+    rejected_total: int
+    versions: list[ConfigVersionUse]
+    followers: list[ConfigFollower] = Field(
+        description="rejections first, then the rarest versions; may be fewer than `total`"
+    )
+    unreachable_nodes: list[int] = Field(description="the followers on these nodes are missing")
+
+
 class ConfigProposal(ConfigVersion):
     """A version that awaits approval by a second person; its `version` is 0."""
 

@@ -7,6 +7,7 @@ from ssgovern.api.http.operation import CHANGING, FORWARDED, PREFIX, Operation
 from ssgovern.api.http.parameters import ChangesQuery
 from ssgovern.capabilities.configuration.http import (
     bodies,
+    followers,
     following,
     items,
     parameters,
@@ -113,6 +114,15 @@ OPERATIONS = (
         items.versions,
         parameters.ConfigVersionsQuery,
         (*FORWARDED, ErrorCode.NOT_FOUND),
+        action="config-read",
+    ),
+    Operation(
+        "listConfigFollowers",
+        f"{ITEM}/followers",
+        "The programs that follow an item, the version that each uses, and their rejections",
+        bodies.ConfigFollowers,
+        followers.followers,
+        errors=FORWARDED,
         action="config-read",
     ),
     Operation(

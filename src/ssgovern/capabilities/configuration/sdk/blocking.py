@@ -172,6 +172,7 @@ class Configuring(ABC):
         names: Sequence[str],
         model: type[T] | None = None,
         *,
+        service: str = "",
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
@@ -180,7 +181,7 @@ class Configuring(ABC):
         """Return several items merged into one value; later items override earlier ones."""
         thread, inner = self._opened()
         layers = inner.config_layers(
-            names, model, group=group, labels=labels, key=key, timeout=timeout
+            names, model, service=service, group=group, labels=labels, key=key, timeout=timeout
         )
         return ConfigLayers(thread, thread.call(layers))
 

@@ -1,7 +1,7 @@
 """The live, parsed value of one configuration item.
 
 Invariant: `value` comes from the last version that could be converted to the program's model. A
-version that cannot be converted is logged, reported in `fault`, and otherwise ignored.
+version that cannot be converted is logged, shown in `fault` and reported to the nodes.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.topics import Usage
 
 _logger = logging.getLogger("ssgovern.config")
 
@@ -57,7 +58,9 @@ class Config(Generic[T]):
         self._version: ConfigVersion | None = None
         self._listeners: list[OnChange[T]] = []
         self._changed = asyncio.Event()
-        self._follower = ItemFollower(source, [topic], self._on_versions, self._on_failed)
+        self._follower = ItemFollower(
+            source, [topic], self._on_versions, self._on_failed, self._usage_of
+        )
 
     def __repr__(self) -> str:
         number = "default" if self._version is None else f"version {self._version.version}"
@@ -131,6 +134,9 @@ class Config(Generic[T]):
         for listener in list(self._listeners):
             # Scheduled, so that a listener's exception goes to the loop's handler.
             asyncio.get_running_loop().call_soon(listener, old, value)
+
+    def _usage_of(self, _name: str) -> Usage:
+        return Usage(0 if self._version is None else self._version.version, self.fault)
 
     def _on_failed(self, reason: str) -> None:
         self.fault = reason

@@ -19,7 +19,7 @@ from ssgovern.capabilities.configuration.sdk.documents import (
     version_from_wire,
 )
 from ssgovern.capabilities.configuration.sdk.following import ItemSource
-from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers
+from ssgovern.capabilities.configuration.sdk.layers import ConfigLayers, scoped_items
 from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
 from ssgovern.capabilities.configuration.sdk.releases import ReleaseCalls
 from ssgovern.capabilities.configuration.sdk.values import (
@@ -475,6 +475,7 @@ class Configuring(RegistryBase):
         names: Sequence[str],
         model: type[T] | None = None,
         *,
+        service: str = "",
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
@@ -483,14 +484,22 @@ class Configuring(RegistryBase):
         """Return several items merged into one live value; later items override earlier ones.
 
         Example: `["common.yaml", "orders.yaml"]`. An item that does not exist yet counts as empty.
+        With `service`, each name stands for four layers: NAME in the default group, NAME in
+        `group`, `@SERVICE/NAME`, and `@SERVICE/KEY@NAME` for this instance.
         The other arguments are as in `config`.
         """
         if isinstance(names, str):
             raise InvalidArgumentError("names: a list of items is needed", field="names")
         client = CapabilityClient(_CAPABILITY, self)
-        source = self._source(client, group, labels, key, timeout)
-        topics = [client.topic(client.key(name, group)) for name in names]
-        layers = ConfigLayers(source, topics, model)
+
+        def source_of(in_group: str) -> ItemSource:
+            return self._source(client, in_group, labels, key, timeout)
+
+        items = [("", group, arguments.text("name", name)) for name in names]
+        if arguments.text("service", service):
+            items = list(scoped_items(names, group, service, source_of(group).identity.key))
+        scopes = {client.topic(client.key(name, of)): scope for scope, of, name in items}
+        layers = ConfigLayers(source_of, scopes, model)
         await layers.open(client.seconds(timeout))
         return layers
 

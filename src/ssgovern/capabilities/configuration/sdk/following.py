@@ -27,11 +27,15 @@ from ssgovern.client.following.watches import Watches
 from ssgovern.client.values import Change
 from ssgovern.errors import ClosedError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Pattern, ServiceKey
+from ssgovern.model.topics import Usage
 
 Fetch = Callable[[str, int], Awaitable[ConfigVersion]]
 """Reads a version of an item with its content."""
 OnVersions = Callable[[Mapping[str, ConfigVersion | None]], object]
 """Receives the new versions by item name; None for a deleted item."""
+
+UsageOf = Callable[[str], Usage | None]
+"""Returns the version of an item that is in use, and its last error; None if not yet known."""
 
 _CACHE_GRACE_S = 1.0
 """How long a program waits for a node before it starts from the disk cache."""
@@ -63,13 +67,16 @@ class ItemFollower:
         targets: Iterable[Target],
         on_versions: OnVersions,
         on_failed: Callable[[str], object],
+        usage_of: UsageOf | None = None,
     ) -> None:
+        """`usage_of` is needed if `on_versions` may reject a version."""
         self.versions: dict[str, ConfigVersion] = {}
         """The versions in use, by item name."""
         self._watches, self._identity, self._fetch, self._find = source
         self._targets = tuple(targets)
         self._on_versions = on_versions
         self._on_failed = on_failed
+        self._usage_of = usage_of
         self._opened: list[Watch] = []
         self._is_open = False
         self._used: dict[str, ItemState] = {}
@@ -103,6 +110,7 @@ class ItemFollower:
                     self._receive(view)
             await self._load_initial(deadline)
             self._is_open = True
+            self.report(self._used)
         except BaseException:
             self.close()
             raise
@@ -115,6 +123,31 @@ class ItemFollower:
         opened, self._opened = self._opened, []
         for watch in opened:
             self._watches.release(watch, self)
+            for view in watch.views.values():
+                view.users = tuple(each for each in view.users if each != self._usage)
+                self._watches.report_again(view.key)
+
+    def report(self, names: Iterable[str]) -> None:
+        """Report to the nodes which versions of some items are in use now."""
+        for name in names:
+            if (view := self._view_of(name)) is not None:
+                self._watches.report_again(view.key)
+
+    def _usage(self, name: str) -> Usage | None:
+        if not self._is_open or name in self._unfetched or name in self._pending:
+            return None
+        received = self.versions.get(name)
+        if self._usage_of is None:
+            return Usage(0 if received is None else received.version)
+        usage = self._usage_of(name)
+        if usage is None:
+            return None
+        if received is None or received.version == usage.version:
+            return Usage(usage.version)
+        if received.secret or not usage.rejection:
+            # An error may quote the content, and reports are shown without the right to secrets.
+            return Usage(usage.version, f"version {received.version}: see the program's log")
+        return usage
 
     async def _wait_loaded(self, watch: Watch, deadline: float) -> None:
         loop = asyncio.get_running_loop()
@@ -154,6 +187,8 @@ class ItemFollower:
 
     def _receive(self, view: ServiceView, fetched: ConfigVersion | None = None) -> None:
         """Queue an item's pushed state. `fetched` supplies content that was not pushed."""
+        if self._usage not in view.users:
+            view.users += (self._usage,)
         name = view.key.service
         documents = cast("tuple[ReceivedDocument, ...]", view.instances)
         pushed = self._select(name, documents)
@@ -190,7 +225,8 @@ class ItemFollower:
     def _apply_pending(self) -> None:
         """Start using the pending states, except those of incomplete releases."""
         changed: dict[str, ConfigVersion | None] = {}
-        for name, state in usable(self._used, self._pending, self._is_followed).items():
+        states = usable(self._used, self._pending, self._is_followed)
+        for name, state in states.items():
             del self._pending[name]
             before = self.versions.get(name)
             self._used[name] = state
@@ -208,6 +244,7 @@ class ItemFollower:
         if self._is_open:
             if changed:
                 self._on_versions(changed)
+            self.report(states)
             if self._unfetched and self._fetching is None:
                 self._fetching = asyncio.create_task(self._fetch_all(), name=f"ssgovern {self!r}")
             if self._pending and self._completing is None:

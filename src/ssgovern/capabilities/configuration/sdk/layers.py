@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar, cast
 
 from ssgovern.capabilities.configuration.sdk.config import OnChange, parse_version
@@ -16,50 +18,109 @@ from ssgovern.capabilities.configuration.sdk.following import ItemFollower, Item
 from ssgovern.capabilities.configuration.sdk.model import converted
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
-from ssgovern.model import ServiceKey
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.model.topics import Usage, split_group
 
 _logger = logging.getLogger("ssgovern.config")
 
 T = TypeVar("T")
 
 
-class Origin(NamedTuple):
-    """Where a value comes from."""
-
+class _NameAndVersion(NamedTuple):
     name: str
     version: int
 
 
-class _Layer(NamedTuple):
-    """The last valid value of an item. Version 0 means that it has none yet."""
+class Origin(_NameAndVersion):
+    """The item that a value comes from. Compares and unpacks as `(name, version)`."""
 
-    version: int
-    value: dict[str, Any]
+    group = DEFAULT_GROUP
+    scope = ""
+    """`namespace`, `group`, `service` or `instance`; empty if no service was given."""
+
+    def __repr__(self) -> str:
+        scope = f" ({self.scope})" if self.scope else ""
+        return f"<Origin {self.group}/{self.name} version {self.version}{scope}>"
+
+
+@dataclass(slots=True)
+class _Layer:
+    """One item, and its last valid value."""
+
+    topic: ServiceKey
+    scope: str
+    value: dict[str, Any] = field(default_factory=dict)
+    version: int = 0
+    is_secret: bool = False
+    fault: str = ""
+
+    def load(self, version: ConfigVersion | None) -> None:
+        """Replace the value; None empties it. Raises InvalidArgumentError."""
+        # A file that is empty or has only comments is an empty layer.
+        value: object = None if version is None else parse_version(version, None)
+        if value is not None and not isinstance(value, dict):
+            raise InvalidArgumentError(f"{self.topic.service}: expected a mapping")
+        self.value = value or {}
+        self.version = 0 if version is None else version.version
+        self.is_secret = version is not None and version.secret
+
+
+def scoped_items(
+    names: Sequence[str], group: str, service: str, instance: str
+) -> Iterator[tuple[str, str, str]]:
+    """Yield scope, group and name of each layer of a service's instance, the widest first."""
+    scopes = (
+        ("namespace", DEFAULT_GROUP, ""),
+        ("group", group, ""),
+        ("service", group, f"@{service}/"),
+        ("instance", group, f"@{service}/{instance}@"),
+    )
+    for scope, in_group, prefix in scopes:
+        if (scope, in_group) != ("group", DEFAULT_GROUP):
+            yield from ((scope, in_group, prefix + name) for name in names)
 
 
 class ConfigLayers(Generic[T]):
     """The merged value of several items. Made by `Registry.config_layers`."""
 
     def __init__(
-        self, source: ItemSource, topics: Sequence[ServiceKey], model: type[T] | None
+        self,
+        source_of: Callable[[str], ItemSource],
+        scopes: Mapping[ServiceKey, str],
+        model: type[T] | None,
     ) -> None:
-        self._faults: dict[str, str] = {}
-        """Errors by item name. The empty name holds an error that concerns all items."""
-        self._layers = {topic.service: _Layer(0, {}) for topic in topics}
+        """`scopes` has the topic of each layer, lowest first; `source_of` takes a group."""
+        self._layers = [_Layer(topic, scope) for topic, scope in scopes.items()]
+        self._in_use: dict[ServiceKey, _Layer] | None = None
+        """The layers as they were merged into `value`; None before the first merge."""
+        self._fault = ""
+        """An error that concerns all layers."""
         self._model = model
         self._value: T | None = None
         self._listeners: list[OnChange[T]] = []
         self._changed = asyncio.Event()
-        self._follower = ItemFollower(source, topics, self._on_versions, self._on_failed)
+        groups: dict[str, dict[str, _Layer]] = {}
+        for layer in self._layers:
+            groups.setdefault(split_group(layer.topic.group)[1], {})[layer.topic.service] = layer
+        self._followers = {
+            ItemFollower(
+                source_of(group),
+                [layer.topic for layer in layers.values()],
+                partial(self._on_versions, layers),
+                self._on_failed,
+                partial(self._usage_of, layers),
+            ): layers
+            for group, layers in groups.items()
+        }
 
     def __repr__(self) -> str:
-        return f"<ConfigLayers {' < '.join(self._layers)}>"
+        return f"<ConfigLayers {' < '.join(layer.topic.service for layer in self._layers)}>"
 
     @property
     def fault(self) -> str:
         """Why the newest versions are not in use; empty if they are."""
-        of_items = (f"{name}: {fault}" if name else fault for name, fault in self._faults.items())
-        return next(of_items, "")
+        faults = (f"{each.topic.service}: {each.fault}" for each in self._layers if each.fault)
+        return next(faults, self._fault)
 
     @property
     def value(self) -> T:
@@ -68,9 +129,11 @@ class ConfigLayers(Generic[T]):
 
     def explain(self, path: str) -> Origin:
         """Return the item that sets a path such as `pool.size`. Raises NotFoundError."""
-        for name, layer in reversed(self._layers.items()):
+        for topic, layer in reversed((self._in_use or {}).items()):
             if _has(layer.value, path.split(".")):
-                return Origin(name, layer.version)
+                origin = Origin(topic.service, layer.version)
+                origin.group, origin.scope = split_group(topic.group)[1], layer.scope
+                return origin
         raise NotFoundError(f"no item sets {path}", name=path)
 
     def on_change(self, listener: OnChange[T]) -> None:
@@ -85,40 +148,64 @@ class ConfigLayers(Generic[T]):
 
     def close(self) -> None:
         """Stop following the items. The last value stays readable."""
-        self._follower.close()
+        for follower in self._followers:
+            follower.close()
 
     async def open(self, timeout_s: float) -> None:
         """Subscribe, and wait for the first value. Raises the same errors as `Config.open`."""
-        await self._follower.open(timeout_s)
         try:
-            for name, version in self._follower.versions.items():
-                self._layers[name] = _layer_of(name, version)
+            for follower in self._followers:
+                await follower.open(timeout_s / len(self._followers))
+            for follower, layers in self._followers.items():
+                for name, version in follower.versions.items():
+                    layers[name].load(version)
             self._value = self._merge_layers()
         except BaseException:
             self.close()
             raise
 
     def _merge_layers(self) -> T:
+        """Return the merged value and mark its layers as in use. Raises InvalidArgumentError."""
         merged: dict[str, Any] = {}
-        for layer in self._layers.values():
+        for layer in self._layers:
             merged = _merged(merged, layer.value)
-        return cast("T", merged) if self._model is None else converted(merged, self._model)
+        value = cast("T", merged) if self._model is None else converted(merged, self._model)
+        self._in_use = {layer.topic: replace(layer) for layer in self._layers}
+        # A change of one layer can make a rejected version of another acceptable.
+        for follower, layers in self._followers.items():
+            follower.report(layers)
+        return value
 
-    def _on_versions(self, versions: Mapping[str, ConfigVersion | None]) -> None:
+    def _usage_of(self, layers: Mapping[str, _Layer], name: str) -> Usage | None:
+        if self._in_use is None:
+            return None
+        layer = layers[name]
+        # The error of a merge may quote any layer.
+        shared = "" if any(each.is_secret for each in self._layers) else self._fault
+        return Usage(self._in_use[layer.topic].version, layer.fault or shared)
+
+    def _on_versions(
+        self, layers: Mapping[str, _Layer], versions: Mapping[str, ConfigVersion | None]
+    ) -> None:
+        if self._in_use is None:
+            # `open` still waits for another group, and loads the newest versions afterwards.
+            return
         for name, version in versions.items():
-            self._faults.pop(name, None)
-            if version is None:
-                self._on_fault(name, "it was deleted")
+            layer = layers[name]
+            layer.fault = ""
+            # Deleting an override means falling back; a listed item is expected to exist.
+            if version is None and not layer.scope:
+                self._on_fault(layer, "it was deleted")
                 continue
             try:
-                self._layers[name] = _layer_of(name, version)
+                layer.load(version)
             except SsGovernError as error:
-                self._on_fault(name, error.message)
-        self._faults.pop("", None)
+                self._on_fault(layer, error.message)
+        self._fault = ""
         try:
             value = self._merge_layers()
         except SsGovernError as error:
-            self._on_fault("", error.message)
+            self._on_failed(error.message)
             return
         old, self._value = self.value, value
         if old == value:
@@ -128,22 +215,13 @@ class ConfigLayers(Generic[T]):
             # Scheduled, so that a listener's exception goes to the loop's handler.
             asyncio.get_running_loop().call_soon(listener, old, value)
 
-    def _on_fault(self, name: str, reason: str) -> None:
-        self._faults[name] = reason
-        _logger.error("%r: %s: the last value stays", self, f"{name}: {reason}" if name else reason)
+    def _on_fault(self, layer: _Layer, reason: str) -> None:
+        layer.fault = reason
+        _logger.error("%r: %s: %s: the last value stays", self, layer.topic.service, reason)
 
     def _on_failed(self, reason: str) -> None:
-        self._on_fault("", reason)
-
-
-def _layer_of(name: str, version: ConfigVersion) -> _Layer:
-    # A file that is empty or has only comments is an empty layer.
-    value: object = parse_version(version, None)
-    if value is None:
-        value = {}
-    if not isinstance(value, dict):
-        raise InvalidArgumentError(f"{name}: expected a mapping")
-    return _Layer(version.version, value)
+        self._fault = reason
+        _logger.error("%r: %s: the last value stays", self, reason)
 
 
 def _merged(under: Mapping[str, Any], over: Mapping[str, Any]) -> dict[str, Any]:

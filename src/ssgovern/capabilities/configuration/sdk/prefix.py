@@ -18,6 +18,7 @@ from ssgovern.capabilities.configuration.sdk.following import ItemFollower, Item
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
+from ssgovern.model.topics import Usage
 
 _logger = logging.getLogger("ssgovern.config")
 
@@ -49,7 +50,9 @@ class ConfigPrefix(Generic[T]):
         self._model = model
         self._listeners: list[Callable[[ConfigChange[T]], object]] = []
         self._changed = asyncio.Event()
-        self._follower = ItemFollower(source, [pattern], self._on_versions, self._on_failed)
+        self._follower = ItemFollower(
+            source, [pattern], self._on_versions, self._on_failed, self._usage_of
+        )
 
     def __repr__(self) -> str:
         return f"<ConfigPrefix {self.prefix}* items={len(self.values)} faults={len(self.faults)}>"
@@ -110,6 +113,10 @@ class ConfigPrefix(Generic[T]):
         self.versions = MappingProxyType(dict(sorted(kept.items())))
         self.faults = MappingProxyType(faults)
         return change
+
+    def _usage_of(self, name: str) -> Usage:
+        used = self.versions.get(name)
+        return Usage(0 if used is None else used.version, self.faults.get(name, ""))
 
     def _on_failed(self, reason: str) -> None:
         self.fault = reason

@@ -1,0 +1,55 @@
+"""Lists the programs that follow an item, with the version that each one uses."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from ssgovern import limits
+from ssgovern.api.gateway import Gateway
+from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.context import ApiContext
+from ssgovern.api.http.request import ApiRequest
+from ssgovern.capabilities.configuration.http import bodies
+from ssgovern.capabilities.configuration.http.items import item_of
+from ssgovern.model import ServiceKey
+
+
+async def followers(context: ApiContext, request: ApiRequest) -> Answer:
+    """Return the followers of an item on all live nodes."""
+    gateway = context.backend.gateway
+    return Answer(await followers_of(gateway, item_of(request), limits.HTTP_PAGE_MAX))
+
+
+async def followers_of(
+    gateway: Gateway, key: ServiceKey, listed_max: int
+) -> bodies.ConfigFollowers:
+    """Count the followers by version, and list those first that need attention."""
+    registry = await gateway.registry(key.namespace)
+    found = await registry.configuration.followers(
+        key.service, group=key.group, timeout=limits.HTTP_FORWARD_MS / 1000.0
+    )
+    counts = Counter(each.version for each in found.subscribers)
+    ordered = sorted(
+        found.subscribers,
+        key=lambda each: (not each.rejection, counts[each.version], each.client_name, each.address),
+    )
+    return bodies.ConfigFollowers(
+        total=len(ordered),
+        rejected_total=sum(1 for each in ordered if each.rejection),
+        versions=[
+            bodies.ConfigVersionUse(version=version or None, followers=count)
+            for version, count in sorted(counts.items(), reverse=True)
+        ],
+        followers=[
+            bodies.ConfigFollower(
+                session_id=each.session_id,
+                client_name=each.client_name,
+                address=each.address,
+                version=each.version or None,
+                rejection=each.rejection or None,
+                behind_ms=round(each.behind_s * 1000.0),
+            )
+            for each in ordered[:listed_max]
+        ],
+        unreachable_nodes=list(found.unanswered),
+    )

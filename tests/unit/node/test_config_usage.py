@@ -1,0 +1,122 @@
+"""Programs report the versions that they use and reject; layers follow a service's scopes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+
+import pytest
+from nodes import config_of, run_world, serving
+from test_configuring import Settings, connect
+
+from ssgovern import Audience, Registry
+from ssgovern.cli.services.drain import missing
+from ssgovern.sim.world.runtime import SimRuntime
+
+ITEM = "app.toml"
+FOLLOW = {
+    "item": lambda program: program.config(ITEM, Settings),
+    "prefix": lambda program: program.config_prefix("app", Settings),
+    "layers": lambda program: program.config_layers(["base.toml", ITEM], Settings),
+}
+
+
+def with_clients(body: Callable[[Registry, Registry], Awaitable[None]]) -> None:
+    async def life(runtime: SimRuntime) -> None:
+        async with (
+            serving(config_of(config={"keys": "ab" * 32}), runtime) as stage,
+            connect(runtime, stage.ready.port) as admin,
+            connect(runtime, stage.ready.port) as program,
+        ):
+            await admin.configuration.publish(ITEM, "pool_size = 1")
+            await body(admin, program)
+
+    run_world(0, life)
+
+
+@pytest.mark.parametrize("way", FOLLOW)
+@pytest.mark.parametrize("secret", [False, True], ids=["pushed", "fetched"])
+def test_a_rejected_version_fails_the_wait(way: str, secret: bool) -> None:
+    """Without waiting for the timeout, and without quoting a secret; a good version clears it."""
+
+    async def body(admin: Registry, program: Registry) -> None:
+        configuration = admin.configuration
+        await FOLLOW[way](program)
+        await configuration.publish(ITEM, "pool_size = 'hunter2'", secret=secret)
+        async with asyncio.timeout(5.0):
+            delivery = await configuration.wait_applied(ITEM, timeout=60.0)
+
+        [rejecting] = delivery.rejected
+        assert (delivery.complete, delivery.rejected_total, rejecting.version) == (False, 1, 1)
+        assert "1 of 1 rejected it" in missing(delivery)
+        assert ("hunter2" in missing(delivery)) is not secret
+
+        await configuration.publish(ITEM, "pool_size = 3")
+        assert await configuration.wait_applied(ITEM)
+        [follower] = (await configuration.followers(ITEM)).subscribers
+        assert (follower.version, follower.rejection) == (3, "")
+
+    with_clients(body)
+
+
+def test_followers_of_a_trial_report_different_versions() -> None:
+    """Both are at the same revision."""
+
+    async def body(admin: Registry, program: Registry) -> None:
+        await admin.config(ITEM, Settings, key="old")
+        await program.config(ITEM, Settings, key="new")
+        await admin.configuration.publish(ITEM, "pool_size = 2", audience=Audience(names=("new",)))
+        assert await admin.configuration.wait_applied(ITEM)
+
+        found = (await admin.configuration.followers(ITEM)).subscribers
+        assert {each.session_id: each.version for each in found} == {
+            admin.session_id: 1,
+            program.session_id: 2,
+        }
+
+    with_clients(body)
+
+
+def test_a_rejection_ends_with_its_reader() -> None:
+    """While it lasts, another reader in the same program does not hide it."""
+
+    async def body(admin: Registry, program: Registry) -> None:
+        typed = await program.config(ITEM, Settings)
+        await program.config(ITEM, str)
+        await admin.configuration.publish(ITEM, "pool_size = 'many'")
+        assert not await admin.configuration.wait_applied(ITEM)
+
+        typed.close()
+        await asyncio.sleep(2.0)
+        assert await admin.configuration.wait_applied(ITEM)
+
+    with_clients(body)
+
+
+def test_instance_overrides_service_overrides_group_overrides_namespace() -> None:
+    """`explain` names the scope, and deleting an override falls back to the next one."""
+
+    async def body(admin: Registry, program: Registry) -> None:
+        configuration = admin.configuration
+        await configuration.publish("@orders/web-2@app.toml", "pool_size = 99", group="shop")
+        layers = await program.config_layers(
+            [ITEM], Settings, service="orders", group="shop", key="web-1"
+        )
+        assert (layers.value, layers.explain("pool_size").scope) == (Settings(1), "namespace")
+        items = {"group": ITEM, "service": "@orders/app.toml", "instance": "@orders/web-1@app.toml"}
+        for size, (scope, name) in enumerate(items.items(), 2):
+            await configuration.publish(name, f"pool_size = {size}", group="shop")
+            assert await layers.changed() == Settings(size)
+            origin = layers.explain("pool_size")
+            assert (origin, origin.group, origin.scope) == ((name, 1), "shop", scope)
+
+        await configuration.publish(ITEM, "pool_size = 7\nname = 'all'")
+        assert await layers.changed() == Settings(4, "all")
+        await configuration.delete(items["instance"], group="shop")
+        assert (await layers.changed(), layers.fault) == (Settings(3, "all"), "")
+
+        await configuration.publish(items["instance"], "pool_size = 'many'", group="shop")
+        assert not await configuration.wait_applied(items["instance"], group="shop")
+        assert layers.explain("pool_size").scope == "service", "the value that is in use"
+
+    with_clients(body)
