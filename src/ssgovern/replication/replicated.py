@@ -235,6 +235,12 @@ class ReplicatedPrimary:
         assert revision <= self.tail or self.deposed, f"{self!r}: {revision} was never proposed"
         if revision > self.on_disk:
             self.on_disk = revision
+        if revision == self.tail and not self._settings.retains and not self.deposed:
+            # Hot path of a single node: no replica to wait for, and nothing left in flight.
+            committed = [*self._waiting]
+            self._waiting.clear()
+            self.committed = revision
+            return committed
         return self._advance()
 
     def on_append_failed(self, member: NodeId) -> list[Proposal]:

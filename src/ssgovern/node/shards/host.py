@@ -156,6 +156,9 @@ class ShardHost:
 
     def flush(self) -> None:
         """Send what collected: messages of cores, then answers to clients."""
+        if self.shards.exclusive:
+            self._flush_replies()
+            return
         self._applier.flush()
         self._outbox.flush()
         self._flush_replies()

@@ -286,7 +286,7 @@ class LogDriver:
 
     def next_batch(self) -> LogBatch:
         """Remove the next batch from the queue. The caller must `persist` it."""
-        batch = LogBatch(self._next_proposals(), self._next_writes())
+        batch = LogBatch(self._next_proposals(), self._next_writes() if self._writes else [])
         self._in_hand = len(batch.proposals)
         return batch
 
@@ -427,15 +427,9 @@ class LogDriver:
             waiting.set_result(None)
 
     def _next_due(self) -> float | None:
-        due = [
-            since + delay
-            for since, delay in (
-                (self._unsynced_since, self._sync_interval_s),
-                (self._unmarked_since, _MARK_AFTER_S),
-            )
-            if since is not None and delay is not None
-        ]
-        return min(due, default=None)
+        if self._unsynced_since is not None and self._sync_interval_s is not None:
+            return self._unsynced_since + self._sync_interval_s
+        return None if self._unmarked_since is None else self._unmarked_since + _MARK_AFTER_S
 
     async def _maybe_sync(self) -> None:
         now = self._loop.time()
