@@ -35,13 +35,11 @@ def few_shards(shards: int) -> Iterator[None]:
     before, defaults = slots.SHARDS, Metadata.__init__.__defaults__
     _replace(_derived(before), _derived(shards))
     Metadata.__init__.__defaults__ = (shards,)
-    slots.shard_of.cache_clear()
     try:
         yield
     finally:
         _replace(_derived(shards), _derived(before))
         Metadata.__init__.__defaults__ = defaults
-        slots.shard_of.cache_clear()
 
 
 def _replace(old: Mapping[str, int], new: Mapping[str, int]) -> None:
@@ -51,3 +49,8 @@ def _replace(old: Mapping[str, int], new: Mapping[str, int]) -> None:
         for constant, value in new.items():
             if module.__dict__.get(constant) == old[constant]:
                 setattr(module, constant, value)
+        if "shard_of" in module.__dict__:
+            # Any cache of such a module may hold shard numbers.
+            for each in module.__dict__.values():
+                if isinstance(each, type(slots.shard_of)):
+                    each.cache_clear()
