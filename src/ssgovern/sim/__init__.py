@@ -1,13 +1,10 @@
 """The deterministic simulator: whole clusters in one process, on virtual time, from one seed.
 
-Bottom up:
+- `world`: virtual time, random streams, the simulated network and disks, and asyncio on top;
+- `cores`, `control`, `storage`: simulations of single components;
+- `clients`, `judges`: client workloads, and the checkers of their results;
+- `cluster`: production nodes and clients together, under faults.
 
-- `trace`, `world`: virtual time, the heap of events, streams of chance, the digest of a run;
-- `streams`, `tcp`, `handshake`, `network`, `machine`, `disk`: what a kernel and its hardware do,
-  with every fault that is injected;
-- `sockets`, `transport`, `loop_network`, `loop`: asyncio on top of that kernel;
-- `process`, `runtime`: what runs production code, and what ends it.
-
-Fidelity ends at: congestion control, TLS, UDP, contention for the processor between processes,
-memory pressure, and reads that fail. What depends on those is tested with real processes.
+Not modelled: congestion control, TLS, UDP, CPU contention between processes, memory pressure, and
+failing reads. Behaviour that depends on these is tested with real processes.
 """

@@ -11,7 +11,7 @@ from ssgovern.sim.cluster.scenario import FAULTS
 from ssgovern.sim.result import Result
 from ssgovern.sim.swarm import Mode, Task, Totals, run_seed, run_swarm, wall_s
 
-# What a long run has to have seen, or it proves less than it says.
+# Events that a long run should cover. Those that never occurred are reported.
 _COVERED = (
     "promotion",
     "election",
@@ -52,21 +52,21 @@ def main(arguments: list[str] | None = None) -> int:
 def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m ssgovern.sim",
-        description="Simulate nodes and their clients under faults; every seed is another run.",
+        description="Simulate nodes and their clients under faults; each seed is a different run.",
     )
     parser.add_argument("--cluster", action="store_true", help="several nodes, not one")
     parser.add_argument(
         "--liveness", action="store_true", help="several nodes and one permanent fault"
     )
     parser.add_argument("--seeds", type=_seeds, default=range(100), help="0-1999, or one number")
-    parser.add_argument("--seed", type=int, help="run this one and say what happened")
+    parser.add_argument("--seed", type=int, help="run a single seed and print its result")
     parser.add_argument("--jobs", type=int, default=2, help="processes (default: 2)")
     parser.add_argument("--minutes", type=float, help="virtual minutes of faults in each seed")
     parser.add_argument(
-        "--faults", type=_faults, default=(), help="these instead of drawn ones: kill,split"
+        "--faults", type=_faults, default=(), help="inject only these faults, e.g. kill,split"
     )
     parser.add_argument("--mutant", default="", help="plant this bug")
-    parser.add_argument("--trace", action="store_true", help="with --seed: tell the story")
+    parser.add_argument("--trace", action="store_true", help="with --seed: print the trace")
     parser.add_argument("--keep-going", action="store_true", help="do not stop after 5 failures")
     return parser
 
@@ -79,7 +79,9 @@ def _seeds(text: str) -> range:
 def _faults(text: str) -> tuple[str, ...]:
     faults = tuple(text.split(","))
     if unknown := [fault for fault in faults if fault not in FAULTS]:
-        raise argparse.ArgumentTypeError(f"no {', '.join(unknown)}; there are {', '.join(FAULTS)}")
+        raise argparse.ArgumentTypeError(
+            f"unknown fault {', '.join(unknown)}; choose from {', '.join(FAULTS)}"
+        )
     return faults
 
 
@@ -100,11 +102,11 @@ def _one(seed: int, task: Task, *, trace: bool) -> int:
     print(f"seed {seed}: {result.scenario}")
     print(
         f"{result.virtual_s:.1f} virtual s in {wall_s() - began_s:.1f} s, {result.events} events, "
-        f"{result.lives} lives, {result.committed} entries, {result.acknowledged} acknowledged, "
-        f"{result.expired} expired; faults {result.faults}"
+        f"{result.lives} node starts, {result.committed} entries, {result.acknowledged} "
+        f"acknowledged, {result.expired} expired; faults {result.faults}"
     )
     if result.counts:
-        print(f"inside {result.counts}")
+        print(f"counts {result.counts}")
     print(f"digest {result.digest}")
     for violation in result.violations:
         print(f"VIOLATION {violation}")

@@ -14,7 +14,7 @@ from ssgovern.storage.recovery import WalRecovery
 
 @dataclass(frozen=True, slots=True)
 class ClientPlan:
-    """One client: what it does, how fast its clock runs, whether it keeps lists on disk."""
+    """One client: its workload, its clock rate, and whether it has a disk cache."""
 
     name: str
     kind: str
@@ -25,9 +25,9 @@ class ClientPlan:
 
 
 def lease_keepers(seed: int, where: str = "a node") -> tuple[ClientPlan, ...]:
-    """Draw whether a seed has one.
+    """Return the plan of a lease-keeping client, if the seed draws one.
 
-    From a stream of chance of its own, so that seeds without one stay what they were.
+    Uses a separate random stream, so that the seed's other draws are unaffected.
     """
     rng = random.Random(f"{seed}/keeper of {where}")
     if rng.random() >= 0.4:
@@ -46,9 +46,9 @@ def lease_keepers(seed: int, where: str = "a node") -> tuple[ClientPlan, ...]:
 
 @contextmanager
 def with_knobs(knobs: Mapping[str, int]) -> Iterator[None]:
-    """Let `ssgovern.limits`, sockets and recovery have other values for a while.
+    """Temporarily override constants of `ssgovern.limits`, sockets and WAL recovery.
 
-    One world runs at a time in a process, and limits are looked up where they are used.
+    This works because a process runs one world at a time, and limits are read at each use.
     """
     owners = {
         name: next(owner for owner in (limits, streams, WalRecovery) if hasattr(owner, name))

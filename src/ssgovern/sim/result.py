@@ -18,7 +18,7 @@ _TOO_COMMON = frozenset({TraceKind.BATCH, TraceKind.SEGMENT, TraceKind.DISK, Tra
 
 @dataclass(frozen=True, slots=True)
 class Result:
-    """What became of a seed."""
+    """The outcome of one seed."""
 
     seed: int
     digest: str
@@ -32,9 +32,9 @@ class Result:
     lives: int
     faults: dict[str, int]
     story: tuple[str, ...]
-    """With `trace`: what was done to whom, and what everybody logged."""
+    """With `trace`: the injected faults and all log lines, in time order."""
     counts: dict[str, int] = field(default_factory=dict)
-    """What happened inside how often, where that is counted."""
+    """Counters of internal events, such as elections."""
 
     @property
     def is_clean(self) -> bool:
@@ -42,7 +42,7 @@ class Result:
 
 
 class _Judge(logging.Handler):
-    """What production code logs as its own fault is a violation."""
+    """Records log lines, and reports those that indicate a bug as violations."""
 
     def __init__(self, world: World, checker: Claims) -> None:
         super().__init__()
@@ -67,7 +67,7 @@ class _Judge(logging.Handler):
 def logs_judged(
     world: World, checker: Claims, *, verbose: bool
 ) -> Iterator[list[tuple[float, str]]]:
-    """Let the judge hear all logs, and nobody else; yield what was logged, with the time."""
+    """Redirect all logs to the checker; yield the list of (time, message) pairs."""
     logger = logging.getLogger("ssgovern")
     judge = _Judge(world, checker)
     handlers, level, propagate = logger.handlers, logger.level, logger.propagate

@@ -1,4 +1,4 @@
-"""Many seeds in several processes, and the report of what they found."""
+"""Runs many seeds in several processes and sums up their results."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ssgovern.sim.result import Result
 
 
 class Mode(Enum):
-    """What a seed is a seed of."""
+    """The kind of scenario to generate from a seed."""
 
     NODE = "node"
     CLUSTER = "cluster"
@@ -26,18 +26,18 @@ class Mode(Enum):
 
 
 class Task(NamedTuple):
-    """How seeds are to be run."""
+    """The options shared by all seeds of a run."""
 
     mode: Mode = Mode.NODE
     mutant: str = ""
     minutes: float | None = None
     faults: tuple[str, ...] = ()
-    """Those of clusters, instead of the ones that a seed draws."""
+    """In cluster mode, overrides the faults that a seed draws."""
 
 
 @dataclass(slots=True)
 class Totals:
-    """What a swarm has done so far."""
+    """Running totals over the finished seeds."""
 
     seeds: int = 0
     events: int = 0
@@ -47,7 +47,7 @@ class Totals:
     expired: int = 0
     lives: int = 0
     counts: Counter[str] = field(default_factory=Counter)
-    """Faults brought, and what happened inside."""
+    """Counters of injected faults and internal events."""
     failures: list[Result] = field(default_factory=list)
 
     def add(self, result: Result) -> None:
@@ -68,13 +68,13 @@ class Totals:
         return (
             f"{self.seeds} seeds in {wall_s:.0f} s: {len(self.failures)} failed; "
             f"{self.virtual_s / 3600:.2f} virtual hours ({self.virtual_s / each_s:.0f}x), "
-            f"{self.events / each_s / 1000:.0f} k events/s, {self.lives} lives of nodes, "
+            f"{self.events / each_s / 1000:.0f} k events/s, {self.lives} node starts, "
             f"{self.acknowledged} acknowledged writes, {self.expired} sessions expired"
         )
 
 
 def run_seed(seed: int, task: Task, *, trace: bool = False) -> Result:
-    """Run one seed, in whatever process this is."""
+    """Run one seed in the current process."""
     if task.mode is Mode.NODE:
         node_mutant = NODE_MUTANTS[task.mutant] if task.mutant else cluster_mutants.HONEST
         return simulate_node(seed, mutant=node_mutant, minutes=task.minutes, trace=trace)
@@ -98,7 +98,7 @@ def run_swarm(
     jobs: int,
     on_result: Callable[[Result, Totals], bool],
 ) -> Totals:
-    """Run all seeds, in their order as far as reporting goes; stop when `on_result` says so."""
+    """Run the seeds and report results in seed order; stop when `on_result` returns False."""
     totals = Totals()
     for result in _results(seeds, task, jobs):
         totals.add(result)
@@ -112,7 +112,7 @@ def _results(seeds: range, task: Task, jobs: int) -> Iterator[Result]:
         for seed in seeds:
             yield run_seed(seed, task)
         return
-    # Fresh interpreters: what a process of ours happens to have in memory must not matter.
+    # Spawn fresh interpreters, so that results cannot depend on the parent's memory.
     context = multiprocessing.get_context("spawn")
     with concurrent.futures.ProcessPoolExecutor(jobs, mp_context=context) as pool:
         waiting: list[concurrent.futures.Future[Result]] = []

@@ -1,10 +1,10 @@
-"""Methods of production classes, replaced for as long as one world runs.
+"""Patches methods of production classes for the duration of one world.
 
-How a node puts its cores together is its own business and changes; what the cores are asked does
-not. So observers and planted bugs of a whole cluster sit on methods of classes, and ask the loop
-that is running in which process they are. One world runs at a time in a process.
+The interfaces of the cores are more stable than the way a node wires them together. Observers and
+planted bugs therefore patch classes, and get the current simulated process from the running loop. A
+real process runs one world at a time.
 
-Invariant: outside of the `with` block every class is as it was.
+Invariant: all patches are undone when the `with` block ends.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _ABSENT = object()
 
 
 class Taps:
-    """What was replaced, so that it can be put back."""
+    """A context manager that applies patches and undoes them on exit."""
 
     def __init__(self) -> None:
         self._before: list[tuple[type | ModuleType, str, object]] = []
@@ -31,14 +31,14 @@ class Taps:
     def replace(
         self, owner: type | ModuleType, name: str, make: Callable[[Method], object]
     ) -> None:
-        """Let a class or a module have `make(what it has)` under that name."""
+        """Replace an attribute of a class or module with `make(original)`."""
         original = getattr(owner, name, None)
         assert original is not None, f"{owner.__name__} has no {name}: has it been renamed?"
         self._before.append((owner, name, owner.__dict__.get(name, _ABSENT)))
         setattr(owner, name, make(original))
 
     def after(self, owner: type, name: str, tell: Callable[..., None]) -> None:
-        """Call `tell(process, object, arguments...)` whenever the method has returned."""
+        """Call `callback(process, object, arguments...)` after each call of the method."""
 
         def make(original: Method) -> Method:
             def watched(target: object, *arguments: object, **named: object) -> object:
@@ -53,7 +53,7 @@ class Taps:
         self.replace(owner, name, make)
 
     def before(self, owner: type, name: str, tell: Callable[..., None]) -> None:
-        """Call `tell(process, object, arguments...)` whenever the method is about to run."""
+        """Call `callback(process, object, arguments...)` before each call of the method."""
 
         def make(original: Method) -> Method:
             def watched(target: object, *arguments: object, **named: object) -> object:

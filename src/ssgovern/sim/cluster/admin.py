@@ -1,7 +1,7 @@
-"""An operator of a cluster: gives commands through the SDK while everything else goes wrong.
+"""A simulated operator, who sends cluster commands through the SDK while faults are injected.
 
-What is commanded is drawn elsewhere; here it is said, and the cluster may refuse it. Refusals are
-counted and are no faults; that nothing is lost by a command is for the checkers to see.
+The nemesis chooses the commands. The cluster may reject them; rejections are counted and are not
+violations. The checkers verify that no command loses data.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ from ssgovern.sim.world.runtime import SimRuntime
 
 _HURRY = {"moves_max": 32}
 _POINTLESS = (ErrorCode.INVALID_ARGUMENT, ErrorCode.NOT_FOUND)
-"""Refusals of what would be refused again, as of a node to stay that is gone for good."""
+"""Errors that a retry cannot fix, such as `stay` for a node that was already removed."""
 
 
 class Orders:
-    """What the operator is to command next, and how it went. Survives the operator's process."""
+    """Pending commands and outcome counters. Survives restarts of the operator's process."""
 
     def __init__(self) -> None:
         self.waiting: deque[str] = deque(maxlen=8)
         self.leaving: dict[int, None] = {}
-        """Nodes that were told to leave and not to stay."""
+        """Nodes whose `leave` has not been cancelled by `stay`."""
         self.is_hurried = False
-        """After all was healed: moves are no longer held back."""
+        """Whether the limit on concurrent moves has been raised after healing."""
         self.counts: Counter[str] = Counter()
 
 
 class Admin:
-    """One life of the operator's process."""
+    """One incarnation of the operator's process."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class Admin:
                     await self._replace(step)
                     if step.order != "unclean":
                         break
-                    # There may be one for each shard: nobody does that by hand.
+                    # Every shard may need one, so send them at the pace of a script.
                     await asyncio.sleep(0.01)
                 if step is not None:
                     continue
@@ -111,7 +111,7 @@ class Admin:
                 await self._say(f"{order} for the lost", change)
 
     def _candidates(self, nodes: list[int]) -> dict[str, int]:
-        """Draw who is to vote, who is not to any more, or one in another's place."""
+        """Draw a voter change: add, remove or replace one."""
         add, remove = self._rng.choice(nodes), self._rng.choice(nodes)
         return self._rng.choice([{"add": add}, {"remove": remove}, {"add": add, "remove": remove}])
 
@@ -127,7 +127,7 @@ class Admin:
         )
 
     async def _take_back(self) -> None:
-        """Let who was to leave stay, unless it is gone already; and make up for lost time."""
+        """Cancel pending leaves. After healing, also raise the limit on concurrent moves."""
         orders = self._orders
         if self._stage.is_calm and not orders.is_hurried:
             orders.is_hurried = await self._say("hurry", self._registry.cluster_settings(**_HURRY))

@@ -1,11 +1,10 @@
-"""What has to be true of a cluster, looked at from outside and inside, at every moment.
+"""The invariants of a cluster, checked continuously against node state and client results.
 
-One ledger for all nodes: what any node is the first to apply is committed, and whatever another
-node applies at that position has to be the same, for ever. The names of the invariants are those
-of the reliability notes: C1, C2 (consensus), P1 to P5 (shards), D, R, W, S, B, L as for one node.
-The first violation ends the run.
+All nodes share one ledger: the first entry that any node applies at a position counts as committed,
+and every other node must apply the same entry there. Invariants are labelled C (consensus), P
+(shards), D, R, W, S, B and L. The first violation ends the run.
 
-Knows cores by what they are asked (`cluster_taps` tells); knows nothing of how a node puts them
+`cluster.taps` reports the calls to the cores; this module does not depend on how a node wires them
 together.
 """
 
@@ -37,22 +36,22 @@ if TYPE_CHECKING:
 
 _OUTBOUND_BYTES_MAX = limits.OUTBOUND_HARD_BYTES + (1 << 20)
 _CLOCK_TOLERANCE_MS = 600.0
-"""A promotion is seen here when its first entry is applied, a tick or so before sessions are."""
+"""A promotion is observed when its first entry is applied, about a tick before session claims."""
 
 
 class NodeWatch:
-    """What the observer knows of one node, over all its lives."""
+    """The checker's record of one node, across restarts."""
 
     def __init__(self, plan: NodePlan, process: Process, checker: ClusterChecker) -> None:
         self.plan = plan
         self.process = process
         self.node: Node | None = None
-        """The node of the present life, once it is assembled."""
+        """The running node, once it is ready."""
         self.judge = SessionsJudge(process, plan.server, checker.fail)
         self.metadata: Metadata | None = None
-        """What the present life has replayed of the metadata log."""
+        """The metadata that the running process has replayed."""
         self.disk_failed = False
-        """Its disks give errors, or did not long ago: it may stop by itself."""
+        """A disk fails, or did recently: the node is allowed to stop."""
         self.disk_full = False
         """A disk is full, or was recently: writes may be rejected."""
         self.lost_cache = False
@@ -62,30 +61,31 @@ class NodeWatch:
         self.recovered = False
         """The running process has finished its recovery."""
         self.down_at = 0.0
-        """When the last process ended that had finished its recovery."""
+        """When the last fully recovered process ended."""
         self.wrong_disk = False
         """An empty disk was mounted in place of its own."""
         self.lives = 0
         self.term = 0
-        """The highest term its disk was told of."""
+        """The highest persisted term."""
         self.map_version = 0
-        """Of this life."""
+        """The map version of the running process."""
         self.promoted: dict[int, tuple[float, int]] = {}
-        """By shard, when in this life it became primary, by the judge's clock, and with which
-        revision its epoch began."""
+        """By shard: when the running process was promoted (on the judge's clock), and the first
+        revision of its epoch.
+        """
 
     def __repr__(self) -> str:
         return f"<NodeWatch {self.process.name} lives={self.lives} term={self.term}>"
 
     @property
     def has_lease(self) -> bool:
-        """Whether its present life heard the controller not long ago."""
+        """Whether the node's lease from the controller is valid; True while it is not ready."""
         node = self.node
         return node is None or node.membership.has_lease
 
     @property
     def may_lead(self) -> bool:
-        """Whether what it leads counts: not if it is stopping and has said so."""
+        """Whether the node may act as primary: it has a lease and has not released it."""
         node = self.node
         return self.has_lease and not (node is not None and node.host.lease_given_up)
 
@@ -107,7 +107,7 @@ class NodeWatch:
 
 
 class ClusterChecker(Claims):
-    """Observer of all nodes, and the judge of what their clients say."""
+    """Checks the state of all nodes and the results that their clients report."""
 
     events_per_s_max = 300_000
     looks_per_close_look = 8
@@ -116,16 +116,16 @@ class ClusterChecker(Claims):
         super().__init__(world)
         self.scenario = scenario
         self.watches: dict[str, NodeWatch] = {}
-        """By name of the process."""
+        """By process name."""
         self.counts: Counter[str] = Counter()
-        """What happened how often: what never does is not tested."""
+        """Event counters, for the coverage report."""
         self.lists_may_be_old = True
         self.term = 0
-        """The highest in which anybody led."""
+        """The highest term that has had a leader."""
         self.ended: dict[bytes, float] = {}
-        """When each session first lost something that its client knows it had, because it ended."""
+        """By session: when its end first removed an instance that its client still held."""
         self.is_held: Callable[[bytes, ServiceKey, str], bool] = lambda *_: False
-        """Whether a client that lives was acknowledged an instance and did not ask it to go."""
+        """Whether a live client has an acknowledged instance that it has not deregistered."""
         self._leaders: dict[int, str] = {}
         self._primaries: dict[tuple[int, int], str] = {}
         self._metadata: dict[int, bytes] = {}
@@ -152,7 +152,7 @@ class ClusterChecker(Claims):
     def on_applied(
         self, watch: NodeWatch, shard: ShardId, epoch: int, revision: int, record: Record
     ) -> None:
-        """P5, C2: what is applied at a position is the same everywhere and for ever."""
+        """P5, C2: all nodes always apply the same entry at a position."""
         ledger = self.ledger.shards[shard]
         body = encode_record(record)
         known = ledger.entry(revision)
@@ -187,7 +187,7 @@ class ClusterChecker(Claims):
             watch.promoted[shard] = watch.judge.running_ms(), revision
 
     def _on_session_ended(self, shard: ShardId, change: log_pb2.SessionEnded) -> None:
-        # What was never acknowledged nobody claims at a new primary: it ends there, as it should.
+        # Clients do not claim unacknowledged registrations at a new primary, so those may expire.
         for key, history in self.ledger.shards[shard].services.items():
             for name, owned in history.now.items():
                 mine = owned.session_id == change.session_id and owned.instance.ephemeral
@@ -197,26 +197,28 @@ class ClusterChecker(Claims):
             self.counts["session ended"] += 1
 
     def on_primary(self, watch: NodeWatch, shard: ShardId, epoch: int) -> None:
-        """P1: one life of one node leads an epoch."""
+        """P1: an epoch is led by one incarnation of one node."""
         life = _life(watch)
         before = self._primaries.setdefault((shard, epoch), life)
         if before != life:
             self.fail(f"P1: shard {shard} epoch {epoch}: {before} was primary, now {life} is")
         newest = self.ledger.shards[shard].position.epoch
         if epoch <= newest and watch.may_lead:
-            # Without a lease it has heard late of what it was: it can neither answer nor commit.
+            # A node without a lease may act on stale metadata: it can neither serve nor commit.
             self.fail(f"P1: {life} leads shard {shard} in epoch {epoch}, {newest} has begun")
         self.counts["primary began" if newest == 0 else "promotion"] += 1
 
     def check_state(self, state: ShardState, who: str) -> None:
-        """D1, D3: a node holds what the log amounts to at its position, no more and no less."""
+        """D1, D3: a shard's state equals the result of replaying the log up to its position."""
         ledger = self.ledger.shards[state.shard]
         position = state.position
         if position.revision == 0:
             return
         entry = ledger.entry(position.revision)
         if entry is None or entry.epoch != position.epoch:
-            self.fail(f"P5: {who}: shard {state.shard} is at {position!r}, it never was there")
+            self.fail(
+                f"P5: {who}: shard {state.shard} is at {position!r}, which was never committed"
+            )
             return
         newest = position.revision == ledger.revision
         for key, service in state.services.items():
@@ -260,7 +262,7 @@ class ClusterChecker(Claims):
                 self.fail(f"D1: {who}: {key}: out of service {out}, not {history.decided}")
 
     def _check_catch_up(self, state: ShardState) -> None:
-        """W3: a subscriber that resumes from anywhere learns exactly what it lacks."""
+        """W3: a subscriber that resumes from any position reaches the current state."""
         ledger = self.ledger.shards[state.shard]
         for key in state.services:
             entry = self._rng.choice(ledger.entries)
@@ -277,8 +279,8 @@ class ClusterChecker(Claims):
             told.update((instance.id, instance) for instance in upserted)
             if told != now:
                 self.fail(
-                    f"W3: {key}: who resumes from {known!r} gets a {found.kind} that leads "
-                    f"elsewhere: {difference(now, told)}"
+                    f"W3: {key}: resuming from {known!r} gives a wrong {found.kind}: "
+                    f"{difference(now, told)}"
                 )
 
     # --- consensus and metadata --------------------------------------------------------------
@@ -291,14 +293,14 @@ class ClusterChecker(Claims):
 
     def on_raft_persisted(self, watch: NodeWatch, term: int) -> None:
         if watch.wrong_disk:
-            # Of that disk nobody was promised anything; nobody may listen to who has it.
+            # The empty disk carries no earlier votes, and peers must reject the node anyway.
             return
         if term < watch.term:
             self.fail(f"C1: {watch.process.name} went back to term {term}: {watch!r}")
         watch.term = term
 
     def on_elected(self, watch: NodeWatch, term: int) -> None:
-        """C1: one candidate leads a term."""
+        """C1: a term has at most one leader."""
         before = self._leaders.setdefault(term, watch.process.name)
         if before != watch.process.name:
             self.fail(f"C1: {before} and {watch.process.name} both lead term {term}")
@@ -306,18 +308,18 @@ class ClusterChecker(Claims):
         self.counts["election"] += 1
 
     def on_metadata(self, watch: NodeWatch, index: int, body: bytes) -> None:
-        """C2: an index of the metadata log means the same on every node."""
+        """C2: all nodes have the same entry at an index of the metadata log."""
         before = self._metadata.setdefault(index, body)
         if before != body:
             self.fail(f"C2: {watch.process.name} has another entry at metadata index {index}")
 
     def leader(self) -> Process | None:
-        """Return who leads the highest term anybody ever led."""
+        """Return the leader of the highest term that has had one."""
         name = self._leaders.get(self.term)
         return None if name is None else self.watches[name].process
 
     def on_map(self, watch: NodeWatch, metadata: Metadata) -> None:
-        """P3: a map version means the same map everywhere, and no node's version falls."""
+        """P3: equal map versions mean equal maps, and a node's version never decreases."""
         watch.metadata = metadata
         version = metadata.map_version
         if version < watch.map_version:
@@ -330,7 +332,7 @@ class ClusterChecker(Claims):
             self.fail(f"P3: {watch.process.name} has another map with version {version}")
 
     def on_client_map(self, process: Process, version: int) -> None:
-        """P3: the map that a life of a client has never goes back."""
+        """P3: a client's map version never decreases within one incarnation."""
         life = f"{process.name}/{process.incarnation}"
         before = self._client_maps.get(life, 0)
         if version < before:
@@ -340,7 +342,7 @@ class ClusterChecker(Claims):
     # --- sessions ----------------------------------------------------------------------------
 
     def on_session_end(self, watch: NodeWatch, session: Session, *, expired: bool) -> None:
-        """S1: nobody's time is cut short, neither by silence nor by a change of the primary."""
+        """S1: no session expires early, even across a change of primary."""
         closed = watch.judge.closed_at(session.id)
         watch.judge.on_end(session, expired=expired)
         if not expired or session.ended:
@@ -357,7 +359,7 @@ class ClusterChecker(Claims):
             if now - since >= ttl_ms - _CLOCK_TOLERANCE_MS:
                 continue
             if closed is not None and closed >= since:
-                # It came to this primary and left it again.
+                # The client connected to this primary and then disconnected.
                 continue
             if self._owned_before(shard, session.id, first):
                 self.fail(
@@ -366,22 +368,25 @@ class ClusterChecker(Claims):
                 )
 
     def _owned_before(self, shard: ShardId, session_id: bytes, revision: int) -> bool:
-        """Whether anything of a session is older: a lease whose first registration waited for the
-        epoch to begin has lived since it was asked for."""
+        """Whether a session owns an instance from before `revision`.
+
+        If not, it may be a lease whose first registration waited for the epoch to start. Its TTL
+        runs from the request, not from the promotion.
+        """
         return any(
             owned.session_id == session_id and owned.instance.revision < revision
             for history in self.ledger.shards[shard].services.values()
             for owned in history.now.values()
         )
 
-    # --- all the time ------------------------------------------------------------------------
+    # --- periodic checks ---------------------------------------------------------------------
 
     def look(self) -> None:
-        """Look at everything once. Called again and again, while nothing runs."""
+        """Run the periodic checks. Called between events, while no process runs."""
         if self.world.errors:
             self.fail(f"B1: unhandled: {self.world.errors[0]}")
         if self.world.events > self.events_per_s_max * (self.world.now + 10.0):
-            self.fail(f"B1: {self.world.events} events: something goes round in circles")
+            self.fail(f"B1: {self.world.events} events: probably a livelock")
         self._looks += 1
         for watch in self.watches.values():
             if watch.node is not None:
@@ -390,7 +395,7 @@ class ClusterChecker(Claims):
                     self.look_closely(watch, watch.node)
 
     def look_closely(self, watch: NodeWatch, node: Node) -> None:
-        """Validate every core of a node, and compare what it holds with the ledger."""
+        """Validate every core of a node, and compare its state with the ledger."""
         try:
             node.validate()
         except (AssertionError, KeyError) as error:
@@ -429,7 +434,7 @@ def _life(watch: NodeWatch) -> str:
 
 
 def _same(known: bytes, body: bytes) -> bool:
-    """Tell whether two encodings say the same: the order of a map's entries is free."""
+    """Whether two encodings hold the same record; the order of map entries may differ."""
     return known == body or log_pb2.Record.FromString(known) == log_pb2.Record.FromString(body)
 
 

@@ -1,10 +1,10 @@
-"""Directs a small cluster: waits until it is as it has to be, and does something to it.
+"""Runs a plot: waits for conditions in a small cluster, and injects faults.
 
-Only conditions and spans of virtual time are named, no positions and no message numbers, so that
-what is directed survives changes of what it is done to.
+Plots refer only to conditions and virtual durations, never to log positions or message counts, so
+they survive changes to the protocol.
 
-Knows what may be done to processes and what nodes have in memory. Refuses to know verdicts: they
-are the checkers', as for any other seed.
+The director controls processes and reads node memory. Invariants are left to the checkers, as for
+any other seed.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import native_pb2
 
 _LOOK_S = 0.0005
-"""Shorter than a wire is: what one node tells another is seen before it arrives."""
+"""No longer than the network latency, so a change is seen before it reaches another node."""
 
 
 class UnsuitableError(Exception):
-    """The roles fell to nodes with which this plot cannot be played."""
+    """The seed assigned the roles to nodes in a way that this plot cannot use."""
 
 
 class Until(NamedTuple):
-    """Wait until something holds. If it does not in time, that is a failure, or is taken."""
+    """Wait for a condition. A timeout is a violation if `required`."""
 
     holds: Callable[[], bool]
     within_s: float
@@ -52,12 +52,12 @@ def until(holds: Callable[[], bool], within_s: float = 20.0) -> Until:
 
 
 def if_ever(holds: Callable[[], bool], within_s: float) -> Until:
-    """Wait for something that a planted bug brings about, and nothing else does."""
+    """Wait for a condition that may never hold, such as one that only a planted bug causes."""
     return Until(holds, within_s, required=False)
 
 
 class Director:
-    """What a plot may do, and see."""
+    """The actions and queries available to a plot."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class Director:
         self._watches = {watch.process.name: watch for watch in watches}
         self.nodes = [watch.process for watch in watches]
         self.clients = {client.name: client for client in clients}
-        # Not before: a world may have another number of shards.
+        # Not computed at import time: the number of shards depends on the world.
         self.shard: ShardId = shard_of(*key_of(RECORDED[0]))
         self.is_over = False
         self.is_unsuitable = False
@@ -106,14 +106,14 @@ class Director:
         elif self._world.now < end:
             self._world.after(_LOOK_S, self._look, steps, wanted, end)
         elif wanted.required:
-            self._checker.fail(f"L1: what the plot waits for did not happen until {end:.3f}")
+            self._checker.fail(f"L1: the plot's condition did not hold by {end:.3f}")
         else:
             self._next(steps)
 
-    # --- who is what -------------------------------------------------------------------------
+    # --- queries -----------------------------------------------------------------------------
 
     def is_founded(self) -> bool:
-        """Whether every shard is served and fully copied."""
+        """Whether every shard is served and fully replicated."""
         return next(self._judge.incomplete(), None) is None
 
     def _row(self) -> ShardRow:
@@ -133,17 +133,17 @@ class Director:
         return state is not None and any(row.primary == self.number(node) for row in state.rows)
 
     def keeps_callers(self, node: Process) -> bool:
-        """Whether writes may wait at a node for which nobody commits them any more."""
+        """Whether a node still has a primary that is not deposed, at which writes could wait."""
         running = self._watches[node.name].node
-        assert running is not None, "it runs"
+        assert running is not None, "the node is running"
         return any(not primary.deposed for primary in running.host.primaries.values())
 
     def is_followed(self, node: Process) -> bool:
-        """Whether somebody else leads the shard."""
+        """Whether another node leads the shard."""
         return self._row().primary not in (NOBODY, self.number(node))
 
     def is_member(self, node: Process) -> bool:
-        """Whether the cluster counts with a node."""
+        """Whether the metadata lists a node as live."""
         state = self._judge.newest()
         found = None if state is None else state.nodes.get(self._watches[node.name].plan.number)
         return found is not None and found.live
@@ -152,24 +152,24 @@ class Director:
         return int(self._watches[node.name].plan.number)
 
     def applied(self, node: Process) -> int:
-        """Return up to where a node applied the shard; 0 if it does not run."""
+        """Return a node's applied revision of the shard, or 0 if it is down."""
         running = self._watches[node.name].node
         return 0 if running is None else running.states[self.shard].position.revision
 
     def primary(self) -> Process:
         found = self._judge.primary_of(self.shard)
-        assert found is not None, "asked while there is one"
+        assert found is not None, "the shard has a primary"
         return found
 
     def controller(self) -> Process:
         found = self._judge.controller()
-        assert found is not None, "asked while there is one"
+        assert found is not None, "the cluster has a controller"
         return found
 
     def others(self, *nodes: Process) -> list[Process]:
         return [node for node in self.nodes if node not in nodes]
 
-    # --- what is done ------------------------------------------------------------------------
+    # --- actions -----------------------------------------------------------------------------
 
     def cut(self, node: Process, others: Sequence[Process]) -> None:
         for other in others:
@@ -180,7 +180,7 @@ class Director:
             self._world.network.restore(node.machine.name, other.machine.name)
 
     def kill(self, node: Process, *, power: bool = False) -> None:
-        """Let a node die; it stays away until it is started, or all is healed."""
+        """Kill a node. It stays down until `start` or the final healing."""
         if power:
             node.machine.power_cut = PowerCut.ALL_LOST
         node.kill(power=power)
@@ -190,7 +190,7 @@ class Director:
         self._nemesis.start_node(node)
 
     def mute(self, node: Process) -> None:
-        """Kill a node, and have somebody take its connections and say nothing."""
+        """Kill a node, and replace it with a listener that never responds."""
         self.kill(node)
         self._nemesis.stand_ins.begin_mute(node)
 
@@ -198,7 +198,7 @@ class Director:
         node.machine.disk_timing.sync = (least_s, most_s)
 
     def fill_disks(self, node: Process) -> None:
-        """Leave no byte of space to a node, nor to what it may begin to write."""
+        """Fill a node's disks, including metadata directories that it has yet to create."""
         disks = node.machine.disks
         for disk in disks.values():
             disk.capacity_bytes = disk.used_bytes
@@ -207,21 +207,21 @@ class Director:
             disks.setdefault(f"{data_dir}/{directory}", DiskImage(capacity_bytes=0))
 
     def add_candidate(self, node: Process) -> None:
-        """Order that a node is to vote."""
+        """Request that a node becomes a voter."""
         change = native_pb2.CandidateChange(add=self.number(node))
         self._order(native_pb2.ClusterCommandRequest(candidates=change))
 
     def transfer(self, node: Process) -> None:
-        """Order that a node is to lead the shard."""
+        """Request that the shard is transferred to a node."""
         transfer = native_pb2.TransferShard(shard=self.shard, to=self.number(node))
         self._order(native_pb2.ClusterCommandRequest(transfer=transfer))
 
     def _order(self, request: native_pb2.ClusterCommandRequest) -> None:
-        """Give a command to the controller; what is said to that is not waited for."""
+        """Send a command to the controller without waiting for the response."""
         controller = self.controller()
         running = self._watches[controller.name].node
-        assert running is not None, "it is the controller"
-        assert controller.loop is not None, "it runs"
+        assert running is not None, "the controller is ready"
+        assert controller.loop is not None, "the controller is running"
         assert running.cluster is not None, "a controller has peers"
         self._ordered = controller.loop.create_task(_say(running.cluster.command(request)))
 
@@ -239,7 +239,7 @@ class Director:
             client.kill()
 
     def renew(self, clients: Sequence[Process]) -> None:
-        """Have clients forget what they know and whom they talk to."""
+        """Restart clients, which drops their state and connections."""
         for client in clients:
             client.kill()
             start(client)

@@ -9,7 +9,7 @@ from ssgovern.sim.world.passing_disk import PassingDisk
 
 
 class FailpointDisk(PassingDisk):
-    """A disk at which its process may die, before and after everything it does."""
+    """A disk with failpoints around its write operations."""
 
     def __init__(self, disk: Disk, failpoint: Callable[[str], None]) -> None:
         super().__init__(disk)

@@ -1,10 +1,10 @@
-"""Clusters with fewer shards than production has, so that a seed costs less.
+"""Reduces the number of shards, to make a seed cheaper.
 
-The number of shards is a constant of the model, which modules have taken over by name. For as
-long as one world runs all of them are told another number; what is derived from it likewise.
-What a shard does is the same whatever their number, and several services then share one.
+The number is a constant that modules import by name. It is patched in all of them, along with
+derived constants, for the duration of one world. A shard behaves the same with any number, and with
+fewer shards several services share one.
 
-Invariant: outside of the `with` block everything is as it was, also in modules imported inside.
+Invariant: the constants are restored when the `with` block ends, also in modules imported inside.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from ssgovern.node.membership.metadata import Metadata
 
 
 def _derived(shards: int) -> Mapping[str, int]:
-    """Return every name under which modules know the number, and what is derived from it."""
+    """Return the shard count and the constants derived from it, by name."""
     return {
         "SHARDS": shards,
         "SLOTS_PER_SHARD": slots.SLOTS // shards,
@@ -29,7 +29,7 @@ def _derived(shards: int) -> Mapping[str, int]:
 
 @contextmanager
 def few_shards(shards: int) -> Iterator[None]:
-    """Let there be so many shards, a power of two from 8 on."""
+    """Temporarily set the number of shards to a power of two, at least 8."""
     assert shards >= 8, shards
     assert slots.SLOTS % shards == 0, shards
     before, defaults = slots.SHARDS, Metadata.__init__.__defaults__

@@ -1,8 +1,8 @@
-"""One seed of a whole cluster: its nodes, its clients, what goes wrong, and the verdict.
+"""Runs one seed of a cluster: its nodes, clients, faults and final checks.
 
-First the cluster is founded; then the world is unkind and only safety is demanded; then everything
-is healed and, within a bound, progress and convergence. In liveness mode one fault stays for ever
-instead, and progress and quiet terms are demanded beside it.
+The cluster is bootstrapped. Then faults are injected, and only safety is checked. Finally all
+faults are healed, and the cluster must make progress and converge within a bound. Liveness mode has
+one permanent fault instead, and requires progress and a stable term despite it.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def simulate_cluster(
     faults: tuple[str, ...] = (),
     trace: bool = False,
 ) -> Result:
-    """Run one seed to its end, or to its first violation; with these faults instead of its own."""
+    """Run one seed to its end or first violation. `faults` overrides the drawn faults."""
     scenario = draw_cluster(seed, liveness=liveness, minutes=minutes)
     if faults:
         scenario = replace(scenario, faults=faults)
@@ -81,9 +81,9 @@ def simulate_node(
 def simulate_plot(
     plot: Plot, seed: int, *, mutant: ClusterMutant = HONEST, trace: bool = False
 ) -> Result:
-    """Play a plot to its end, or to the first violation.
+    """Run a plot to its end or first violation.
 
-    `counts["played"]` is 0 if the seed gave the roles to nodes with which it cannot be played.
+    `counts["played"]` is 0 if the seed's assignment of roles does not suit the plot.
     """
     return _simulate(plot.scenario(seed), lambda run: run.play_plot(plot), mutant, trace=trace)
 
@@ -115,7 +115,7 @@ def _simulate(
 
 
 class SimNode(Node):
-    """The production node, on disks at which its process may crash."""
+    """The production node, with failpoints on its disks."""
 
     def __init__(self, checker: ClusterChecker, watch: NodeWatch, runtime: SimRuntime) -> None:
         super().__init__(
@@ -134,7 +134,7 @@ class SimNode(Node):
 
 
 class ClusterRun:
-    """All that takes part in one seed."""
+    """The processes, nemesis and checkers of one seed."""
 
     def __init__(self, checker: ClusterChecker) -> None:
         world, scenario = checker.world, checker.scenario
@@ -191,7 +191,7 @@ class ClusterRun:
     def _replace(self, watch: NodeWatch) -> NodeWatch | None:
         fresh = self._replacement.begin(watch)
         if fresh is not None:
-            # Or who starts from the lost node alone would never find another.
+            # Otherwise a client seeded with only the lost node would never find the cluster.
             self._stage.addresses = tuple(
                 fresh.plan.address if address == watch.plan.address else address
                 for address in self._stage.addresses
@@ -248,7 +248,7 @@ class ClusterRun:
         service = self._world.fault_rng.choice([*self._stage.services, *RECORDED])
         return self._judge.primary_of(shard_of(*key_of(service)))
 
-    # --- the play ----------------------------------------------------------------------------
+    # --- phases of a run ---------------------------------------------------------------------
 
     def play(self) -> None:
         scenario = self._scenario
@@ -262,7 +262,7 @@ class ClusterRun:
         self._heal_and_judge()
 
     def play_plot(self, plot: Plot) -> None:
-        """Have a director do what a nemesis does otherwise."""
+        """Run with a plot's scripted faults instead of random ones."""
         director = Director(
             self._world,
             self.checker,
@@ -280,7 +280,7 @@ class ClusterRun:
         self.checker.counts["played"] = int(not director.is_unsuitable)
         if self.checker.violations or director.is_unsuitable:
             return
-        # Cheaper than to wait for the end, where it is done once more.
+        # Fail early, to save the healing phase. The check is repeated at the end.
         self._check_histories()
         self._heal_and_judge()
 
@@ -300,14 +300,14 @@ class ClusterRun:
             return
         self._nemesis.heal()
         if self._replacement.is_open:
-            # Somebody has to finish it, and dead clients stay dead.
+            # The operator has to finish the replacement, and healing restarts no clients.
             start(self._operator())
         self._stage.is_calm = True
         if self._settle():
             self._end()
 
     def _run(self, seconds: float) -> bool:
-        """Go on for a while; False if it ended in a violation."""
+        """Advance virtual time; return False if there is a violation."""
         if not self.checker.violations:
             self._world.run(self._world.now + seconds)
         return not self.checker.violations
@@ -318,7 +318,7 @@ class ClusterRun:
         self._world.after(_LOOK_EVERY_S, self._look)
 
     def _forget_who_left(self) -> None:
-        """Nobody starts a client with the address of a node that is gone for good."""
+        """Drop removed nodes from the seed addresses of new clients."""
         state = self._judge.newest()
         if state is None or not state.retired:
             return
@@ -328,7 +328,7 @@ class ClusterRun:
             self._stage.addresses = stay or self._stage.addresses
 
     def _settle(self) -> bool:
-        """L1: once all is healed, every shard is served and fully copied within a bound."""
+        """L1: after healing, every shard is served and fully replicated within a bound."""
         if not self._run(1.0):
             return False
         healed = self._world.now
@@ -346,7 +346,7 @@ class ClusterRun:
         return self._run(_SETTLE_S + 2.0 * ttl_s + 3.0) and self._complete()
 
     def _complete(self) -> bool:
-        """L1: moves are throttled, so that all copies are there takes its time, not for ever."""
+        """L1: wait a bounded time for full replication, because moves are throttled."""
         for _ in range(_COPIES_S):
             if next(self._judge.incomplete(), None) is None:
                 break
@@ -358,7 +358,7 @@ class ClusterRun:
         self._stage.is_writing = False
         if not self._run(_QUIET_S):
             return
-        # A session that ended a moment ago is on its way to all.
+        # The end of a session may still be replicating.
         if self._complaint() and not self._run(1.0):
             return
         if complaint := self._complaint():
@@ -414,21 +414,21 @@ class ClusterRun:
                 self.checker.fail(complaint)
 
     def _check_sessions(self) -> None:
-        """S1: if only nodes crashed, no living client's session ended."""
+        """S1: if only nodes crashed, no live client lost its session."""
         if not self._scenario.only_nodes_suffer:
             return
         for client in self._stage.lives.values():
             ended = self.checker.ended.get(client.session_id)
             self.checker.expect(
                 ended is None,
-                f"S1: the session of {client.plan.name}, which lives, ended at {ended}; "
-                "nothing but nodes failed",
+                f"S1: the session of live client {client.plan.name} ended at {ended}, although "
+                "only nodes failed",
             )
 
-    # --- one fault for ever ------------------------------------------------------------------
+    # --- liveness mode -----------------------------------------------------------------------
 
     def _live_on(self) -> None:
-        """L1: with one thing broken for good, writes succeed and nobody campaigns for ever."""
+        """L1: despite one permanent fault, calls succeed and elections stop."""
         self._stage.is_calm = True
         term = self.checker.term
         for recorder in self._recorders.values():
@@ -438,12 +438,13 @@ class ClusterRun:
             return
         self.checker.expect(
             self.checker.term <= term + 1,
-            f"L1: terms went from {term} to {self.checker.term} in 30 s beside "
+            f"L1: terms went from {term} to {self.checker.term} in 30 s under "
             f"{self._scenario.lasting}",
         )
         done = {name: each.done_in_calm for name, each in self._recorders.items()}
         self.checker.expect(
-            all(done.values()), f"L1: beside {self._scenario.lasting} recorders got done {done}"
+            all(done.values()),
+            f"L1: a recorder made no progress under {self._scenario.lasting}: {done}",
         )
         self._check_histories()
 

@@ -1,7 +1,7 @@
-"""How a cluster is as a whole: who leads what, what is not served, who is behind.
+"""A global view of a cluster: its leaders, unserved shards and lagging nodes.
 
-Reads the metadata that nodes have replayed, all nodes' memory at once, as nobody in the cluster
-can. Used to aim faults, and to say at the end what is still missing.
+Reads the replayed metadata directly from the memory of all nodes. Used to choose the targets of
+faults, and to check convergence at the end.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from ssgovern.sim.world.process import Process
 
 
 class ClusterJudge:
-    """Looks at all nodes of a cluster together."""
+    """Answers queries over all nodes of a cluster."""
 
     def __init__(self, checker: ClusterChecker) -> None:
         self._checker = checker
@@ -26,7 +26,7 @@ class ClusterJudge:
         return list(self._checker.watches.values())
 
     def newest(self) -> ClusterState | None:
-        """Return the metadata of the node that has followed it furthest."""
+        """Return the newest metadata of any running node."""
         found: ClusterState | None = None
         index = -1
         for watch in self._watches:
@@ -42,27 +42,27 @@ class ClusterJudge:
         return None
 
     def primary_of(self, shard: int) -> Process | None:
-        """Return who is primary by the newest metadata anybody has."""
+        """Return a shard's primary according to the newest metadata."""
         state = self.newest()
         return None if state is None else self._process(state.rows[shard].primary)
 
     def controller(self) -> Process | None:
-        """Return who leads the highest term."""
+        """Return the leader of the highest term."""
         return self._checker.leader()
 
     def is_member(self, process: Process) -> bool:
-        """Tell whether the cluster knows a node."""
+        """Whether the metadata lists a node."""
         state = self.newest()
         return state is not None and self._checker.watches[process.name].plan.number in state.nodes
 
     def has_left(self, process: Process) -> bool:
-        """Tell whether a node was removed for good: nobody would start it again."""
+        """Whether a node was permanently removed, and so should not be restarted."""
         state = self.newest()
         watch = self._checker.watches[process.name]
         return state is not None and watch.plan.number in state.retired
 
     def tail_of(self, node_id: int, shard: int) -> LogPosition | None:
-        """Return up to where a node that serves has a shard's log; None if it does not serve."""
+        """Return a node's last log position for a shard, or None if the node is not serving."""
         process = self._process(node_id)
         node = None if process is None else self._checker.watches[process.name].node
         if node is None or not node.host.shards.session:
@@ -72,7 +72,7 @@ class ClusterJudge:
     # --- at the end --------------------------------------------------------------------------
 
     def unserved(self) -> str:
-        """Say which shards nobody serves; empty if all are served."""
+        """Describe the unserved shards; empty if all are served."""
         state = self.newest()
         if state is None or not state.cluster_id:
             return "no cluster has been founded"
@@ -86,7 +86,7 @@ class ClusterJudge:
         return ""
 
     def incomplete(self) -> Iterator[str]:
-        """Yield what is still missing once there was time for everything."""
+        """Describe unserved or under-replicated shards, and missing nodes."""
         if self.unserved():
             yield self.unserved()
         state = self.newest()
@@ -104,7 +104,7 @@ class ClusterJudge:
                 yield f"{watch.process.name} is not back in the cluster"
 
     def unequal(self) -> Iterator[str]:
-        """Yield who is behind, now that nothing is written any more."""
+        """Describe the nodes that lag behind. Call after writes have stopped."""
         state = self.newest()
         if state is None:
             return

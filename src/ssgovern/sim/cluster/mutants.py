@@ -1,22 +1,23 @@
-"""Planted bugs of a whole cluster: what its simulation has to find.
+"""Planted bugs that the cluster simulation must find.
 
-Production code has no switches for them: a mutant replaces methods of production classes for the
-time of one world. Those of single cores are found by the walks over these cores; here are those
-that only show, or must also show, where nodes, clients and leases come together.
+Production code has no switches for them: a mutant patches production classes for the duration of
+one world. Bugs of a single core are found by that core's random walk. The ones here show only, or
+must also show, when nodes, clients and leases interact.
 
-Each has a plot (`ssgovern.sim.cluster.plots`) that brings about what shows it, unless every random
-seed does; these meet some of the rest within the first few, and some hardly ever.
+Each has a plot (`ssgovern.sim.cluster.plots`) that triggers it, unless every random seed does.
+Random seeds find some of the others quickly, and some hardly ever.
 
-Not here, because in a whole cluster one thing covers for the other:
-- a primary that *writes* past its lease (replicas refuse its epoch), or expires sessions past it;
-- a replica that ignores epochs: it still cuts nothing that it knows to be committed, which the
-  next append tells it, and its answer deposes whom it obeys. The replication walk, in which that
-  append may be late, finds it (`test_planted_bugs_are_found[replica-ignores-epoch]`);
-- a set that is taken whatever life of a member it names: unless it gave the shard up since, what
-  a life acknowledged is on its disk, and who lost the disk is refused. The walks find it, where
-  disks may forget (`test_planted_bugs_are_found[rejoin-without-node-epoch]`);
-- a client that takes old maps: it says which it has, and no node answers with an older one
-  (`tests/unit/client/test_shard_map.py` has the map alone).
+These bugs are left out, because another mechanism masks them in a full cluster:
+- A primary *writes* past its lease (replicas reject its epoch), or expires sessions past it.
+- A replica ignores epochs. It still never truncates entries that it knows from the next append to
+  be committed, and its response deposes the old primary. The replication walk, which can delay that
+  append, finds it (`test_planted_bugs_are_found[replica-ignores-epoch]`).
+- An in-sync set is accepted without checking its members' node epochs. A restarted node still has
+  the entries it acknowledged, unless it has dropped the shard, and a node that lost its disk is
+  rejected. The walks, whose disks can lose data, find it
+  (`test_planted_bugs_are_found[rejoin-without-node-epoch]`).
+- A client accepts old maps. It sends its map version, and no node responds with an older map
+  (`tests/unit/client/test_shard_map.py` tests the map in isolation).
 """
 
 from __future__ import annotations
@@ -65,12 +66,12 @@ HONEST = ClusterMutant()
 
 
 def reads_past_lease(taps: Taps) -> None:
-    """A primary answers reads as long as nobody told it that it is none."""
+    """A primary ignores its lease and serves reads until it is deposed."""
     taps.replace(ReplicatedPrimary, "may_read", lambda _: lambda self, _now: self.serving)
 
 
 def serves_before_epoch_start(taps: Taps) -> None:
-    """A new primary takes its own commit position for the shard's from the first moment."""
+    """A new primary serves reads before the first entry of its epoch has committed."""
 
     def leads(hosted: HostedShard, _now_ms: int) -> bool:
         return hosted.primary is not None and not hosted.primary.deposed
@@ -79,7 +80,7 @@ def serves_before_epoch_start(taps: Taps) -> None:
 
 
 def lease_outlasts_fence(taps: Taps) -> None:
-    """A node believes its lease to last long after the controller promotes somebody else."""
+    """A node's lease lasts long after the controller has promoted another node."""
 
     def make(lease_end: Method) -> object:
         def longer(self: MemberDriver, sent_ms: float, lease_ms: int) -> object:
@@ -91,7 +92,7 @@ def lease_outlasts_fence(taps: Taps) -> None:
 
 
 def previous_epoch_not_compared(taps: Taps) -> None:
-    """A replica takes equal revisions for equal logs."""
+    """A replica's log matching compares revisions but not epochs."""
 
     def make(on_append: Method) -> object:
         def trusting(self: ReplicaLog, event: AppendEntries) -> object:
@@ -105,11 +106,11 @@ def previous_epoch_not_compared(taps: Taps) -> None:
     taps.replace(ReplicaLog, "on_append", make)
 
 
-# --- what is acknowledged --------------------------------------------------------------------
+# --- acknowledgements ------------------------------------------------------------------------
 
 
 def primary_alone_acknowledges(taps: Taps) -> None:
-    """What the primary has on its own disk counts as committed."""
+    """An entry commits as soon as it is on the primary's disk."""
 
     def reached(self: ReplicatedPrimary) -> int:
         return self.committed if self.deposed else self.on_disk
@@ -118,7 +119,7 @@ def primary_alone_acknowledges(taps: Taps) -> None:
 
 
 def majority_acknowledges(taps: Taps) -> None:
-    """What most of the in-sync set hold counts as committed."""
+    """An entry commits once a majority of the in-sync set has it."""
 
     def reached(self: ReplicatedPrimary) -> int:
         if self.deposed or len(self.in_sync) < self._settings.min_in_sync:
@@ -131,7 +132,7 @@ def majority_acknowledges(taps: Taps) -> None:
 
 
 def minimum_ignored(taps: Taps) -> None:
-    """A primary goes on alone while the controller believes that nothing is committed."""
+    """A primary commits below `min_in_sync`, while the controller assumes that it cannot."""
 
     def make(asked: Method) -> object:
         def without_minimum(self: ReplicatedPrimary, *arguments: object) -> object:
@@ -148,7 +149,7 @@ def minimum_ignored(taps: Taps) -> None:
 
 
 def replica_acknowledges_before_sync(taps: Taps) -> None:
-    """A replica says that it holds what is on its way to the disk."""
+    """A replica acknowledges entries before they are fsynced."""
 
     def make(do: Method) -> object:
         def early(
@@ -167,7 +168,7 @@ def replica_acknowledges_before_sync(taps: Taps) -> None:
 
 
 def acknowledges_before_sync(taps: Taps) -> None:
-    """A node says "durable" when a batch is in the page cache."""
+    """A node treats a batch in the page cache as durable."""
 
     def make(append: Method) -> object:
         async def unsynced(self: Wal, entries: Sequence[LogEntry], *, sync: bool = True) -> None:
@@ -179,11 +180,11 @@ def acknowledges_before_sync(taps: Taps) -> None:
     taps.replace(Wal, "append", make)
 
 
-# --- who follows -----------------------------------------------------------------------------
+# --- failover --------------------------------------------------------------------------------
 
 
 def unclean_election(taps: Taps) -> None:
-    """Prefers any primary to none: whoever holds the shard."""
+    """If no node is eligible, the controller promotes any live holder of the shard."""
 
     def make(candidates: Method) -> object:
         def anybody(self: Rules, state: ClusterState, row: ShardRow) -> object:
@@ -197,7 +198,7 @@ def unclean_election(taps: Taps) -> None:
 
 
 def promoted_forgets_tail(taps: Taps) -> None:
-    """A new primary drops what it was not told to be committed."""
+    """A new primary truncates the entries that it does not know to be committed."""
 
     def make(finish: Method) -> object:
         def forgetting(self: ShardHost, hosted: HostedShard) -> None:
@@ -210,7 +211,7 @@ def promoted_forgets_tail(taps: Taps) -> None:
 
 
 def joins_without_catching_up(taps: Taps) -> None:
-    """Whoever answers is taken for complete."""
+    """Any replica that responds joins the in-sync set."""
     taps.replace(
         ReplicatedPrimary,
         "_may_join",
@@ -222,7 +223,7 @@ def joins_without_catching_up(taps: Taps) -> None:
 
 
 def no_full_ttl_after_promotion(taps: Taps) -> None:
-    """A new primary lets sessions go on from when somebody else last heard them."""
+    """A new primary gives inherited sessions only a tenth of their TTL."""
 
     def make(claim_shards: Method) -> object:
         def backdated(self: RegistryService, shards: Iterable[ShardId], now_ms: float) -> object:
@@ -256,12 +257,12 @@ def lease_taken_for_a_session(taps: Taps) -> None:
 
 
 def client_forgets_its_changes(taps: Taps) -> None:
-    """A client takes any copy's list for the newest, also from before its own registration."""
+    """A client accepts a replica's list that predates its own registration."""
     taps.replace(Acknowledged, "of", lambda _: lambda _self, _key: ORIGIN)
 
 
 def client_never_claims(taps: Taps) -> None:
-    """A client does not come to a new primary: its session ends there although it lives."""
+    """A live client never claims its session at a new primary, so it expires there."""
     taps.replace(ShardClaims, "on_led", lambda _: lambda _self, _shards: False)
 
 
@@ -282,7 +283,7 @@ def client_ignores_changes(taps: Taps) -> None:
 
 
 def fences_early(taps: Taps) -> None:
-    """The controller promotes another before the lease of the one that is silent has run out."""
+    """The controller replaces a silent primary before its lease has expired."""
     taps.replace(
         Rules,
         "must_fence",
@@ -294,7 +295,7 @@ def fences_early(taps: Taps) -> None:
 
 
 def blames_the_next(taps: Taps) -> None:
-    """Who uses up all the time of a question is not noted; who would have come next is."""
+    """A request timeout is attributed to the next candidate instead of the unresponsive one."""
 
     def make(let_wait: Method) -> object:
         def blaming(self: MemberDriver, target: _Target) -> None:

@@ -1,10 +1,10 @@
-"""What goes wrong in a cluster, and when: faults drawn from the seed, each with its own end.
+"""Injects randomly drawn faults into a cluster, and schedules their ends.
 
-Nothing it starts outlasts `heal`: a fault that is due after it does nothing. Liveness mode has
-one fault instead, which never ends (`begin_lasting`).
+No fault outlasts `heal`, and faults scheduled for later are skipped. Liveness mode has a single
+permanent fault instead (`begin_lasting`).
 
-Knows processes, machines and the network. Who is primary and who is controller it is told, so
-that faults can be aimed; commands of operators are a client's doing (`cluster_admin`).
+The nemesis acts on processes, machines and the network. Callbacks identify primaries and the
+controller as targets. Operator commands are sent by a client (`cluster.admin`).
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ from ssgovern.sim.world.disk import UNLIMITED, PowerCut
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.world import World
 
-# A disk that was full or stuck may answer for what it was given then this much later.
+# Writes issued while a disk was full or stuck may still fail this long after healing.
 _DISK_MEMORY_S: Final = 8.0
 _SLOW_DISK_S: Final = 6.0
 
 Aim = Callable[[], Process | None]
-"""Returns who is what a fault is aimed at now; None: nobody."""
+"""Returns the current target of a fault, or None if there is none."""
 
 
 class ClusterNemesis:
-    """Brings faults over nodes, clients and the wires between them until it is told to heal."""
+    """Injects faults into nodes, clients and links until `heal` is called."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class ClusterNemesis:
         has_left: Callable[[Process], bool] = lambda _: False,
         replace: Callable[[NodeWatch], NodeWatch | None] = lambda _: None,
     ) -> None:
-        """`replace` returns a new node for one that is about to be lost, None: it is needed."""
+        """`replace` returns the replacement for a node, or None if the node cannot be spared."""
         self._world = world
         self._scenario = scenario
         self._checker = checker
@@ -62,18 +62,18 @@ class ClusterNemesis:
         self._is_member = is_member
         self._has_left = has_left
         self._replace = replace
-        # Made only where there are any: processes are numbered, and digests know the numbers.
+        # Create stand-ins only if needed: they use up process numbers, which affect the digest.
         needed = {"mute", "wrong_disk"}.intersection(scenario.faults)
         is_needed = bool(needed) or scenario.lasting == MUTE_FOR_EVER or scenario.is_played
         self.stand_ins = StandIns(world, self._nodes if is_needed else (), PORT)
         self._rng: random.Random = world.fault_rng
         self._healed = False
         self._absent: dict[str, None] = {}
-        """Nodes that are not to be started (yet)."""
+        """Nodes that must stay down."""
         self.counts: Counter[str] = Counter()
 
     def start(self) -> None:
-        """Begin, once the cluster had time to be founded."""
+        """Schedule the first fault, leaving time for the cluster to bootstrap."""
         scenario = self._scenario
         if scenario.lasting:
             self._world.after(scenario.calm_s, self.begin_lasting)
@@ -91,7 +91,7 @@ class ClusterNemesis:
         self._world.after(self._rng.expovariate(1.0 / self._scenario.gap_s), self._strike)
 
     def _later(self, least_s: float, most_s: float, act: Callable[[], None]) -> None:
-        """Do something after a while, unless all has been healed by then."""
+        """Run `act` after a random delay, unless `heal` is called first."""
         self._world.after(self._rng.uniform(least_s, most_s), self._unless_healed, act)
 
     def _unless_healed(self, act: Callable[[], None]) -> None:
@@ -107,14 +107,14 @@ class ClusterNemesis:
         return self._rng.choice(self._nodes)
 
     def start_node(self, node: Process) -> None:
-        """Start a node that is down, unless it is to stay away or has left the cluster."""
+        """Start a stopped node, unless it must stay down or has left the cluster."""
         if not (node.alive or node.name in self._absent or self._has_left(node)):
             self.stand_ins.end_mute(node)
             self._watch(node).on_started()
             node.start()
 
     def node_died(self, node: Process) -> None:
-        """A node is dead, whoever did it: it comes back after a while."""
+        """Record a node's exit, whatever the cause, and schedule its restart."""
         self._watch(node).on_down()
         # Nothing is tested while the only node is down.
         away_s = 3.0 if self._scenario.is_one_node else self._rng.choice([0.5, 4.0, 12.0])
@@ -167,7 +167,7 @@ class ClusterNemesis:
         )
 
     def _arm(self, node: Process, name: str, skip: int) -> None:
-        """Let a node die at a named place, when it has passed it so often."""
+        """Crash a node at a failpoint, after it has passed it `skip` times."""
         power = self._rng.random() < 0.6
         power_cut = self._draw_power_cut()
         left = skip
@@ -189,7 +189,7 @@ class ClusterNemesis:
         self._world.failpoints[name] = die
 
     def _recovery_crash(self) -> None:
-        """Die now, and again while coming back."""
+        """Crash a node now, and again during its recovery."""
         node = self._some_node()
         self._cut_power(node) if self._rng.random() < 0.5 else self._kill_node(node)
         disk_points = [name for name in FAILPOINTS if name.startswith("disk.")]
@@ -203,7 +203,7 @@ class ClusterNemesis:
         self._pause_node(self._some_node(), self._rng.choice([1.0, 8.0]))
 
     def _pause_long(self) -> None:
-        """Longer than any lease: who wakes up is somebody of the past."""
+        """Pause a node, possibly for longer than any lease, so that it resumes with stale roles."""
         aims = [self._primary(), self._controller(), self._some_node()]
         self._pause_node(self._rng.choice(aims), self._rng.choice([7.0, 20.0]))
 
@@ -228,7 +228,7 @@ class ClusterNemesis:
         self._some_node().machine.step_wall_clock(self._rng.randint(-3_600_000, 3_600_000))
 
     def _mute(self) -> None:
-        """Somebody takes a dead node's connections, and says nothing, until it is back."""
+        """Replace a node with a listener that never responds, until the node restarts."""
         node = self._rng.choice([self._controller(), self._some_node()])
         if node is not None and node.alive:
             self._kill_node(node)
@@ -237,14 +237,14 @@ class ClusterNemesis:
     # --- disks -------------------------------------------------------------------------------
 
     def _wrong_disk(self) -> None:
-        """A node comes back with nothing under its old id, and later with its own disk."""
+        """Restart a node with its old id on an empty disk, and later on its own disk."""
         node = self._some_node()
-        # Who alone decides and has forgotten all founds another cluster: nobody can know better.
+        # A sole voter with an empty disk bootstraps a new cluster; no peer can prevent that.
         is_alone = self._scenario.topology.candidates == 1 and node is self._nodes[0]
         if is_alone or any(self.stand_ins.has_wrong_disk(each) for each in self._nodes):
             return
         if not self._is_member(node):
-            # The disk with which it comes first is the right one.
+            # Before a node has joined, the cluster would accept any disk as its own.
             return
         if node.alive:
             self._kill_node(node)
@@ -259,7 +259,7 @@ class ClusterNemesis:
             self._watch(node).wrong_disk = False
 
     def _lost_disk(self) -> None:
-        """A node is gone for good, and its disk with it; a new one is set up in its place."""
+        """Destroy a node and its disk permanently, and set up a replacement."""
         node = self._some_node()
         if not node.alive or any(self.stand_ins.has_wrong_disk(each) for each in self._nodes):
             return
@@ -329,14 +329,14 @@ class ClusterNemesis:
         self._cut_pairs([(node, other) for other in others])
 
     def _split(self) -> None:
-        """Two sides that do not hear each other; clients are on either."""
+        """Partition nodes and clients into two sides."""
         members = [*self._nodes, *self._clients]
         left = [member for member in members if self._rng.random() < 0.5]
         right = [member for member in members if member not in left]
         self._cut_pairs([(a, b) for a in left for b in right])
 
     def _ring(self) -> None:
-        """Every node hears its two neighbours only."""
+        """Leave each node connected only to its neighbours in a ring."""
         nodes, count = self._shuffled_nodes(), len(self._nodes)
         self._cut_pairs(
             [
@@ -348,14 +348,14 @@ class ClusterNemesis:
         )
 
     def _bridge(self) -> None:
-        """Two halves that only one node hears both of."""
+        """Partition the nodes into two halves, with one node connected to both."""
         bridge, *others = self._shuffled_nodes()
         half = len(others) // 2
         del bridge
         self._cut_pairs([(a, b) for a in others[:half] for b in others[half:]])
 
     def _one_way(self) -> None:
-        """What one node says does not reach another, or does not reach any."""
+        """Drop one direction of traffic between a node and one or all of its peers."""
         node = self._rng.choice([self._some_node(), self._controller() or self._some_node()])
         others = [other for other in self._nodes if other is not node]
         if others and self._rng.random() < 0.6:
@@ -391,7 +391,7 @@ class ClusterNemesis:
                     self._world.network.reset_connections(left.machine.name, right.machine.name)
 
     def _late(self) -> None:
-        """What somebody says arrives long after it has come back by another connection."""
+        """Delay a process's open connections, so their data arrives after it has reconnected."""
         source = self._rng.choice([*self._nodes, *self._nodes, *self._clients])
         delay_s = self._rng.choice([3.0, 6.0, 12.0])
         for node in self._nodes:
@@ -473,7 +473,7 @@ class ClusterNemesis:
 
     def _kill_client(self, client: Process) -> None:
         if client.alive:
-            # Without power nobody says goodbye for the dead: nodes have to notice by themselves.
+            # A power cut closes no connections, so nodes must detect it by timeout.
             client.kill(power=self._rng.random() < 0.5)
             self._later(0.1, self._rng.choice([1.0, 10.0]), lambda: start(client))
 
@@ -487,10 +487,10 @@ class ClusterNemesis:
         client.pause()
         self._later(0.2, self._rng.choice([1.0, 10.0]), client.resume)
 
-    # --- one fault for ever ------------------------------------------------------------------
+    # --- liveness mode -----------------------------------------------------------------------
 
     def begin_lasting(self) -> None:
-        """Break one thing and leave it broken: a majority can always do without it."""
+        """Inject one permanent fault that leaves a working majority."""
         fault = self._scenario.lasting
         self.counts[fault] += 1
         aims = [self._primary(), self._controller(), self._some_node()]
@@ -521,7 +521,7 @@ class ClusterNemesis:
                     disk.capacity_bytes = disk.used_bytes
                 self._watch(node).disk_failed = True
 
-    # --- the end -----------------------------------------------------------------------------
+    # --- healing -----------------------------------------------------------------------------
 
     def heal(self) -> None:
         """End every fault and bring all nodes back; dead clients stay dead."""
@@ -546,7 +546,7 @@ class ClusterNemesis:
             node.machine.disk_timing.sync = (0.0002, 0.002)
             node.slowness = 1.0
             if self._has_left(node):
-                # It may not have heard of that; whoever removed it stops it.
+                # The node may not know that it was removed; the operator would stop it.
                 node.terminate()
             self.start_node(node)
         world.after(_DISK_MEMORY_S, self._forget_disks)
@@ -557,13 +557,13 @@ class ClusterNemesis:
 
 
 def start(process: Process) -> None:
-    """Start a process that may have been started meanwhile."""
+    """Start a process unless it is already running."""
     if not process.alive:
         process.start()
 
 
 def _evict(node: Process) -> None:
-    """The kernel drops clean pages while nobody runs, as it may."""
+    """Evict clean pages from the page cache if the node is down."""
     if not node.alive:
         for path in sorted(node.machine.disks):
             node.machine.disks[path].evict_clean_pages()

@@ -147,10 +147,10 @@ def _draw_knobs(rng: random.Random, *, slow: bool) -> dict[str, int]:
     }
     knobs = {name: rng.choice(values) for name, values in choices.items() if rng.random() < 0.35}
     if rng.random() < 0.35:
-        # Sockets so small that who reads slowly is felt at once.
+        # Tiny socket buffers, so that a slow reader causes backpressure immediately.
         knobs |= dict.fromkeys(("SEND_BUFFER_BYTES", "RECEIVE_BUFFER_BYTES"), 1 << 10)
         knobs["OUTBOUND_SOFT_BYTES"] = rng.choice([1 << 10, 4 << 10])
     if "UNCOMMITTED_ENTRIES_MAX" in knobs:
-        # A batch has to fit, or whoever sends one could only ever be told to try later.
+        # A batch must fit within the limit, or it would be rejected on every retry.
         knobs["REGISTER_BATCH_MAX"] = 2
     return knobs

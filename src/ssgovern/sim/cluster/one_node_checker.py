@@ -22,7 +22,7 @@ from ssgovern.wire.records import Record, decode_record
 
 
 class OneNodeChecker(ClusterChecker):
-    """See the module."""
+    """A cluster checker with the stricter invariants of a standalone node."""
 
     events_per_s_max = 100_000
     looks_per_close_look = 4
@@ -114,7 +114,7 @@ class OneNodeChecker(ClusterChecker):
             watch.judge.look(node.registry.sessions)
         services = sum(len(state.services) for state in node.states)
         waiting, _ = node.drivers.log.uncommitted
-        # Ends of sessions and starts of epochs are not refused, and are bounded by themselves.
+        # Session ends and epoch starts bypass the limit, but have bounds of their own.
         allowed = limits.UNCOMMITTED_ENTRIES_MAX + 256 * (1 + len(self.scenario.clients))
         self.expect(waiting <= allowed, f"B1: {waiting} entries wait for the log")
         pending = len(node.push._pending)

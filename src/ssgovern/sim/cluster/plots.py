@@ -1,14 +1,13 @@
-"""Plots: short plays of a small cluster, each directed at one situation.
+"""Plots: short scripted fault sequences for a small cluster, each aimed at one situation.
 
-Random seeds meet some situations so rarely that a bug which shows nowhere else hides from
-thousands of them. A plot brings its situation about on purpose: it waits until the cluster is as
-it has to be, does one thing, waits again.
+Some situations are so rare that thousands of random seeds miss them. A plot creates its situation
+deliberately: it waits for a condition, injects a fault, and waits again.
 
-A plot is a generator that yields what it waits for: seconds, or `until(...)`. The cast is one
-shard's primary, its replicas, and the controller; where the founding gave the roles to the wrong
-nodes a plot ends with `UnsuitableError`, and another seed is taken.
+A plot is a generator that yields seconds or `until(...)`. Its roles are one shard's primary, its
+replicas, and the controller. If the seed's assignment of roles does not suit it, it raises
+`UnsuitableError` and another seed is tried.
 
-Refuses to know verdicts: a plot only demands that it could be played.
+A plot only requires that its waits succeed. Invariants are left to the checkers.
 """
 
 from __future__ import annotations
@@ -22,7 +21,7 @@ from ssgovern.sim.world.process import Process
 
 
 class Plot(NamedTuple):
-    """A cast, and what happens to it."""
+    """A scenario and the steps to run in it."""
 
     scenario: Callable[[int], ClusterScenario]
     steps: Callable[[Director], Steps]
@@ -32,9 +31,9 @@ class Plot(NamedTuple):
 
 
 def _primary_cut_off(d: Director) -> Steps:
-    """A primary is cut off from all nodes, not from who reads; others write where its shard went.
+    """A primary is cut off from nodes and writers, but not from readers.
 
-    Whatever it answers when another has taken a write may be old.
+    Once its successor has accepted a write, any read that it serves may be stale.
     """
     yield until(d.is_founded)
     primary = d.primary()
@@ -47,14 +46,15 @@ def _primary_cut_off(d: Director) -> Steps:
     d.renew(writers)
     yield until(lambda: d.is_followed(primary))
     yield 5.0
-    # Their answers are in; what comes now is about the cluster, and they are many.
+    # Their results are recorded, and the rest of the run is cheaper without them.
     d.dismiss([*d.clients_of("reader"), *writers[1:]])
 
 
 def _back_in_another_session(d: Director) -> Steps:
-    """A primary that was replaced reaches the controller again, and not who replaced it.
+    """A replaced primary reconnects to the controller, but not to its successor.
 
-    It has a new session and a lease at once, and hears of its successor when its disk lets it.
+    It gets a new session and lease immediately, but its slow disk delays the metadata that names
+    its successor.
     """
     yield until(d.is_founded)
     primary, replica, controller = _two_and_a_judge(d)
@@ -72,7 +72,7 @@ def _back_in_another_session(d: Director) -> Steps:
 
 
 def _handed_over_unheard(d: Director) -> Steps:
-    """A primary hands its shard over, and neither its disk nor a link lets it hear that it did."""
+    """A primary transfers its shard; a slow disk and a cut link hide the completion from it."""
     yield until(d.is_founded)
     primary, replica, controller = _two_and_a_judge(d)
     yield 3.0
@@ -97,7 +97,7 @@ def _readers(seed: int) -> ClusterScenario:
 
 
 def _two_and_a_judge(d: Director) -> tuple[Process, Process, Process]:
-    """Return primary and replica of the shard, neither of which is the controller; and that."""
+    """Return the shard's primary, its replica and the controller, which must be distinct."""
     controller, primary = d.controller(), d.primary()
     replica = next(node for node in d.nodes if d.in_sync(node) and node is not primary)
     if controller in (primary, replica):
@@ -111,9 +111,10 @@ def _two_copies(seed: int, min_in_sync: int = 1) -> ClusterScenario:
 
 
 def _loses_its_replica(d: Director) -> Steps:
-    """A primary loses its only replica, is asked to write, and dies: will the replica follow it?
+    """A primary loses its only replica, receives writes, and crashes.
 
-    With a minimum of two it may: nothing was acknowledged meanwhile. With one it must not.
+    With `min_in_sync` 2 the replica may be promoted, because no write was acknowledged meanwhile.
+    With 1 it must not be.
     """
     yield until(d.is_founded)
     primary, replica, _ = _two_and_a_judge(d)
@@ -129,7 +130,7 @@ def _loses_its_replica(d: Director) -> Steps:
 def _alone_among_living(d: Director) -> Steps:
     """A primary reaches the controller and none of its replicas, which reach each other."""
     yield until(d.is_founded)
-    # Nodes come one after the other, and shards move until each has its share.
+    # Nodes join one by one; wait for the rebalancing to finish.
     yield 3.0
     alone = d.primary()
     replicas = [node for node in d.others(alone) if d.in_sync(node)]
@@ -141,7 +142,7 @@ def _alone_among_living(d: Director) -> Steps:
 
 
 def _late_replica(d: Director) -> Steps:
-    """A replica comes back, is brought up to date over a slow wire, and loses its primary."""
+    """A replica reconnects, catches up over a slow link, and loses its primary."""
     yield until(d.is_founded)
     primary, replica, _ = _two_and_a_judge(d)
     yield 2.0
@@ -157,9 +158,10 @@ def _late_replica(d: Director) -> Steps:
 
 
 def _one_behind(d: Director) -> Steps:
-    """One of two replicas is behind and in sync all the same; the others die, one comes back.
+    """One of two in-sync replicas lags; the other two nodes crash, and one restarts.
 
-    Who restarted is out of the set, so that the one behind follows: it has all that was committed.
+    The restarted node has left the in-sync set, so the lagging replica is promoted. It must have
+    every committed entry.
     """
     yield until(d.is_founded)
     yield 2.0
@@ -179,7 +181,7 @@ def _one_behind(d: Director) -> Steps:
 
 
 def _power_cut_of_all(d: Director) -> Steps:
-    """The power fails while slow disks still write what a primary waits for; it stays away."""
+    """All nodes lose power during slow fsyncs on the replicas. The primary stays down."""
     yield until(d.is_founded)
     primary = d.primary()
     replicas = d.others(primary)
@@ -205,7 +207,7 @@ def _five_nodes(seed: int) -> ClusterScenario:
 
 
 def _stuck_disk(d: Director) -> Steps:
-    """The disk of the controller takes a minute for each write: others decide, and lead."""
+    """Each fsync on the controller takes a minute; other nodes must take over its roles."""
     yield until(d.is_founded)
     yield 2.0
     stuck = d.controller()
@@ -215,7 +217,7 @@ def _stuck_disk(d: Director) -> Steps:
 
 
 def _slow_disk(d: Director) -> Steps:
-    """The disk of a primary takes seconds for each write: others lead until it keeps up."""
+    """Each fsync on a primary takes seconds; other nodes lead until its disk recovers."""
     yield until(d.is_founded)
     yield 2.0
     slow = d.primary()
@@ -223,14 +225,14 @@ def _slow_disk(d: Director) -> Steps:
     yield until(lambda: not d.leads_any(slow), 8.0)
     yield until(lambda: not d.keeps_callers(slow), 1.0)
     yield 15.0
-    # Between two writes it seems to be well, and must not be back for that.
+    # The disk looks healthy between two writes, which must not let the node rejoin.
     yield until(lambda: not d.in_sync(slow), 0.0)
     d.slow_disk(slow, 0.0002, 0.002)
     yield until(lambda: d.in_sync(slow), 45.0)
 
 
 def _stands_still_often(d: Director) -> Steps:
-    """The machine of a primary swaps: it stands still for seconds, works for one, and so on."""
+    """A primary stalls repeatedly for seconds, as if its machine were swapping."""
     yield until(d.is_founded)
     yield 2.0
     slow = d.primary()
@@ -249,7 +251,7 @@ def _stands_still_often(d: Director) -> Steps:
 
 
 def _full_disks(d: Director) -> Steps:
-    """A node becomes a candidate, which it and all others write down; two have no space for it."""
+    """A node becomes a candidate while two nodes have no space to persist the change."""
     yield until(d.is_founded)
     yield 2.0
     newcomer = d.nodes[-1]
@@ -260,7 +262,7 @@ def _full_disks(d: Director) -> Steps:
 
 
 def _full_at_start(d: Director) -> Steps:
-    """A candidate and a node that is none are killed, and find no space when they start again."""
+    """A candidate and a non-candidate are killed, and restart with full disks."""
     yield until(d.is_founded)
     yield 2.0
     newcomer = d.nodes[-1]
@@ -279,7 +281,7 @@ def _full_at_start(d: Director) -> Steps:
 
 
 def _slow_beginning(d: Director) -> Steps:
-    """A primary dies before it said how far it committed; who follows is slow to begin."""
+    """A primary crashes before sending its commit position; its successor has a slow disk."""
     yield until(d.is_founded)
     primary, replica, _ = _two_and_a_judge(d)
     yield 2.0
@@ -291,7 +293,7 @@ def _slow_beginning(d: Director) -> Steps:
 
 
 def _tail_of_an_epoch(d: Director) -> Steps:
-    """A primary cut off is given entries that nobody else has; who follows begins and is idle."""
+    """An isolated primary appends unreplicated entries; its successor receives no writes."""
     yield until(d.is_founded)
     yield 2.0
     old = d.primary()
@@ -308,7 +310,7 @@ def _tail_of_an_epoch(d: Director) -> Steps:
 
 
 def _mute_candidate(d: Director) -> Steps:
-    """A node that is no candidate starts while the first it would ask takes its time."""
+    """A non-candidate starts while the first candidate that it contacts is unresponsive."""
     yield until(d.is_founded)
     mute, newcomer = d.nodes[0], d.nodes[-1]
     d.mute(mute)
@@ -327,11 +329,11 @@ def _one_more(seed: int) -> ClusterScenario:
 
 
 def _session_lost_unnoticed(d: Director) -> Steps:
-    """A client is cut off from the primary until its session ends there, which then dies."""
+    """A client is cut off from the primary until its session expires; then the primary crashes."""
     yield until(d.is_founded)
     primary = d.primary()
     yield 6.0
-    # Whoever writes finds out what is missing, and repairs it.
+    # A client that writes would notice the loss and repair it.
     d.stage.is_writing = False
     yield 1.0
     d.cut(primary, d.clients_of("provider"))
@@ -342,7 +344,7 @@ def _session_lost_unnoticed(d: Director) -> Steps:
 
 
 def _sessions_change_hands(d: Director) -> Steps:
-    """The primary of sessions and leases dies, of some not long before they would have ended."""
+    """A primary crashes while it holds sessions and leases, some of them close to expiry."""
     yield until(d.is_founded)
     primary = d.primary()
     yield 6.0

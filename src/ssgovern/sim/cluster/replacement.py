@@ -1,15 +1,15 @@
-"""A node that is gone for good with its disk, and the new one that takes its place.
+"""Replaces a node that was permanently lost along with its disk.
 
-Done as `docs/cluster.md` tells operators to: a node with a new id and an empty data directory
-joins; if the dead one voted, the new one does so in its stead; then the dead one leaves. Nothing
-is copied by hand and no id is used twice.
+Follows the documented procedure: a node with a new id and an empty data directory joins, replaces
+the lost node as a voter if that was one, and the lost node is removed. No data is copied by hand
+and no id is reused.
 
-Invariant: one node of a run is lost at most, and only while others in sync have all that it has
-and a majority votes without it. What more losses may cost is documented, not tested.
+Invariant: a run loses at most one node, and only if each shard has another in-sync copy and a
+majority of voters remains. The cost of further losses is documented, not tested.
 
-If all others lose power before the cluster has noticed, the lost one is formally the last that was
-in sync. Then its shards wait for it in vain, until the operator promotes who has most of them; by
-the invariant above that is everything.
+If all other nodes lose power before the loss is detected, the lost node may be recorded as the last
+in-sync copy. Its shards then have no primary until the operator promotes the replica with the
+newest log, which by the invariant has every committed entry.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ _VOTERS_MIN = 3
 
 
 class Step(NamedTuple):
-    """What the operator has to say next: `unclean`, `add`, `remove` or `leave`, and of whom."""
+    """The operator's next command (`unclean`, `add`, `remove` or `leave`) and its target."""
 
     order: str
     node: int
@@ -36,7 +36,7 @@ class Step(NamedTuple):
 
 
 class Replacement:
-    """Who was lost, who came instead, and what is left to do."""
+    """Tracks the lost node, its replacement, and the remaining steps."""
 
     def __init__(
         self,
@@ -69,7 +69,7 @@ class Replacement:
         return self._add_node(fresh)
 
     def next_step(self) -> Step | None:
-        """Return what is to be done now; None if nothing is, or the new node is not there yet."""
+        """Return the next command, or None if there is none or the new node has not joined."""
         state = self._judge.newest()
         if state is None or not self._lost:
             return None
@@ -83,7 +83,7 @@ class Replacement:
         return None if lost.leaving else Step("leave", lost.id)
 
     def _orphan(self, state: ClusterState) -> Step | None:
-        """Return what to do for a shard that waits in vain, once all other holders are here."""
+        """Return a promotion for a shard that awaits the lost node, if its other holders are up."""
         for shard, row in enumerate(state.rows):
             if row.primary == NOBODY and row.eligible == (self._lost,):
                 others = [node for node in row.holders if node != self._lost]
@@ -95,7 +95,7 @@ class Replacement:
 
 
 def _can_spare(state: ClusterState, node: NodeId) -> bool:
-    """Tell whether all is left without a node: each shard's entries, and who decides."""
+    """Whether every shard's entries and a majority of voters would survive a node's loss."""
     known = state.nodes.get(node)
     if known is None or any(other.leaving for other in state.nodes.values()):
         return False

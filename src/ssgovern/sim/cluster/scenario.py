@@ -1,7 +1,7 @@
-"""What one seed of a whole cluster is about: its nodes, its clients and the faults it draws.
+"""The scenario of a cluster seed: its nodes, clients and faults.
 
-Every seed draws another topology and another subset of faults, because faults that always come
-together hide what each alone would show.
+Each seed draws its own topology and subset of faults, because faults that always occur together can
+mask each other.
 """
 
 from __future__ import annotations
@@ -70,14 +70,14 @@ ADMIN_FAULTS = (
 FAULTS = NODE_FAULTS + DISK_FAULTS + NETWORK_FAULTS + CLIENT_FAULTS + ADMIN_FAULTS
 
 LATER_FAULTS = ("mute", "wrong_disk", "late", "change_candidates")
-"""Drawn by themselves: seeds without them take the course they took before these were there."""
+"""Drawn from a separate random stream, so that seeds without them are unaffected."""
 LATEST_FAULT = "lost_disk"
-"""The same again."""
+"""Drawn from a third random stream, for the same reason."""
 _FIRST_FAULTS = tuple(fault for fault in FAULTS if fault not in (*LATER_FAULTS, LATEST_FAULT))
 
 LASTING_FAULTS = ("dead_node", "isolated_node", "one_way_cut", "no_link", "slow_disk", "full_disk")
 MUTE_FOR_EVER = "mute_node"
-"""Of these exactly one stays for ever in liveness mode."""
+"""Liveness mode injects either this fault or one of `LASTING_FAULTS`, permanently."""
 
 _SERVICES = ("orders", "orders-eu", "payments", "billing", "carts", "users")
 SDK_KINDS = ("provider", "watcher", "mixed", "operator")
@@ -85,7 +85,7 @@ SDK_KINDS = ("provider", "watcher", "mixed", "operator")
 
 @dataclass(frozen=True, slots=True)
 class Topology:
-    """How many nodes vote and how many do not; by how much they are copied."""
+    """The numbers of voters and non-voters, and the replication factors to draw from."""
 
     name: str
     candidates: int
@@ -129,7 +129,7 @@ class NodePlan:
 
 @dataclass(frozen=True, slots=True)
 class ClusterScenario:
-    """All that a seed draws before it begins."""
+    """The parameters drawn from a seed before its run starts."""
 
     seed: int
     shards: int
@@ -141,7 +141,7 @@ class ClusterScenario:
     gap_s: float
     """Mean time between two faults."""
     calm_s: float
-    """Before the first fault: the cluster has to be founded."""
+    """Time before the first fault, for the cluster to bootstrap."""
     chaos_s: float
     lasting: str
     """The one permanent fault of liveness mode; empty otherwise."""
@@ -151,7 +151,7 @@ class ClusterScenario:
     loss: float
     split: float
     is_played: bool = False
-    """What happens is not drawn: a plot says it (`ssgovern.sim.cluster.plots`)."""
+    """Whether a plot scripts the faults (`ssgovern.sim.cluster.plots`)."""
 
     @property
     def is_one_node(self) -> bool:
@@ -160,12 +160,12 @@ class ClusterScenario:
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """Where clients begin."""
+        """The seed addresses for clients."""
         return tuple(node.address for node in self.nodes if not node.joins_late)
 
     @property
     def only_nodes_suffer(self) -> bool:
-        """Whether nothing happens to a client or a wire: then no session has a reason to end."""
+        """Whether the faults spare clients, links and disks, so that no session should end."""
         suspects = (*NETWORK_FAULTS, *CLIENT_FAULTS, *DISK_FAULTS, "slow_node", "power_all", "mute")
         is_drawn = not (self.lasting or self.is_played or self.is_one_node)
         return is_drawn and self.loss == 0.0 and not set(self.faults) & set(suspects)
@@ -216,7 +216,7 @@ def draw_cluster(
     chaos_s = rng.uniform(20.0, 45.0) if minutes is None else minutes * 60.0
     return ClusterScenario(
         seed=seed,
-        # As many as in production only now and then: they cost, and what they do is the same.
+        # The production shard count is rare: it is expensive, and shards behave the same.
         shards=SHARDS if rng.random() < 0.04 else rng.choice([8, 16, 32]),
         topology=topology,
         nodes=_draw_nodes(rng, topology),
@@ -242,7 +242,7 @@ def draw_cluster(
 def _draw_faults(seed: int, rng: random.Random, later: random.Random) -> tuple[str, ...]:
     only_crashes = rng.random() < 0.15
     if only_crashes:
-        # Only crashes of nodes: what clients must not notice at all.
+        # Only node crashes, which must be transparent to clients.
         pool: tuple[str, ...] = ("kill", "kill_primary", "kill_controller", "power", "stop")
     else:
         pool = _FIRST_FAULTS
@@ -250,7 +250,7 @@ def _draw_faults(seed: int, rng: random.Random, later: random.Random) -> tuple[s
     if not only_crashes and later.random() < 0.5:
         drawn += later.sample(LATER_FAULTS, later.randint(1, 2))
     if not only_crashes and random.Random(f"{seed}/cluster/latest").random() < 0.15:
-        # Who votes is the operator's business then, until the lost node is replaced.
+        # Random voter changes would interfere with the replacement of the lost node.
         drawn = [fault for fault in drawn if fault != "change_candidates"] + [LATEST_FAULT]
     return tuple(sorted(drawn, key=FAULTS.index))
 
@@ -265,7 +265,7 @@ def cast_cluster(
     services: int = 1,
     others: int = 0,
 ) -> ClusterScenario:
-    """Return a small cluster in which nothing goes wrong by itself; the seed draws only chance."""
+    """Return a small, fixed scenario without random faults, for a plot."""
     topology = Topology("cast", 3, others, (copies,))
     storage = StorageConfig.model_construct(
         segment_bytes=1 << 20, wal_bytes_before_snapshot=4 << 20
@@ -313,7 +313,7 @@ def cast_cluster(
 
 
 def newcomer(scenario: ClusterScenario) -> NodePlan:
-    """Return a node that has never been there, for one that will never be back."""
+    """Return the plan of a new node that replaces a lost one."""
     like = scenario.nodes[0].server
     number = scenario.topology.nodes + 1
     return NodePlan(

@@ -1,12 +1,11 @@
-"""What may be at a node's address, or on its disk mount, instead of what belongs there.
+"""Substitutes for a node's process or disk.
 
-A *mute* process listens where a dead node did, takes connections and says nothing, as a hung
-process or a wrong port forward does. A *wrong disk* is an empty one, mounted under the old
-configuration: what was promised under that id is not on it, so that nobody may take the node for
-the one it says it is.
+A *mute* process listens on a dead node's address, accepts connections and never responds, like a
+hung process or a wrong port forward. A *wrong disk* is an empty disk mounted under the old
+configuration. It lacks the node's votes and acknowledged entries, so peers must reject the node.
 
-Knows processes and machines. Invariants: a mute process and the node are never alive together;
-what was on the right disk is untouched while the wrong one is mounted.
+Invariants: a node and its mute process never run at the same time, and the original disk is
+untouched while the wrong one is mounted.
 """
 
 from __future__ import annotations
@@ -44,7 +43,7 @@ class StandIns:
     # --- mute ------------------------------------------------------------------------------
 
     def begin_mute(self, node: Process) -> None:
-        """Have somebody listen in a dead node's place."""
+        """Start the mute process on a dead node's address."""
         assert not node.alive, f"{node!r} listens there itself"
         if node.name not in self._mute:
             self._add_mute(node)
@@ -52,7 +51,7 @@ class StandIns:
             self._mute[node.name].start()
 
     def end_mute(self, node: Process) -> None:
-        """Make room for the node."""
+        """Stop the mute process, to free the node's port."""
         if node.name in self._mute:
             self._mute[node.name].kill()
 
@@ -62,13 +61,13 @@ class StandIns:
         return node.name in self._right_disks
 
     def mount_wrong_disk(self, node: Process) -> None:
-        """Have a dead node find nothing when it starts."""
+        """Replace a dead node's disks with empty ones."""
         assert not node.alive, f"{node!r} has its disk mounted"
         self._right_disks[node.name] = node.machine.disks
         node.machine.disks = {}
 
     def mount_right_disk(self, node: Process) -> None:
-        """Give a dead node its own disk back, if it has another one."""
+        """Restore a dead node's original disks, if they were replaced."""
         assert not node.alive, f"{node!r} has its disk mounted"
         right = self._right_disks.pop(node.name, None)
         if right is not None:

@@ -1,7 +1,4 @@
-"""Tells the observer of a cluster what the cores of its nodes are asked and do.
-
-The only place that knows which methods those are.
-"""
+"""Reports calls to the cores of all nodes to the cluster checker."""
 
 from __future__ import annotations
 
@@ -24,7 +21,7 @@ from ssgovern.wire.records import Record
 
 
 class ClusterTaps:
-    """Ears at every core; each call is told to the checker with the node it happened on."""
+    """Patches core methods to report each call, and the node that made it, to the checker."""
 
     def __init__(self, checker: ClusterChecker) -> None:
         self._checker = checker
