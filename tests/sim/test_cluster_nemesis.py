@@ -141,7 +141,7 @@ def test_scenarios_are_drawn_from_all_there_is() -> None:
         *LASTING_FAULTS,
         MUTE_FOR_EVER,
     }
-    assert any(each.only_nodes_suffer for each in drawn)
+    assert any(each.only_nodes_fail for each in drawn)
     assert any(node.joins_late for each in drawn for node in each.nodes)
     assert str(draw_cluster(7)) == str(draw_cluster(7))
     for each in drawn:

@@ -18,7 +18,7 @@ from ssgovern.client.registry import Registry, connect
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.node.node import Node
 from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.cluster.scenario import cast_cluster
+from ssgovern.sim.cluster.scenario import scripted_cluster
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
@@ -37,7 +37,7 @@ class Rig:
         self.processes: dict[int, Process] = {}
         self.gaps_s = dict.fromkeys(SERVICES, 0.0)
         self._operator: Registry
-        scenario = cast_cluster(world.seed, [], copies=3, min_in_sync=2, pace_s=1.0)
+        scenario = scripted_cluster(world.seed, [], copies=3, min_in_sync=2, pace_s=1.0)
         self._addresses = scenario.addresses
         for plan in scenario.nodes:
             self.processes[plan.number] = world.process(plan.name, self._node(plan.number, plan))

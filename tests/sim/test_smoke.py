@@ -16,4 +16,4 @@ def test_the_smoke_set_finds_nothing_and_sees_enough() -> None:
         )
         assert result.faults
     assert sum(result.acknowledged for result in results) > 100
-    assert sum(result.lives for result in results) > 6
+    assert sum(result.starts for result in results) > 6

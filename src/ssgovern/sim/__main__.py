@@ -102,7 +102,7 @@ def _one(seed: int, task: Task, *, trace: bool) -> int:
     print(f"seed {seed}: {result.scenario}")
     print(
         f"{result.virtual_s:.1f} virtual s in {wall_s() - began_s:.1f} s, {result.events} events, "
-        f"{result.lives} node starts, {result.committed} entries, {result.acknowledged} "
+        f"{result.starts} node starts, {result.committed} entries, {result.acknowledged} "
         f"acknowledged, {result.expired} expired; faults {result.faults}"
     )
     if result.counts:

@@ -29,7 +29,7 @@ class Result:
     committed: int
     acknowledged: int
     expired: int
-    lives: int
+    starts: int
     faults: dict[str, int]
     story: tuple[str, ...]
     """With `trace`: the injected faults and all log lines, in time order."""
@@ -41,7 +41,7 @@ class Result:
         return not self.violations
 
 
-class _Judge(logging.Handler):
+class _LogChecker(logging.Handler):
     """Records log lines, and reports those that indicate a bug as violations."""
 
     def __init__(self, world: World, checker: Claims) -> None:
@@ -64,12 +64,12 @@ class _Judge(logging.Handler):
 
 
 @contextmanager
-def logs_judged(
+def capture_logs(
     world: World, checker: Claims, *, verbose: bool
 ) -> Iterator[list[tuple[float, str]]]:
     """Redirect all logs to the checker; yield the list of (time, message) pairs."""
     logger = logging.getLogger("ssgovern")
-    judge = _Judge(world, checker)
+    judge = _LogChecker(world, checker)
     handlers, level, propagate = logger.handlers, logger.level, logger.propagate
     logger.handlers, logger.propagate = [judge], False
     logger.setLevel(logging.INFO if verbose else logging.WARNING)
@@ -80,11 +80,11 @@ def logs_judged(
         logger.setLevel(level)
 
 
-def story_of(world: World, logged: list[tuple[float, str]]) -> tuple[str, ...]:
+def trace_lines(world: World, logged: list[tuple[float, str]]) -> tuple[str, ...]:
     if world.trace.entries is None:
         return ()
-    told = [(when, f"{when:12.6f} {message}") for when, message in logged]
-    told += [
+    lines = [(when, f"{when:12.6f} {message}") for when, message in logged]
+    lines += [
         (entry.when, str(entry)) for entry in world.trace.entries if entry.kind not in _TOO_COMMON
     ]
-    return tuple(line for _, line in sorted(told, key=lambda item: item[0]))
+    return tuple(line for _, line in sorted(lines, key=lambda item: item[0]))

@@ -45,7 +45,7 @@ class Totals:
     committed: int = 0
     acknowledged: int = 0
     expired: int = 0
-    lives: int = 0
+    starts: int = 0
     counts: Counter[str] = field(default_factory=Counter)
     """Counters of injected faults and internal events."""
     failures: list[Result] = field(default_factory=list)
@@ -57,7 +57,7 @@ class Totals:
         self.committed += result.committed
         self.acknowledged += result.acknowledged
         self.expired += result.expired
-        self.lives += result.lives
+        self.starts += result.starts
         self.counts.update(result.faults)
         self.counts.update(result.counts)
         if not result.is_clean:
@@ -68,7 +68,7 @@ class Totals:
         return (
             f"{self.seeds} seeds in {wall_s:.0f} s: {len(self.failures)} failed; "
             f"{self.virtual_s / 3600:.2f} virtual hours ({self.virtual_s / each_s:.0f}x), "
-            f"{self.events / each_s / 1000:.0f} k events/s, {self.lives} node starts, "
+            f"{self.events / each_s / 1000:.0f} k events/s, {self.starts} node starts, "
             f"{self.acknowledged} acknowledged writes, {self.expired} sessions expired"
         )
 

@@ -37,7 +37,7 @@ class Taps:
         self._before.append((owner, name, owner.__dict__.get(name, _ABSENT)))
         setattr(owner, name, make(original))
 
-    def after(self, owner: type, name: str, tell: Callable[..., None]) -> None:
+    def after(self, owner: type, name: str, callback: Callable[..., None]) -> None:
         """Call `callback(process, object, arguments...)` after each call of the method."""
 
         def make(original: Method) -> Method:
@@ -45,21 +45,21 @@ class Taps:
                 result = original(target, *arguments, **named)
                 process = current_process()
                 if process is not None:
-                    tell(process, target, *arguments, **named)
+                    callback(process, target, *arguments, **named)
                 return result
 
             return watched
 
         self.replace(owner, name, make)
 
-    def before(self, owner: type, name: str, tell: Callable[..., None]) -> None:
+    def before(self, owner: type, name: str, callback: Callable[..., None]) -> None:
         """Call `callback(process, object, arguments...)` before each call of the method."""
 
         def make(original: Method) -> Method:
             def watched(target: object, *arguments: object, **named: object) -> object:
                 process = current_process()
                 if process is not None:
-                    tell(process, target, *arguments, **named)
+                    callback(process, target, *arguments, **named)
                 return original(target, *arguments, **named)
 
             return watched

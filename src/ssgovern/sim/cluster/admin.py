@@ -20,8 +20,8 @@ from ssgovern.sim.cluster.replacement import Replacement, Step
 from ssgovern.sim.cluster.scenario import ClusterScenario
 from ssgovern.sim.world.runtime import SimRuntime
 
-_HURRY = {"moves_max": 32}
-_POINTLESS = (ErrorCode.INVALID_ARGUMENT, ErrorCode.NOT_FOUND)
+_FAST_MOVES = {"moves_max": 32}
+_PERMANENT_ERRORS = (ErrorCode.INVALID_ARGUMENT, ErrorCode.NOT_FOUND)
 """Errors that a retry cannot fix, such as `stay` for a node that was already removed."""
 
 
@@ -32,7 +32,7 @@ class Orders:
         self.waiting: deque[str] = deque(maxlen=8)
         self.leaving: dict[int, None] = {}
         """Nodes whose `leave` has not been cancelled by `stay`."""
-        self.is_hurried = False
+        self.has_fast_moves = False
         """Whether the limit on concurrent moves has been raised after healing."""
         self.counts: Counter[str] = Counter()
 
@@ -71,7 +71,7 @@ class Admin:
                 if step is not None:
                     continue
                 if self._stage.is_calm:
-                    await self._take_back()
+                    await self._cancel_leaves()
                 elif self._orders.waiting and not self._replacement.is_open:
                     await self._command(self._orders.waiting.popleft())
 
@@ -82,33 +82,33 @@ class Admin:
             case "transfer_shard":
                 service = rng.choice([*self._stage.services, *RECORDED])
                 shard = shard_of(*key_of(service))
-                await self._say(order, registry.cluster_transfer(shard, rng.choice(nodes)))
+                await self._send(order, registry.cluster_transfer(shard, rng.choice(nodes)))
             case "transfer_controller":
                 to = rng.randint(1, scenario.topology.candidates)
-                await self._say(order, registry.cluster_transfer_controller(to))
+                await self._send(order, registry.cluster_transfer_controller(to))
             case "change_candidates":
-                await self._say(order, registry.cluster_candidates(**self._candidates(nodes)))
+                await self._send(order, registry.cluster_candidates(**self._candidates(nodes)))
             case "change_settings":
-                await self._say(order, registry.cluster_settings(**self._settings()))
+                await self._send(order, registry.cluster_settings(**self._settings()))
             case _:
                 assert order == "leave", order
                 if not self._orders.leaving:
                     node = rng.choice(nodes)
                     self._orders.leaving[node] = None
-                    await self._say(order, registry.cluster_leave(node))
+                    await self._send(order, registry.cluster_leave(node))
                     await asyncio.sleep(rng.choice([0.5, 3.0, 8.0]))
-                    await self._take_back()
+                    await self._cancel_leaves()
 
     async def _replace(self, step: Step) -> None:
         match step.order:
             case "unclean":
                 promotion = self._registry.cluster_unclean(step.shard, step.node)
-                await self._say("unclean for the lost", promotion)
+                await self._send("unclean for the lost", promotion)
             case "leave":
-                await self._say("leave of the lost", self._registry.cluster_leave(step.node))
+                await self._send("leave of the lost", self._registry.cluster_leave(step.node))
             case order:
                 change = self._registry.cluster_candidates(**{order: step.node})
-                await self._say(f"{order} for the lost", change)
+                await self._send(f"{order} for the lost", change)
 
     def _candidates(self, nodes: list[int]) -> dict[str, int]:
         """Draw a voter change: add, remove or replace one."""
@@ -126,20 +126,22 @@ class Admin:
             ]
         )
 
-    async def _take_back(self) -> None:
+    async def _cancel_leaves(self) -> None:
         """Cancel pending leaves. After healing, also raise the limit on concurrent moves."""
         orders = self._orders
-        if self._stage.is_calm and not orders.is_hurried:
-            orders.is_hurried = await self._say("hurry", self._registry.cluster_settings(**_HURRY))
+        if self._stage.is_calm and not orders.has_fast_moves:
+            orders.has_fast_moves = await self._send(
+                "hurry", self._registry.cluster_settings(**_FAST_MOVES)
+            )
         for node in list(self._orders.leaving):
-            if await self._say("stay", self._registry.cluster_stay(node)):
+            if await self._send("stay", self._registry.cluster_stay(node)):
                 del self._orders.leaving[node]
 
-    async def _say(self, order: str, command: Awaitable[str]) -> bool:
+    async def _send(self, order: str, command: Awaitable[str]) -> bool:
         try:
             await command
         except SsGovernError as error:
             self._orders.counts[f"{order} {error.code.name}"] += 1
-            return error.code in _POINTLESS
+            return error.code in _PERMANENT_ERRORS
         self._orders.counts[order] += 1
         return True

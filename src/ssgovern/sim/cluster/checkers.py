@@ -64,7 +64,7 @@ class NodeWatch:
         """When the last fully recovered process ended."""
         self.wrong_disk = False
         """An empty disk was mounted in place of its own."""
-        self.lives = 0
+        self.starts = 0
         self.term = 0
         """The highest persisted term."""
         self.map_version = 0
@@ -75,7 +75,7 @@ class NodeWatch:
         """
 
     def __repr__(self) -> str:
-        return f"<NodeWatch {self.process.name} lives={self.lives} term={self.term}>"
+        return f"<NodeWatch {self.process.name} starts={self.starts} term={self.term}>"
 
     @property
     def has_lease(self) -> bool:
@@ -94,7 +94,7 @@ class NodeWatch:
         return not self.process.alive
 
     def on_started(self) -> None:
-        self.lives += 1
+        self.starts += 1
         self.node = self.metadata = None
         self.map_version = 0
         self.promoted.clear()
@@ -110,7 +110,7 @@ class ClusterChecker(Claims):
     """Checks the state of all nodes and the results that their clients report."""
 
     events_per_s_max = 300_000
-    looks_per_close_look = 8
+    checks_per_full_check = 8
 
     def __init__(self, world: World, scenario: ClusterScenario) -> None:
         super().__init__(world)
@@ -131,7 +131,7 @@ class ClusterChecker(Claims):
         self._metadata: dict[int, bytes] = {}
         self._maps: dict[int, tuple[object, ...]] = {}
         self._client_maps: dict[str, int] = {}
-        self._looks = 0
+        self._checks = 0
         self._rng = random.Random(f"{world.seed}/checker")
 
     def watch(self, plan: NodePlan, process: Process) -> NodeWatch:
@@ -183,7 +183,7 @@ class ClusterChecker(Claims):
     ) -> None:
         if not isinstance(record, log_pb2.Record) or not record.HasField("epoch_started"):
             return
-        if self._primaries.get((shard, epoch)) == _life(watch):
+        if self._primaries.get((shard, epoch)) == _incarnation(watch):
             watch.promoted[shard] = watch.judge.running_ms(), revision
 
     def _on_session_ended(self, shard: ShardId, change: log_pb2.SessionEnded) -> None:
@@ -198,14 +198,16 @@ class ClusterChecker(Claims):
 
     def on_primary(self, watch: NodeWatch, shard: ShardId, epoch: int) -> None:
         """P1: an epoch is led by one incarnation of one node."""
-        life = _life(watch)
-        before = self._primaries.setdefault((shard, epoch), life)
-        if before != life:
-            self.fail(f"P1: shard {shard} epoch {epoch}: {before} was primary, now {life} is")
+        incarnation = _incarnation(watch)
+        before = self._primaries.setdefault((shard, epoch), incarnation)
+        if before != incarnation:
+            self.fail(
+                f"P1: shard {shard} epoch {epoch}: {before} was primary, now {incarnation} is"
+            )
         newest = self.ledger.shards[shard].position.epoch
         if epoch <= newest and watch.may_lead:
             # A node without a lease may act on stale metadata: it can neither serve nor commit.
-            self.fail(f"P1: {life} leads shard {shard} in epoch {epoch}, {newest} has begun")
+            self.fail(f"P1: {incarnation} leads shard {shard} in epoch {epoch}, {newest} has begun")
         self.counts["primary began" if newest == 0 else "promotion"] += 1
 
     def check_state(self, state: ShardState, who: str) -> None:
@@ -273,14 +275,14 @@ class ClusterChecker(Claims):
                 instance_from_wire(model_pb2.Instance.FromString(encoded))
                 for encoded in found.upserted
             ]
-            told = {} if found.kind == "snapshot" else dict(ledger.at(key, known.revision))
+            resumed = {} if found.kind == "snapshot" else dict(ledger.at(key, known.revision))
             for name in found.removed:
-                told.pop(name, None)
-            told.update((instance.id, instance) for instance in upserted)
-            if told != now:
+                resumed.pop(name, None)
+            resumed.update((instance.id, instance) for instance in upserted)
+            if resumed != now:
                 self.fail(
                     f"W3: {key}: resuming from {known!r} gives a wrong {found.kind}: "
-                    f"{difference(now, told)}"
+                    f"{difference(now, resumed)}"
                 )
 
     # --- consensus and metadata --------------------------------------------------------------
@@ -333,11 +335,11 @@ class ClusterChecker(Claims):
 
     def on_client_map(self, process: Process, version: int) -> None:
         """P3: a client's map version never decreases within one incarnation."""
-        life = f"{process.name}/{process.incarnation}"
-        before = self._client_maps.get(life, 0)
+        incarnation = f"{process.name}/{process.incarnation}"
+        before = self._client_maps.get(incarnation, 0)
         if version < before:
-            self.fail(f"P3: client {life} has map {version} after {before}")
-        self._client_maps[life] = version
+            self.fail(f"P3: client {incarnation} has map {version} after {before}")
+        self._client_maps[incarnation] = version
 
     # --- sessions ----------------------------------------------------------------------------
 
@@ -381,20 +383,20 @@ class ClusterChecker(Claims):
 
     # --- periodic checks ---------------------------------------------------------------------
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Run the periodic checks. Called between events, while no process runs."""
         if self.world.errors:
             self.fail(f"B1: unhandled: {self.world.errors[0]}")
         if self.world.events > self.events_per_s_max * (self.world.now + 10.0):
             self.fail(f"B1: {self.world.events} events: probably a livelock")
-        self._looks += 1
+        self._checks += 1
         for watch in self.watches.values():
             if watch.node is not None:
                 self._check_bounds(watch, watch.node)
-                if self._looks % self.looks_per_close_look == 0:
-                    self.look_closely(watch, watch.node)
+                if self._checks % self.checks_per_full_check == 0:
+                    self.check_node(watch, watch.node)
 
-    def look_closely(self, watch: NodeWatch, node: Node) -> None:
+    def check_node(self, watch: NodeWatch, node: Node) -> None:
         """Validate every core of a node, and compare its state with the ledger."""
         try:
             node.validate()
@@ -429,7 +431,7 @@ class ClusterChecker(Claims):
         return [(n, shard) for n, shard in enumerate(self.ledger.shards) if shard.services]
 
 
-def _life(watch: NodeWatch) -> str:
+def _incarnation(watch: NodeWatch) -> str:
     return f"{watch.process.name}/{watch.process.incarnation}"
 
 

@@ -28,7 +28,7 @@ from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import native_pb2
 
-_LOOK_S = 0.0005
+_POLL_S = 0.0005
 """No longer than the network latency, so a change is seen before it reaches another node."""
 
 
@@ -96,15 +96,15 @@ class Director:
             self.is_over = self.is_unsuitable = True
             return
         if isinstance(wanted, Until):
-            self._look(steps, wanted, self._world.now + wanted.within_s)
+            self._poll(steps, wanted, self._world.now + wanted.within_s)
         else:
             self._world.after(wanted, self._next, steps)
 
-    def _look(self, steps: Steps, wanted: Until, end: float) -> None:
+    def _poll(self, steps: Steps, wanted: Until, end: float) -> None:
         if wanted.holds():
             self._next(steps)
         elif self._world.now < end:
-            self._world.after(_LOOK_S, self._look, steps, wanted, end)
+            self._world.after(_POLL_S, self._poll, steps, wanted, end)
         elif wanted.required:
             self._checker.fail(f"L1: the plot's condition did not hold by {end:.3f}")
         else:
@@ -132,13 +132,13 @@ class Director:
         state = self._judge.newest()
         return state is not None and any(row.primary == self.number(node) for row in state.rows)
 
-    def keeps_callers(self, node: Process) -> bool:
+    def has_active_primary(self, node: Process) -> bool:
         """Whether a node still has a primary that is not deposed, at which writes could wait."""
         running = self._watches[node.name].node
         assert running is not None, "the node is running"
         return any(not primary.deposed for primary in running.host.primaries.values())
 
-    def is_followed(self, node: Process) -> bool:
+    def is_replaced(self, node: Process) -> bool:
         """Whether another node leads the shard."""
         return self._row().primary not in (NOBODY, self.number(node))
 
@@ -223,9 +223,9 @@ class Director:
         assert running is not None, "the controller is ready"
         assert controller.loop is not None, "the controller is running"
         assert running.cluster is not None, "a controller has peers"
-        self._ordered = controller.loop.create_task(_say(running.cluster.command(request)))
+        self._ordered = controller.loop.create_task(_send(running.cluster.command(request)))
 
-    def slow_wire(self, source: Process, target: Process, bytes_per_second: float) -> None:
+    def slow_link(self, source: Process, target: Process, bytes_per_second: float) -> None:
         self._world.network.set_link(
             source.machine.name, target.machine.name, bytes_per_second=bytes_per_second
         )
@@ -234,17 +234,17 @@ class Director:
         plans = self._checker.scenario.clients
         return [self.clients[plan.name] for plan in plans if plan.kind == kind]
 
-    def dismiss(self, clients: Sequence[Process]) -> None:
+    def kill_clients(self, clients: Sequence[Process]) -> None:
         for client in clients:
             client.kill()
 
-    def renew(self, clients: Sequence[Process]) -> None:
+    def restart_clients(self, clients: Sequence[Process]) -> None:
         """Restart clients, which drops their state and connections."""
         for client in clients:
             client.kill()
             start(client)
 
 
-async def _say(ordered: Awaitable[object]) -> None:
+async def _send(ordered: Awaitable[object]) -> None:
     with suppress(SsGovernError):
         await ordered

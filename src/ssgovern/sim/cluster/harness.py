@@ -39,7 +39,7 @@ from ssgovern.sim.judges.convergence import check_converged
 from ssgovern.sim.judges.histories import Histories, describe
 from ssgovern.sim.judges.linearizability import Verdict
 from ssgovern.sim.plans import ClientPlan, with_knobs
-from ssgovern.sim.result import Result, logs_judged, story_of
+from ssgovern.sim.result import Result, capture_logs, trace_lines
 from ssgovern.sim.taps import Taps
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
@@ -47,7 +47,7 @@ from ssgovern.sim.world.world import World
 
 _Main = Callable[[SimRuntime], Coroutine[object, object, None]]
 
-_LOOK_EVERY_S = 0.25
+_CHECK_INTERVAL_S = 0.25
 _SETTLE_S = 20.0
 _QUIET_S = 9.0
 _COPIES_S = 60
@@ -109,9 +109,9 @@ def _simulate(
         )
         run = ClusterRun(checker)
         ClusterTaps(checker).listen(taps)
-        with logs_judged(world, checker, verbose=trace) as logged:
+        with capture_logs(world, checker, verbose=trace) as logged:
             play(run)
-        return run.result(story_of(world, logged))
+        return run.result(trace_lines(world, logged))
 
 
 class SimNode(Node):
@@ -257,7 +257,7 @@ class ClusterRun:
         if not self._run(scenario.calm_s + scenario.chaos_s):
             return
         if scenario.lasting:
-            self._live_on()
+            self._check_liveness()
             return
         self._heal_and_judge()
 
@@ -275,7 +275,7 @@ class ClusterRun:
         self._begin()
         director.begin(plot.steps(director))
         while not director.is_over:
-            if not self._run(_LOOK_EVERY_S):
+            if not self._run(_CHECK_INTERVAL_S):
                 break
         self.checker.counts["played"] = int(not director.is_unsuitable)
         if self.checker.violations or director.is_unsuitable:
@@ -293,7 +293,7 @@ class ClusterRun:
             world.after(delay_s, self._nemesis.start_node, watch.process)
         for client in self._clients:
             world.after(world.app_rng.uniform(0.0, 3.0), start, client)
-        self._look()
+        self._poll()
 
     def _heal_and_judge(self) -> None:
         if self.checker.violations:
@@ -312,12 +312,12 @@ class ClusterRun:
             self._world.run(self._world.now + seconds)
         return not self.checker.violations
 
-    def _look(self) -> None:
-        self.checker.look()
-        self._forget_who_left()
-        self._world.after(_LOOK_EVERY_S, self._look)
+    def _poll(self) -> None:
+        self.checker.check()
+        self._drop_removed_addresses()
+        self._world.after(_CHECK_INTERVAL_S, self._poll)
 
-    def _forget_who_left(self) -> None:
+    def _drop_removed_addresses(self) -> None:
         """Drop removed nodes from the seed addresses of new clients."""
         state = self._judge.newest()
         if state is None or not state.retired:
@@ -359,16 +359,16 @@ class ClusterRun:
         if not self._run(_QUIET_S):
             return
         # The end of a session may still be replicating.
-        if self._complaint() and not self._run(1.0):
+        if self._first_problem() and not self._run(1.0):
             return
-        if complaint := self._complaint():
-            self.checker.fail(f"L1: {complaint}")
+        if problem := self._first_problem():
+            self.checker.fail(f"L1: {problem}")
             return
         for watch in self._watches:
             if watch.node is not None:
-                self.checker.look_closely(watch, watch.node)
+                self.checker.check_node(watch, watch.node)
         hold_s = self._scenario.nodes[0].server.protection.hold_ms / 1000.0
-        check_converged(self.checker, self._stage, self._raw, self._clients_that_say(), hold_s)
+        check_converged(self.checker, self._stage, self._raw, self._workload_clients(), hold_s)
         for name, recorder in self._recorders.items():
             alive = self._world.processes[name].alive
             self.checker.expect(
@@ -383,8 +383,8 @@ class ClusterRun:
     def _stop_and_start(self, watch: NodeWatch) -> None:
         """L1: a graceful stop ends in time and loses nothing."""
         watch.process.terminate()
-        lives = watch.lives
-        stopped = self._world.run_until(lambda: watch.lives > lives, self._world.now + _STOP_S)
+        starts = watch.starts
+        stopped = self._world.run_until(lambda: watch.starts > starts, self._world.now + _STOP_S)
         if not self._run(5.0):
             return
         if not stopped:
@@ -392,12 +392,12 @@ class ClusterRun:
         elif watch.node is None:
             self.checker.fail("L1: the node did not come back")
         else:
-            self.checker.look_closely(watch, watch.node)
+            self.checker.check_node(watch, watch.node)
 
-    def _complaint(self) -> str:
-        return next(itertools.chain(self._judge.incomplete(), self._judge.unequal()), "")
+    def _first_problem(self) -> str:
+        return next(itertools.chain(self._judge.incomplete(), self._judge.lagging()), "")
 
-    def _clients_that_say(self) -> list[Process]:
+    def _workload_clients(self) -> list[Process]:
         admins = [plan.name for plan in self._scenario.clients if plan.kind == "admin"]
         return [client for client in self._clients if client.name not in admins]
 
@@ -409,13 +409,13 @@ class ClusterRun:
         for key, judgement in self._histories.judge().items():
             if judgement.verdict is Verdict.UNDECIDED:
                 self.checker.counts["history undecided"] += 1
-            complaint = describe(key, judgement)
-            if complaint:
-                self.checker.fail(complaint)
+            problem = describe(key, judgement)
+            if problem:
+                self.checker.fail(problem)
 
     def _check_sessions(self) -> None:
         """S1: if only nodes crashed, no live client lost its session."""
-        if not self._scenario.only_nodes_suffer:
+        if not self._scenario.only_nodes_fail:
             return
         for client in self._stage.lives.values():
             ended = self.checker.ended.get(client.session_id)
@@ -427,7 +427,7 @@ class ClusterRun:
 
     # --- liveness mode -----------------------------------------------------------------------
 
-    def _live_on(self) -> None:
+    def _check_liveness(self) -> None:
         """L1: despite one permanent fault, calls succeed and elections stop."""
         self._stage.is_calm = True
         term = self.checker.term
@@ -465,7 +465,7 @@ class ClusterRun:
             committed=checker.committed,
             acknowledged=checker.acknowledged,
             expired=sum(watch.judge.expired for watch in self._watches),
-            lives=sum(watch.lives for watch in self._watches),
+            starts=sum(watch.starts for watch in self._watches),
             faults=dict(self._nemesis.counts),
             story=story,
             counts=dict(counts),

@@ -92,8 +92,8 @@ class ClusterJudge:
         state = self.newest()
         if state is None:
             return
-        takers = [node for node in state.nodes.values() if node.takes_shards]
-        copies = min(state.settings.copies, len(takers))
+        hosts = [node for node in state.nodes.values() if node.takes_shards]
+        copies = min(state.settings.copies, len(hosts))
         for shard, row in enumerate(state.rows):
             if len(row.in_sync) < copies:
                 yield f"shard {shard} has {len(row.in_sync)} of {copies} copies in sync: {row}"
@@ -103,7 +103,7 @@ class ClusterJudge:
             if not gone and (node is None or not node.live):
                 yield f"{watch.process.name} is not back in the cluster"
 
-    def unequal(self) -> Iterator[str]:
+    def lagging(self) -> Iterator[str]:
         """Describe the nodes that lag behind. Call after writes have stopped."""
         state = self.newest()
         if state is None:

@@ -134,11 +134,11 @@ def majority_acknowledges(taps: Taps) -> None:
 def minimum_ignored(taps: Taps) -> None:
     """A primary commits below `min_in_sync`, while the controller assumes that it cannot."""
 
-    def make(asked: Method) -> object:
+    def make(original: Method) -> object:
         def without_minimum(self: ReplicatedPrimary, *arguments: object) -> object:
             settings = self._settings
             self._settings = settings._replace(min_in_sync=0)
-            result = asked(self, *arguments)
+            result = original(self, *arguments)
             self._settings = settings
             return result
 

@@ -27,7 +27,7 @@ from ssgovern.sim.world.world import World
 _DISK_MEMORY_S: Final = 8.0
 _SLOW_DISK_S: Final = 6.0
 
-Aim = Callable[[], Process | None]
+TargetFinder = Callable[[], Process | None]
 """Returns the current target of a fault, or None if there is none."""
 
 
@@ -42,8 +42,8 @@ class ClusterNemesis:
         watches: Sequence[NodeWatch],
         clients: Sequence[Process],
         *,
-        primary: Aim,
-        controller: Aim,
+        primary: TargetFinder,
+        controller: TargetFinder,
         command: Callable[[str], None],
         is_member: Callable[[Process], bool] = lambda _: True,
         has_left: Callable[[Process], bool] = lambda _: False,
@@ -64,7 +64,7 @@ class ClusterNemesis:
         self._replace = replace
         # Create stand-ins only if needed: they use up process numbers, which affect the digest.
         needed = {"mute", "wrong_disk"}.intersection(scenario.faults)
-        is_needed = bool(needed) or scenario.lasting == MUTE_FOR_EVER or scenario.is_played
+        is_needed = bool(needed) or scenario.lasting == MUTE_FOR_EVER or scenario.is_scripted
         self.stand_ins = StandIns(world, self._nodes if is_needed else (), PORT)
         self._rng: random.Random = world.fault_rng
         self._healed = False
@@ -78,17 +78,17 @@ class ClusterNemesis:
         if scenario.lasting:
             self._world.after(scenario.calm_s, self.begin_lasting)
         else:
-            self._world.after(scenario.calm_s, self._strike)
+            self._world.after(scenario.calm_s, self._inject)
 
-    def _strike(self) -> None:
+    def _inject(self) -> None:
         if self._healed or not self._scenario.faults:
             return
         fault = self._rng.choice(self._scenario.faults)
         self.counts[fault] += 1
         self._world.note(fault)
-        strike: Callable[[], None] = getattr(self, f"_{fault}", lambda: self._command(fault))
-        strike()
-        self._world.after(self._rng.expovariate(1.0 / self._scenario.gap_s), self._strike)
+        inject: Callable[[], None] = getattr(self, f"_{fault}", lambda: self._command(fault))
+        inject()
+        self._world.after(self._rng.expovariate(1.0 / self._scenario.gap_s), self._inject)
 
     def _later(self, least_s: float, most_s: float, act: Callable[[], None]) -> None:
         """Run `act` after a random delay, unless `heal` is called first."""
@@ -204,8 +204,8 @@ class ClusterNemesis:
 
     def _pause_long(self) -> None:
         """Pause a node, possibly for longer than any lease, so that it resumes with stale roles."""
-        aims = [self._primary(), self._controller(), self._some_node()]
-        self._pause_node(self._rng.choice(aims), self._rng.choice([7.0, 20.0]))
+        targets = [self._primary(), self._controller(), self._some_node()]
+        self._pause_node(self._rng.choice(targets), self._rng.choice([7.0, 20.0]))
 
     def _pause_node(self, node: Process | None, most_s: float) -> None:
         if node is not None and node.alive and not node.paused:
@@ -493,8 +493,8 @@ class ClusterNemesis:
         """Inject one permanent fault that leaves a working majority."""
         fault = self._scenario.lasting
         self.counts[fault] += 1
-        aims = [self._primary(), self._controller(), self._some_node()]
-        node = self._rng.choice([aim for aim in aims if aim is not None])
+        targets = [self._primary(), self._controller(), self._some_node()]
+        node = self._rng.choice([target for target in targets if target is not None])
         other = self._rng.choice([each for each in self._nodes if each is not node])
         self._world.note(f"{fault} {node.name}")
         match fault:

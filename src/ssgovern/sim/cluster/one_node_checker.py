@@ -25,7 +25,7 @@ class OneNodeChecker(ClusterChecker):
     """A cluster checker with the stricter invariants of a standalone node."""
 
     events_per_s_max = 100_000
-    looks_per_close_look = 4
+    checks_per_full_check = 4
 
     def __init__(self, world: World, scenario: ClusterScenario, taps: Taps) -> None:
         super().__init__(world, scenario)
@@ -68,7 +68,7 @@ class OneNodeChecker(ClusterChecker):
         for state in node.states:
             self._settle(watch, state)
         super().on_recovered(watch, node)
-        self.look_closely(watch, node)
+        self.check_node(watch, node)
 
     def on_ready(self, watch: NodeWatch, node: Node) -> None:
         super().on_ready(watch, node)
@@ -102,8 +102,8 @@ class OneNodeChecker(ClusterChecker):
 
     # --- periodic checks -------------------------------------------------------------------
 
-    def look_closely(self, watch: NodeWatch, node: Node) -> None:
-        super().look_closely(watch, node)
+    def check_node(self, watch: NodeWatch, node: Node) -> None:
+        super().check_node(watch, node)
         for state, ledger in zip(node.states, self.ledger.shards, strict=True):
             if state.services and state.position != ledger.position:
                 self.fail(f"P5: {state!r} is not at {ledger.position!r}")
@@ -111,7 +111,7 @@ class OneNodeChecker(ClusterChecker):
     def _check_bounds(self, watch: NodeWatch, node: Node) -> None:
         super()._check_bounds(watch, node)
         if not (watch.disk_full or node.drivers.log.writes_refused or node.server.stopping):
-            watch.judge.look(node.registry.sessions)
+            watch.judge.check(node.registry.sessions)
         services = sum(len(state.services) for state in node.states)
         waiting, _ = node.drivers.log.uncommitted
         # Session ends and epoch starts bypass the limit, but have bounds of their own.

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from ssgovern.sim.cluster.director import Director, Steps, UnsuitableError, if_ever, until
-from ssgovern.sim.cluster.scenario import ClusterScenario, cast_cluster
+from ssgovern.sim.cluster.scenario import ClusterScenario, scripted_cluster
 from ssgovern.sim.world.process import Process
 
 
@@ -43,11 +43,11 @@ def _primary_cut_off(d: Director) -> Steps:
     writers = d.clients_of("recorder")
     d.cut(primary, [*d.others(primary), *writers])
     yield 1.5
-    d.renew(writers)
-    yield until(lambda: d.is_followed(primary))
+    d.restart_clients(writers)
+    yield until(lambda: d.is_replaced(primary))
     yield 5.0
     # Their results are recorded, and the rest of the run is cheaper without them.
-    d.dismiss([*d.clients_of("reader"), *writers[1:]])
+    d.kill_clients([*d.clients_of("reader"), *writers[1:]])
 
 
 def _back_in_another_session(d: Director) -> Steps:
@@ -57,46 +57,46 @@ def _back_in_another_session(d: Director) -> Steps:
     its successor.
     """
     yield until(d.is_founded)
-    primary, replica, controller = _two_and_a_judge(d)
+    primary, replica, controller = _distinct_roles(d)
     yield 3.0
     writers = d.clients_of("recorder")
     d.cut(primary, [replica, controller, *writers])
     yield 1.5
-    d.renew(writers)
-    yield until(lambda: d.is_followed(primary))
+    d.restart_clients(writers)
+    yield until(lambda: d.is_replaced(primary))
     yield 3.0
     d.slow_disk(primary, 1.0, 1.5)
     d.restore(primary, [controller])
     yield 5.0
-    d.dismiss([*d.clients_of("reader"), *writers[1:]])
+    d.kill_clients([*d.clients_of("reader"), *writers[1:]])
 
 
 def _handed_over_unheard(d: Director) -> Steps:
     """A primary transfers its shard; a slow disk and a cut link hide the completion from it."""
     yield until(d.is_founded)
-    primary, replica, controller = _two_and_a_judge(d)
+    primary, replica, controller = _distinct_roles(d)
     yield 3.0
     writers = d.clients_of("recorder")
     for other in (replica, controller):
-        d.slow_wire(other, primary, 5_000.0)
+        d.slow_link(other, primary, 5_000.0)
     d.transfer(replica)
     yield until(lambda: d.leads(replica))
     d.cut(primary, [replica, *writers])
     d.slow_disk(primary, 9.0, 10.0)
-    d.renew(writers)
+    d.restart_clients(writers)
     yield 14.0
-    d.dismiss([*d.clients_of("reader"), *writers[1:]])
+    d.kill_clients([*d.clients_of("reader"), *writers[1:]])
 
 
 def _readers(seed: int) -> ClusterScenario:
     kinds = ["recorder"] * 4 + ["reader"] * 4
-    return cast_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.05)
+    return scripted_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.05)
 
 
 # --- in-sync sets ----------------------------------------------------------------------------
 
 
-def _two_and_a_judge(d: Director) -> tuple[Process, Process, Process]:
+def _distinct_roles(d: Director) -> tuple[Process, Process, Process]:
     """Return the shard's primary, its replica and the controller, which must be distinct."""
     controller, primary = d.controller(), d.primary()
     replica = next(node for node in d.nodes if d.in_sync(node) and node is not primary)
@@ -107,7 +107,7 @@ def _two_and_a_judge(d: Director) -> tuple[Process, Process, Process]:
 
 def _two_copies(seed: int, min_in_sync: int = 1) -> ClusterScenario:
     kinds = ["recorder"] * 3 + ["reader"] * 3
-    return cast_cluster(seed, kinds, copies=2, min_in_sync=min_in_sync, pace_s=0.1)
+    return scripted_cluster(seed, kinds, copies=2, min_in_sync=min_in_sync, pace_s=0.1)
 
 
 def _loses_its_replica(d: Director) -> Steps:
@@ -117,7 +117,7 @@ def _loses_its_replica(d: Director) -> Steps:
     With 1 it must not be.
     """
     yield until(d.is_founded)
-    primary, replica, _ = _two_and_a_judge(d)
+    primary, replica, _ = _distinct_roles(d)
     yield 2.0
     d.cut(primary, [replica])
     yield until(lambda: not d.in_sync(replica))
@@ -144,12 +144,12 @@ def _alone_among_living(d: Director) -> Steps:
 def _late_replica(d: Director) -> Steps:
     """A replica reconnects, catches up over a slow link, and loses its primary."""
     yield until(d.is_founded)
-    primary, replica, _ = _two_and_a_judge(d)
+    primary, replica, _ = _distinct_roles(d)
     yield 2.0
     d.cut(replica, d.others(replica))
     yield until(lambda: not d.in_sync(replica))
     yield 4.0
-    d.slow_wire(primary, replica, 2_000.0)
+    d.slow_link(primary, replica, 2_000.0)
     d.restore(replica, d.others(replica))
     yield if_ever(lambda: d.in_sync(replica), 10.0)
     d.kill(primary, power=True)
@@ -173,7 +173,7 @@ def _one_behind(d: Director) -> Steps:
     d.kill(other)
     yield 0.5
     d.start(other)
-    yield until(lambda: d.is_followed(primary))
+    yield until(lambda: d.is_replaced(primary))
     yield 3.0
 
 
@@ -194,16 +194,16 @@ def _power_cut_of_all(d: Director) -> Steps:
     for replica in replicas:
         d.slow_disk(replica, 0.0002, 0.002)
         d.start(replica)
-    yield until(lambda: d.is_followed(primary))
+    yield until(lambda: d.is_replaced(primary))
     yield 4.0
 
 
 def _three_copies(seed: int, min_in_sync: int = 2) -> ClusterScenario:
-    return cast_cluster(seed, ["recorder"] * 4, copies=3, min_in_sync=min_in_sync, pace_s=0.1)
+    return scripted_cluster(seed, ["recorder"] * 4, copies=3, min_in_sync=min_in_sync, pace_s=0.1)
 
 
 def _five_nodes(seed: int) -> ClusterScenario:
-    return cast_cluster(seed, ["recorder"] * 2, copies=3, min_in_sync=2, pace_s=0.2, others=2)
+    return scripted_cluster(seed, ["recorder"] * 2, copies=3, min_in_sync=2, pace_s=0.2, others=2)
 
 
 def _stuck_disk(d: Director) -> Steps:
@@ -223,7 +223,7 @@ def _slow_disk(d: Director) -> Steps:
     slow = d.primary()
     d.slow_disk(slow, 5.0, 6.0)
     yield until(lambda: not d.leads_any(slow), 8.0)
-    yield until(lambda: not d.keeps_callers(slow), 1.0)
+    yield until(lambda: not d.has_active_primary(slow), 1.0)
     yield 15.0
     # The disk looks healthy between two writes, which must not let the node rejoin.
     yield until(lambda: not d.in_sync(slow), 0.0)
@@ -283,7 +283,7 @@ def _full_at_start(d: Director) -> Steps:
 def _slow_beginning(d: Director) -> Steps:
     """A primary crashes before sending its commit position; its successor has a slow disk."""
     yield until(d.is_founded)
-    primary, replica, _ = _two_and_a_judge(d)
+    primary, replica, _ = _distinct_roles(d)
     yield 2.0
     yield until(lambda: d.applied(primary) > d.applied(replica))
     d.kill(primary)
@@ -300,7 +300,7 @@ def _tail_of_an_epoch(d: Director) -> Steps:
     d.cut(old, d.others(old))
     yield 1.0
     d.stage.is_writing = False
-    yield until(lambda: d.is_followed(old))
+    yield until(lambda: d.is_replaced(old))
     yield 4.0
     d.restore(old, d.others(old))
     yield 4.0
@@ -322,7 +322,7 @@ def _mute_candidate(d: Director) -> Steps:
 
 def _one_more(seed: int) -> ClusterScenario:
     kinds = ["recorder"]
-    return cast_cluster(seed, kinds, copies=2, min_in_sync=1, pace_s=0.5, others=1)
+    return scripted_cluster(seed, kinds, copies=2, min_in_sync=1, pace_s=0.5, others=1)
 
 
 # --- sessions --------------------------------------------------------------------------------
@@ -339,7 +339,7 @@ def _session_lost_unnoticed(d: Director) -> Steps:
     d.cut(primary, d.clients_of("provider"))
     yield 9.0
     d.kill(primary)
-    yield until(lambda: d.is_followed(primary))
+    yield until(lambda: d.is_replaced(primary))
     yield 4.0
 
 
@@ -349,18 +349,18 @@ def _sessions_change_hands(d: Director) -> Steps:
     primary = d.primary()
     yield 6.0
     d.kill(primary)
-    yield until(lambda: d.is_followed(primary))
+    yield until(lambda: d.is_replaced(primary))
     yield 16.0
 
 
 def _keepers(seed: int) -> ClusterScenario:
     kinds = ["provider"] * 2 + ["lease_keeper"] * 2 + ["recorder"]
-    return cast_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.3, services=4)
+    return scripted_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.3, services=4)
 
 
 def _providers(seed: int) -> ClusterScenario:
     kinds = ["provider"] * 2 + ["recorder"]
-    return cast_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.3, services=4)
+    return scripted_cluster(seed, kinds, copies=3, min_in_sync=1, pace_s=0.3, services=4)
 
 
 PLOTS: dict[str, Plot] = {

@@ -150,7 +150,7 @@ class ClusterScenario:
     latency_s: float
     loss: float
     split: float
-    is_played: bool = False
+    is_scripted: bool = False
     """Whether a plot scripts the faults (`ssgovern.sim.cluster.plots`)."""
 
     @property
@@ -164,10 +164,10 @@ class ClusterScenario:
         return tuple(node.address for node in self.nodes if not node.joins_late)
 
     @property
-    def only_nodes_suffer(self) -> bool:
+    def only_nodes_fail(self) -> bool:
         """Whether the faults spare clients, links and disks, so that no session should end."""
         suspects = (*NETWORK_FAULTS, *CLIENT_FAULTS, *DISK_FAULTS, "slow_node", "power_all", "mute")
-        is_drawn = not (self.lasting or self.is_played or self.is_one_node)
+        is_drawn = not (self.lasting or self.is_scripted or self.is_one_node)
         return is_drawn and self.loss == 0.0 and not set(self.faults) & set(suspects)
 
     def __str__(self) -> str:
@@ -255,7 +255,7 @@ def _draw_faults(seed: int, rng: random.Random, later: random.Random) -> tuple[s
     return tuple(sorted(drawn, key=FAULTS.index))
 
 
-def cast_cluster(
+def scripted_cluster(
     seed: int,
     kinds: Sequence[str],
     *,
@@ -303,7 +303,7 @@ def cast_cluster(
         calm_s=0.0,
         chaos_s=0.0,
         lasting="",
-        is_played=True,
+        is_scripted=True,
         knobs={},
         power_cut=PowerCut.ALL_LOST,
         latency_s=0.0005,

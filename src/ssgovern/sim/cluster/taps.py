@@ -35,7 +35,7 @@ class ClusterTaps:
         taps.after(Metadata, "apply", self._metadata)
         taps.after(Metadata, "restore", self._metadata_restored)
         taps.after(SessionTable, "open", self._session_opened)
-        taps.after(SessionTable, "hear", self._session_heard)
+        taps.after(SessionTable, "hear", self._session_touched)
         taps.before(SessionTable, "detach", self._session_detached)
         taps.before(RegistryService, "end_session", self._session_ends)
         taps.after(ClientMap, "apply", self._client_map)
@@ -125,7 +125,7 @@ class ClusterTaps:
         if watch is not None and session is not None:
             watch.judge.on_heard(session)
 
-    def _session_heard(
+    def _session_touched(
         self, process: Process, table: SessionTable, session: Session, now_ms: float
     ) -> None:
         watch = self._watch(process)

@@ -106,7 +106,7 @@ class SessionsJudge:
 
     # --- overdue sessions ------------------------------------------------------------------
 
-    def look(self, table: SessionTable) -> None:
+    def check(self, table: SessionTable) -> None:
         """Check for overdue sessions. Call only while the node runs and its disk works."""
         now = self.running_ms()
         # The node extends every session's deadline by the stalls it detects, including pauses.
