@@ -15,11 +15,10 @@ def decide_shard_map(
 ) -> ShardMap:
     """Make a node primary of all its shards, each at an epoch never used before.
 
-    `recovered` is the last position in the log of each shard, `promised` the highest epoch its
-    log has promised to obey, `first_epoch` that with which this directory began. The version is
-    the number of epochs granted since, which rises with every start because each start writes its
-    epochs down. It is small, because a cluster that this node founds counts versions from 1, and
-    clients that go on with it take no map with a lower version than the one they have.
+    `recovered` is each shard's log tail, `promised` its highest promised epoch, and `first_epoch`
+    the directory's initial epoch. The map version is the number of epochs granted since then; it
+    grows with every start, because each start logs its epochs. It is kept small because a cluster
+    founded by this node counts versions from 1, and clients reject a map older than their own.
     """
     shards = tuple(
         ShardAssignment(

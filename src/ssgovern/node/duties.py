@@ -1,4 +1,4 @@
-"""What capabilities do on a node by themselves."""
+"""The background tasks of capabilities."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ssgovern.runtime.tasks import TaskGroup
 
 
 async def run_duties(services: Mapping[str, Any], gateway: Gateway) -> None:
-    """Run those of all capabilities, for ever."""
+    """Run the background tasks of all capabilities until cancelled."""
     async with TaskGroup() as tasks:
         for capability, duty in with_piece("duty"):
             doing = duty(services[capability.name], gateway)

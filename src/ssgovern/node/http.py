@@ -1,8 +1,8 @@
-"""The HTTP port of a node, put together: what it reads, what it counts, where it listens.
+"""Assembles a node's HTTP port: backend, metrics and listener.
 
-The only module of a node that needs the libraries of HTTP and metrics; it is imported when a
-configuration names a port for them, and never under the simulator. Invariant: the port is open
-before recovery begins and until everything else has ended, so that a supervisor always hears.
+It needs the HTTP and metrics libraries, so it is imported only if an HTTP port is configured, and
+never in the simulator. Invariant: the port opens before recovery and closes last, so health checks
+always get a response.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class HttpPort:
-    """What serves HTTP for a node, and what it asks other nodes with. `stop` it once."""
+    """A node's HTTP server and its gateway to other nodes. Call `stop` once."""
 
     def __init__(self, front: HttpApp, server: HttpServer, gateway: Gateway) -> None:
         self._front = front
@@ -49,13 +49,13 @@ class HttpPort:
         self._gateway = gateway
 
     async def stop(self) -> None:
-        """Let what is under way end, then close everything."""
+        """Finish requests in progress, then close everything."""
         self._front.stop()
         await self._server.stop(self._gateway.close)
 
 
 async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPort:
-    """Open the port. Raises ConfigError if the address cannot be had."""
+    """Open the port. Raises ConfigError if the address cannot be bound."""
     config = whole.http
     gateway = node.gateway
     backend = NodeBackend(node, gateway, runtime)
@@ -106,8 +106,10 @@ def _names(config: ServerConfig) -> tuple[str, ...]:
 
 
 def _connections_max(config: ServerConfig, descriptors: int) -> int:
-    """Return as many as the native port has, but never more than half of the descriptors: idle
-    connections must not take those of clients that register by the other port."""
+    """Return the HTTP connection limit: the native one, capped at half the descriptors.
+
+    Idle HTTP connections must not starve native clients of descriptors.
+    """
     most = config.limits.connections_max
     return min(most, descriptors // 2) if descriptors else most
 
@@ -138,7 +140,7 @@ class NodeBackend:
         self._metrics = Metrics()
 
     def show(self, metrics: Metrics) -> None:
-        """Answer with these metrics."""
+        """Set the metrics to serve."""
         self._metrics = metrics
 
     @property

@@ -1,12 +1,10 @@
-"""How a node's log reaches people and programs.
+"""Configures a node's log output.
 
-Three styles: `console` (one coloured line per record on a terminal, plain elsewhere), `files`
-(`ss-govern.log` and, for errors once more and apart, `ss-govern.error`, each rolled by size)
-and `json` (one object per line). What a record carries in `extra=` is shown as `key=value`
-or as fields. One record is one line, whatever a client put into a name; only a traceback
-takes more.
+Three styles: `console` (coloured on a terminal), `files` (`ss-govern.log`, with errors also in
+`ss-govern.error`, both rotated by size) and `json` (one object per line). A record's `extra=` is
+shown as `key=value` or as fields. Control characters are escaped, so only tracebacks span lines.
 
-Refuses to know what is logged. Nothing happens at import; `LogSetup.close` undoes it all.
+Importing has no side effects; `LogSetup.close` undoes the setup.
 """
 
 from __future__ import annotations
@@ -31,7 +29,7 @@ ERROR_FILE = "ss-govern.error"
 _STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 _COLOURS = {"DEBUG": "2", "INFO": "32", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
 _LOUD_LIBRARIES = ("asyncio",)
-"""Libraries whose debug output is never about us."""
+"""Libraries that are limited to warnings and above."""
 
 
 class LogSetup:
@@ -84,7 +82,7 @@ def _file_handlers(config: LogConfig) -> tuple[logging.Handler, ...]:
                 maxBytes=config.file_bytes,
                 backupCount=config.files_kept,
                 encoding="utf-8",
-                # A name may hold what UTF-8 cannot; the line matters more than that character.
+                # Do not lose a line because a name cannot be encoded as UTF-8.
                 errors="backslashreplace",
             )
             for name in (LOG_FILE, ERROR_FILE)
@@ -102,7 +100,7 @@ def _file_handlers(config: LogConfig) -> tuple[logging.Handler, ...]:
 
 
 def has_colours(stream: TextIO) -> bool:
-    """Tell whether to colour what goes to `stream`: a terminal, and nobody said NO_COLOR."""
+    """Return whether `stream` is a colour terminal and NO_COLOR is unset."""
     return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 
@@ -153,7 +151,7 @@ def _extra(record: logging.LogRecord) -> dict[str, object]:
 
 
 def _one_line(text: str) -> str:
-    """Escape what would begin a new line or drive the terminal."""
+    """Escape line breaks and terminal control characters."""
     if text.isprintable():
         return text
     return "".join(

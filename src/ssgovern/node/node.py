@@ -1,10 +1,10 @@
-"""A node: puts cores and drivers together, and leads them from recovery to stop.
+"""A node: assembles cores and drivers, and runs them from recovery to shutdown.
 
 A single node is a cluster of one: only its `Membership` differs (ADR 35).
 
-Everything of one node hangs on one `Node` object, nothing on the process, so that the simulator
-runs many of them in one. Any failure that is not a caller's, a peer's or a full disk's ends the
-node: what it held is on disk, and starting again is safe.
+All state belongs to the `Node` object, none to the process, so the simulator can run many nodes in
+one process. Any failure not caused by a caller, a peer or a full disk stops the node; its data is
+on disk, and a restart is safe.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ _BRIEFLY = native_pb2.StatusRequest()
 
 
 class NodeReady(NamedTuple):
-    """What a node says when it serves."""
+    """The summary that a node reports when it starts serving."""
 
     host: str
     port: int
@@ -98,7 +98,7 @@ class NodeReady(NamedTuple):
 
 
 class Drivers(NamedTuple):
-    """The owners of a node's cores, for those who look inside."""
+    """A node's drivers, exposed for metrics and tests."""
 
     log: LogDriver
     sessions: SessionDriver
@@ -177,7 +177,7 @@ class Node:
         descriptors_max: int = 0,
         open_http: OpenHttp | None = None,
     ) -> None:
-        """`clock` measures what the loop's own, which may stand still within a turn, cannot.
+        """`clock` times short operations; the loop's clock may not advance within an iteration.
 
         `descriptors_max`: file descriptors that the process may have; 0: not known.
         `open_http`: `node.http.open_http`, required if the configuration has an HTTP port.
@@ -193,15 +193,15 @@ class Node:
         self.descriptors = Descriptors(descriptors_max)
         self.tls: NodeTls | None = None
         self.listening = False
-        """Clients can connect: everything it is made of is there."""
+        """The node is fully assembled and accepts connections."""
         self._secrets = ClusterSecrets(config)
         self.access = open_access(config, runtime, self._secrets)
-        """Who may do what."""
+        """Authentication and authorization."""
         self.access_commands = AccessCommands(self.decide_access, runtime, self._on_access_asked)
         self.audit = Audit(runtime.wall_ms)
         self._audit_log = AuditLog(self.audit)
         self.gateway = Gateway(self._own_client)
-        """The way to other nodes, for who asks this one."""
+        """Forwards requests to other nodes."""
         self._stop = asyncio.Event()
         self._failure: BaseException | None = None
         self._disks: dict[str, Disk] = {}
@@ -225,11 +225,11 @@ class Node:
         return f"<Node {self._config.node.name} id={self._config.node.id}>"
 
     def stop(self) -> None:
-        """Ask the node to stop: finish what it took, take snapshots, close."""
+        """Request a graceful stop: finish accepted requests, take snapshots, close."""
         self._stop.set()
 
     async def run(self) -> None:
-        """Recover, serve until `stop`, and stop. Raises what ended the node otherwise."""
+        """Recover, serve until `stop`, and shut down. Raises any fatal error."""
         loop = asyncio.get_running_loop()
         self._started_s = loop.time()
         loop.set_exception_handler(self._on_loop_error)
@@ -257,7 +257,7 @@ class Node:
 
     def _open_tls(self) -> None:
         if self._config.tls.cert:
-            # With a library that nobody else needs, and that the simulator must not see.
+            # Imported lazily: only TLS needs its library, and the simulator must not load it.
             from ssgovern.node.tls.ports import NodeTls
 
             self.tls = NodeTls(self._config.tls, self._runtime.wall_ms)
@@ -283,13 +283,13 @@ class Node:
     # --- recovery --------------------------------------------------------------------------
 
     def _on_recovered(self, progress: StartProgress) -> None:
-        """Report what was read. Ends the recovery, as a crash may at any time, if it is in vain."""
+        """Report progress, or abort recovery on a stop request, which is as safe as a crash."""
         if self._stop.is_set():
             raise _StoppedEarlyError
         self._on_progress(progress)
 
     def _open_disk(self, path: str) -> Disk:
-        """Return a directory, opened once: who did not get through with it tries again."""
+        """Open a directory, or return the open one, since callers may retry."""
         if path in self._disks:
             return self._disks[path]
         try:
@@ -478,14 +478,14 @@ class Node:
     def _restore_sessions(self) -> None:
         """Give every session that owns something a full time to live on this node.
 
-        Not before the node is about to listen: how long it took to get there, on a disk that
-        may be slow, must not be held against those who could not speak.
+        Called just before listening, so that recovery time does not count against clients that
+        could not send heartbeats.
         """
         now_ms = asyncio.get_running_loop().time() * 1000.0
         self.registry.sessions.start(now_ms)
         self.registry.claim_shards(self.host.primaries, now_ms)
         if self._config.durability_interval_ms:
-            # A power cut may have taken what they registered last.
+            # A power cut may have lost their latest registrations.
             self.registry.sessions.doubt_all()
 
     # --- serving ---------------------------------------------------------------------------
@@ -540,11 +540,11 @@ class Node:
         return True
 
     async def _take_last_snapshots(self) -> None:
-        """Spare the next start the log. Raises what put this node's memory in doubt meanwhile."""
+        """Take snapshots to speed up the next start. Raises a pending fatal error instead."""
         if self._failure is not None:
             raise self._failure
         try:
-            # Waits for what the task of the snapshots is at, which must not be cut short.
+            # Waits for a snapshot pass in progress, which must not be interrupted.
             await self._snapshot_driver.snapshot_all(empty_too=False)
         except DiskFullError as error:
             log.warning("no snapshots taken, the next start replays the log: %s", error)
@@ -580,7 +580,7 @@ class Node:
         )
 
     def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, object]) -> None:
-        """A callback raised: a fault of ours, after which this node's memory is in doubt."""
+        """Stop the node if a callback raises: after a bug its memory cannot be trusted."""
         error = context.get("exception")
         if isinstance(error, OSError) and self.descriptors.on_error(error):
             return
@@ -588,7 +588,7 @@ class Node:
             "%s", context.get("message"), exc_info=error if isinstance(error, Exception) else None
         )
         if isinstance(error, OSError):
-            # A transport's own trouble with its socket; the connection is gone, nothing else.
+            # A socket error affects only that connection.
             return
         self._failure = (
             error if isinstance(error, BaseException) else RuntimeError(str(context.get("message")))
@@ -597,7 +597,7 @@ class Node:
 
     @property
     def is_stopping(self) -> bool:
-        """Whether it was told to stop, or has to."""
+        """Whether the node is stopping, on request or after a failure."""
         return self._stop.is_set()
 
     @property
@@ -608,12 +608,12 @@ class Node:
         )
 
     def not_ready(self) -> str:
-        """Return why clients are not to be sent to this node; empty if they are."""
+        """Return why clients should use another node; empty if this one is ready."""
         if self.is_stopping:
             return "stopping"
         return self.membership.not_ready() if self.listening else "starting"
 
-    # --- questions -------------------------------------------------------------------------
+    # --- queries ---------------------------------------------------------------------------
 
     def status(self, request: native_pb2.StatusRequest = _BRIEFLY) -> native_pb2.StatusResponse:
         """Describe the node as it is now."""
@@ -660,7 +660,7 @@ class Node:
         return details
 
     async def run_access(self) -> None:
-        """See to changes of access, and write down who did what, for ever."""
+        """Process access changes and write the audit log until cancelled."""
         async with TaskGroup() as tasks:
             tasks.create_task(self._audit_log.run(), name="audit")
             await self.access_commands.run()
@@ -672,7 +672,7 @@ class Node:
         auditing.note(asker, action, target, error=error)
 
     async def decide_access(self, request: native_pb2.AccessRequest) -> str:
-        """Change who may do what, and return a sentence when it holds."""
+        """Change users, tokens or roles; return a description once the change is in effect."""
         return await self.membership.decide_access(request)
 
     def validate(self) -> None:
@@ -685,4 +685,4 @@ class Node:
 
 
 def _ignore(what: object) -> None:
-    """Nobody wants to know."""
+    """Do nothing: the default callback."""

@@ -1,6 +1,6 @@
 """The process around a node: event loop, signals, garbage collection.
 
-What only a real process has is here, so that `Node` runs as it is under the simulator.
+Process-wide concerns are kept here, so that `Node` runs unchanged in the simulator.
 """
 
 from __future__ import annotations
@@ -49,9 +49,9 @@ async def _run_node(
     descriptors_max: int,
 ) -> None:
     def ready(what: NodeReady) -> None:
-        # A full pass of the collector walks every instance and would stop the loop for a second
-        # per million. Nothing here that lives long is part of a cycle, so only the young are
-        # looked at; the old go when nobody refers to them.
+        # A full collection would stall the loop for a second per million instances. Long-lived
+        # objects form no cycles, so reference counting frees them and only young generations are
+        # collected.
         gc.freeze()
         gc.set_threshold(20_000, 50, 1_000_000)
         gc.enable()
@@ -96,14 +96,13 @@ async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenP
 
 
 def _allow_connections() -> int:
-    """Let the process have as many descriptors as the system allows, but for those of its disks.
-    Return how many those are.
+    """Raise the descriptor limit to the maximum, less a reserve for disks; return the limit.
 
-    What a shell or a service manager gives it at first, 1,024, is less than clients need.
+    The usual default of 1,024 is too low for client connections.
     """
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     most = limits.CONNECTIONS_MAX if hard == resource.RLIM_INFINITY else hard
-    # macOS says that there is no limit, and has one.
+    # macOS reports no limit but enforces one.
     with suppress(ValueError, OSError):
         resource.setrlimit(resource.RLIMIT_NOFILE, (most - limits.DESCRIPTORS_SPARED, hard))
     return resource.getrlimit(resource.RLIMIT_NOFILE)[0]
@@ -125,7 +124,7 @@ def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:
 
 
 def resident_bytes() -> int:
-    """Return the memory this process holds, 0 where the system does not tell."""
+    """Return this process's resident memory, or 0 if the system does not report it."""
     try:
         pages = Path("/proc/self/statm").read_text(encoding="ascii").split()[1]
     except FileNotFoundError:

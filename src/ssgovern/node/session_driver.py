@@ -1,7 +1,7 @@
-"""The one task that lets sessions expire, and measures how long the loop stood still.
+"""The task that expires sessions and measures event loop stalls.
 
-Invariant: a node without a lease lets nobody expire. It sends clients elsewhere, so their silence
-says nothing; once it is heard again, everybody has a full time to live.
+Invariant: a node without a lease expires no sessions. It sends clients to other nodes, so missing
+heartbeats prove nothing. When it regains the lease, every session gets a full TTL.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ log = logging.getLogger("ssgovern.sessions")
 
 _USUAL_LATENESS_S = 0.002
 _TICKS_UNTIL_LOST = 40
-"""Instances that were lost long ago are looked for so rarely."""
+"""Ticks between scans for persistent instances past their retention."""
 
 
 class SessionDriver:
-    """Ticks the session table; waiter of the ends it proposes."""
+    """Ticks the session table, and handles the outcome of the session ends it proposes."""
 
     def __init__(self, registry: RegistryService, tick_ms: float) -> None:
         self._registry = registry
@@ -34,15 +34,15 @@ class SessionDriver:
         self._loop = asyncio.get_running_loop()
         self._protecting = False
         self.has_lease: Callable[[], bool] = lambda: True
-        """Whether this node may act for its shards, as far as leases tell."""
+        """Whether this node holds a lease for its shards."""
         self.on_tick: Callable[[float, float], None] = _ignore
-        """Told the time, in seconds, and by how many milliseconds a tick came late."""
+        """Called with the time in seconds and the tick's delay in milliseconds."""
         self.remove_lost: Callable[[], object] = lambda: None
         """Removes persistent instances that were lost long ago."""
         self.stall_ms_max = 0.0
-        """Longest time by which a tick came late."""
+        """The longest delay of a tick."""
         self.stalled_s = 0.0
-        """All of it together, short of what any timer is late by."""
+        """The total delay of all ticks, excluding normal timer jitter."""
 
     async def run(self, server: NativeServer) -> None:
         """Tick, for ever."""
@@ -100,7 +100,7 @@ class SessionDriver:
             )
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
-        """The log took the end of a session, or could not: then it expires again later."""
+        """Schedule a retry if a session's end was not committed."""
         if outcome.error is not None:
             record = proposal.record
             assert isinstance(record, log_pb2.Record), f"{proposal!r} ends a session"
@@ -109,4 +109,4 @@ class SessionDriver:
 
 
 def _ignore(_now_s: float, _late_ms: float) -> None:
-    """Nobody wants to know."""
+    """Do nothing: the default callback."""

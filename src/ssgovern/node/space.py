@@ -1,7 +1,6 @@
-"""Waiting for space: a full disk does not end a node that has to write something down.
+"""Retries a write until the disk has space, so that a full disk does not stop the node.
 
-Refuses to know what that is. Whoever is called must leave all as it was when it does not fit.
-Invariant: a node that stops waits for nothing.
+A write that fails must have no effect. A stopping node does not wait.
 """
 
 from __future__ import annotations
@@ -20,9 +19,9 @@ T = TypeVar("T")
 
 
 async def when_it_fits(write: Callable[[], Awaitable[T]], stop: asyncio.Event) -> T | None:
-    """Call `write` until it raises no DiskFullError; return what it returns.
+    """Retry `write` on DiskFullError, and return its result.
 
-    None: the node stops and there is no space; nothing was written.
+    Returns None, with nothing written, if the node stops while the disk is full.
     """
     complained = False
     while True:

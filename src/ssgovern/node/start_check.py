@@ -69,7 +69,7 @@ def _noted(faults: list[str]) -> Iterator[None]:
 
 def _check_tls(config: ServerConfig) -> None:
     if config.tls.cert:
-        # With a library that nobody else needs.
+        # Imported lazily: only TLS needs its library.
         from ssgovern.node.tls.ports import NodeTls
 
         NodeTls(config.tls, RealRuntime().wall_ms)
@@ -99,7 +99,7 @@ async def _check_data(config: ServerConfig) -> bool:
     known = None
     if Path(config.data_dir).is_dir():
         try:
-            # Shared: another check may look at the same time.
+            # A shared lock, because another check may run concurrently.
             await RealDisk(config.data_dir, shared=True).close()
         except BlockingIOError:
             return True
@@ -116,7 +116,7 @@ async def _check_data(config: ServerConfig) -> bool:
             await disk.close()
     if config.is_candidate:
         check_strength(config, founds=known is None or not known.is_member)
-    # A cluster that is there already knows who may use it.
+    # An existing cluster has its own users and tokens.
     if not config.is_clustered or (config.is_candidate and not (known and known.clustered)):
         check_set_up(config, access)
     return False

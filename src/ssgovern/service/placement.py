@@ -1,11 +1,10 @@
-"""Which shards this node may act for, as the use cases ask it.
+"""The interface through which services check which shards this node may serve.
 
-The use cases know no shard map, no lease and no log: they ask a `Placement` before they do
-anything, and what it raises is the answer to the client. Invariant: whatever a check raises,
-nothing was done, so that the same request may be sent again, here or elsewhere.
+Services do not see the shard map, lease or log. They call a `Placement` first and return its error
+to the client. Invariant: a request that fails a check has had no effect, so it can be retried on
+any node.
 
-A shard mask is a number of which bit i stands for shard i; on the wire it is those bits in
-bytes, lowest first (`mask_from_wire`).
+In a shard mask, bit i stands for shard i. On the wire it is little-endian (`mask_from_wire`).
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ _MASK_BYTES = SHARDS // 8
 
 
 class Placement(Protocol):
-    """What a node may do for each shard now. Every answer holds for this turn of the loop."""
+    """This node's permissions for each shard. Results are valid until the next await."""
 
     def check_write(self, shard: ShardId) -> None:
         """Raise unless entries of the shard may be proposed here.
 
-        ShardMovedError: another node is the primary; ShardUnavailableError: nobody may act
-        now, or this node may not; OverloadedError: too much waits. Nothing was done.
+        ShardMovedError: another node is the primary. ShardUnavailableError: there is no primary, or
+        it may not act now. OverloadedError: too many entries are pending.
         """
 
     def check_read(self, shard: ShardId, *, replica_too: bool) -> None:
@@ -51,11 +50,11 @@ class Placement(Protocol):
 
     @property
     def rules(self) -> int:
-        """By which rules new entries are applied: the newest that every node knows."""
+        """The rules version for new entries: the newest that every node supports."""
 
     @property
     def capabilities(self) -> Collection[str]:
-        """Those whose entries every node can apply."""
+        """The capabilities whose entries every node can apply."""
 
 
 # --- masks --------------------------------------------------------------------------------

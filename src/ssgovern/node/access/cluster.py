@@ -1,7 +1,7 @@
-"""Access control follows the metadata; with peers, the controller decides its changes.
+"""Keeps access control in step with the metadata, and forwards changes to the controller.
 
-What was set up while the node was alone is in its directory still (`access_store`): it holds
-until the cluster is founded, and comes along if this node founds it.
+Users, tokens and roles from a node's time as a single node stay in its directory (`store`). They
+apply until the cluster is founded, and carry over if this node founds it.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ _COMMAND_TIMEOUT_S = 30.0
 
 
 def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) -> AccessState:
-    """Return who was set up while the node was alone.
+    """Load and return the users, tokens and roles from this node's time as a single node.
 
-    Raises ConfigError if somebody has to be. What an empty node belongs to may have somebody:
-    that is checked when a cluster is founded.
+    Raises ConfigError if an admin is required and missing. For an empty node the check is deferred
+    to the founding, because its cluster may already have an admin.
     """
     brought = NOBODY_YET if identity.clustered else load(root)
     access.replace(brought)
@@ -46,7 +46,7 @@ def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) 
 
 
 def follow(access: Access, metadata: Metadata) -> None:
-    """Let what the metadata log says hold, as soon as there is a cluster and it says anything."""
+    """Apply the metadata log's access state, once the cluster exists and has one."""
 
     def on_change(_change: MetadataChange) -> None:
         state = metadata.state
@@ -57,7 +57,7 @@ def follow(access: Access, metadata: Metadata) -> None:
 
 
 def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> None:
-    """Let other nodes be known by the same secrets whether they are links or clients."""
+    """Authenticate other nodes with the same secrets on peer links and client connections."""
 
     def take(accepted: Secrets) -> None:
         me.secrets = accepted
@@ -90,7 +90,7 @@ async def decide(
     config: ServerConfig,
     request: native_pb2.AccessRequest,
 ) -> str:
-    """Have the controller decide a change of access; return its sentence."""
+    """Forward an access change to the controller; return its description of the result."""
     if not config.cluster_secrets:
         raise InvalidArgumentError(
             "nodes know each other by cluster.secret where access is controlled: set it on every "
@@ -104,7 +104,7 @@ async def _forward(
     member: MemberDriver, metadata: Metadata, forwarded: Message
 ) -> native_pb2.ClusterCommandResponse:
     if not metadata.map_version:
-        # It does not know yet who may do what.
+        # The access state is not known yet.
         raise UnavailableError("this node does not know its cluster yet: ask another, or wait")
     deadline = asyncio.get_running_loop().time() + _COMMAND_TIMEOUT_S
     answer = await member.ask_controller(

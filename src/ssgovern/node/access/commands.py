@@ -1,8 +1,8 @@
-"""Changes of who may do what, as a node takes them from operators.
+"""Handles operators' changes to users, tokens and roles, one at a time in arrival order.
 
-Makes of a request what may be passed on and written down: a password becomes a hash here, a token
-is made here and said once. Who decides is the controller, or the node by itself; that is behind
-`decide`. One at a time, in the order in which they came.
+Secrets are removed before a request is forwarded or stored: passwords are hashed here, and tokens
+are generated here and returned once. `decide` commits the change, through the controller or locally
+on a single node.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 Decide = Callable[[native_pb2.AccessRequest], Awaitable[str]]
-"""Decides and writes down; returns a sentence."""
+"""Validates and commits a change; returns a description of it."""
 
 
 class Asker(Protocol):
-    """The connection that is answered."""
+    """The connection that receives the response."""
 
     in_flight: int
 
@@ -38,7 +38,7 @@ class Asker(Protocol):
 
 
 OnDone = Callable[[Asker, str, str, SsGovernError | None], None]
-"""Told of each change that was asked for: by whom, what, of what, and why it was not done."""
+"""Called after each request with its connection, action, target and error, if any."""
 
 
 class _Waiting(NamedTuple):
@@ -60,19 +60,19 @@ class AccessCommands:
         self._turn = asyncio.Lock()
 
     def administer(self, asker: Asker, request_id: int, request: native_pb2.AccessRequest) -> None:
-        """Take a request that is answered later. Raises OverloadedError."""
+        """Queue a request; the response is sent later. Raises OverloadedError."""
         if len(self._waiting) >= limits.ACCESS_COMMANDS_MAX:
             raise OverloadedError(
                 "too many changes of access wait already", limit=limits.ACCESS_COMMANDS_MAX
             )
         if request.revoke_token.startswith(f"{TOKEN_PREFIX}_"):
-            # It was shown whole: its secret has no business in answers and in the audit.
+            # A whole token was given: keep its secret out of responses and the audit log.
             request.revoke_token = request.revoke_token.split("_")[1]
         self._waiting.append(_Waiting(asker, request_id, request))
         self._woken.set()
 
     async def run(self) -> None:
-        """Carry out what was taken, for ever."""
+        """Process queued requests until cancelled."""
         while True:
             await self._woken.wait()
             self._woken.clear()
@@ -95,9 +95,9 @@ class AccessCommands:
         asker.flush()
 
     async def ask(self, request: native_pb2.AccessRequest) -> native_pb2.AccessResponse:
-        """Have a change decided. The answer has the text of a new token, this once.
+        """Commit a change. A new token's text is returned only in this response.
 
-        Raises what is wrong with it, or why it could not be decided.
+        Raises SsGovernError if the change is invalid or cannot be committed.
         """
         wanted = native_pb2.AccessRequest()
         wanted.CopyFrom(request)
@@ -128,7 +128,7 @@ class AccessCommands:
 
 
 def _named(request: native_pb2.AccessRequest) -> tuple[str, str]:
-    """Return what is asked for, and of whom; no password and no hash."""
+    """Return a request's action and target, without passwords or hashes."""
     kind = request.WhichOneof("command")
     match kind:
         case "user":

@@ -1,7 +1,7 @@
-"""Passwords: argon2id, in threads of its own, because one takes tens of milliseconds.
+"""Password hashing with argon2id, in worker threads because a hash takes tens of milliseconds.
 
-Needs a library that clients and simulations have not; it is imported with the first password.
-At most `limits.ACCESS_PASSWORDS_WAITING_MAX` wait, so that log-ins cannot be piled up.
+The library is imported on first use, since clients and simulations lack it. The queue is bounded by
+`limits.ACCESS_PASSWORDS_WAITING_MAX`, so logins cannot pile up.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ _THREADS = 2
 
 
 def hash_now(password: str) -> str:
-    """Return the hash of a password, which takes its time. For who has no loop to keep going."""
+    """Hash a password, blocking. For callers without an event loop."""
     from argon2 import PasswordHasher
 
     check_password(password)
@@ -30,7 +30,7 @@ def _verify(hashed: str, password: str) -> bool:
 
     hasher = PasswordHasher()
     try:
-        # Of somebody who is not there, a hash is compared all the same: it takes as long.
+        # Verify a dummy hash for an unknown user, so that timing reveals nothing.
         hasher.verify(hashed or _nobodys_hash(), password)
         return bool(hashed)
     except (VerificationError, InvalidHashError):
@@ -49,7 +49,7 @@ def _nobodys_hash() -> str:
 
 
 class Passwords:
-    """Hashes and compares beside the loop. `close` it."""
+    """Hashes and verifies passwords off the event loop. Must be closed."""
 
     def __init__(self) -> None:
         self._threads: ThreadPoolExecutor | None = None
@@ -61,7 +61,7 @@ class Passwords:
         return str(await self._run(hash_now, password))
 
     async def verify(self, hashed: str, password: str) -> bool:
-        """Tell whether a password is right; none is if there is no hash. Raises OverloadedError."""
+        """Verify a password; an empty hash never matches. Raises OverloadedError."""
         if len(password.encode()) > limits.ACCESS_PASSWORD_BYTES_MAX:
             return False
         return bool(await self._run(_verify, hashed, password))
@@ -82,6 +82,6 @@ class Passwords:
             self._waiting -= 1
 
     def close(self) -> None:
-        """End the threads, after what they are at."""
+        """Stop the threads after their current jobs."""
         if self._threads is not None:
             self._threads.shutdown(wait=True, cancel_futures=True)

@@ -1,4 +1,4 @@
-"""Whether a node controls access, and what it refuses to begin without."""
+"""Sets up a node's access control, and checks it at startup."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _KEY_BYTES = 32
 
 
 def open_access(config: ServerConfig, runtime: Runtime, secrets: ClusterSecrets) -> Access:
-    """Return the access of a node, before anything of it is known."""
+    """Create a node's `Access`, with no users, tokens or roles loaded yet."""
     return Access(
         runtime.wall_ms,
         NodeTokens(config.node.id, _node_keys(secrets, runtime), runtime.random_bytes),
@@ -30,7 +30,7 @@ def open_access(config: ServerConfig, runtime: Runtime, secrets: ClusterSecrets)
 
 
 def reached_at(config: ServerConfig) -> str:
-    """Return an address of the node that other machines reach; empty: there is none."""
+    """Return a non-loopback address that the node listens on; empty if there is none."""
     hosts = list(config.listen.hosts)
     if config.http.port:
         hosts += config.http.hosts
@@ -38,7 +38,7 @@ def reached_at(config: ServerConfig) -> str:
 
 
 def check_set_up(config: ServerConfig, access: Access) -> None:
-    """Raise ConfigError if nobody could use what other machines reach."""
+    """Raise ConfigError if access control is required and there is no admin."""
     if access.required and not access.has_admin:
         how = "`ss-govern access init"
         if config.is_clustered:
@@ -55,7 +55,7 @@ def check_set_up(config: ServerConfig, access: Access) -> None:
 
 
 def warn_if_open(config: ServerConfig, access: Access) -> None:
-    """Say so in the log if strangers may do everything."""
+    """Log a warning if other machines have unrestricted access."""
     reached = reached_at(config)
     if reached and not access.enforced:
         log.warning(
@@ -65,7 +65,7 @@ def warn_if_open(config: ServerConfig, access: Access) -> None:
 
 
 def _node_keys(secrets: ClusterSecrets, runtime: Runtime) -> Callable[[], Sequence[bytes]]:
-    """Return what makes the keys by which nodes are known as clients, when they are needed."""
+    """Return a function that derives the keys with which nodes authenticate as clients."""
     own: list[bytes] = []
 
     def keys() -> Sequence[bytes]:

@@ -1,7 +1,7 @@
-"""Users, tokens and roles of a node by itself: one file in its data directory.
+"""A single node's users, tokens and roles: one file in its data directory.
 
-Written aside, synced and renamed, so that it is there whole or as it was. In a cluster the same
-is part of the metadata log, and this file is read once: by the node that founds it.
+The file is replaced atomically (write, fsync, rename). A cluster keeps this state in the metadata
+log; only the founding node imports its file.
 """
 
 from __future__ import annotations
@@ -29,10 +29,10 @@ _FORMAT = b"1"
 
 
 def load(disk: Disk) -> AccessState:
-    """Return what the file says; nobody, if there is none.
+    """Return the stored state, or an empty one if there is no file.
 
-    Raises CorruptionError, UnsupportedVersionError: to go on without it would be to let anybody
-    in, or nobody.
+    Raises CorruptionError, UnsupportedVersionError: ignoring an unreadable file would admit
+    everyone or lock everyone out.
     """
     if FILE not in disk.names():
         return NOBODY_YET
@@ -54,7 +54,7 @@ def load(disk: Disk) -> AccessState:
 
 
 async def save(disk: Disk, state: AccessState) -> None:
-    """Put a state in the place of what the file says. Raises DiskFullError, StorageFailedError."""
+    """Replace the stored state atomically. Raises DiskFullError, StorageFailedError."""
     body = encode(change_to_wire(state.whole()))
     content = b"\n".join((_MAGIC + _FORMAT, _checksum(body), body))
     try:

@@ -1,6 +1,6 @@
-"""A node's part as a candidate: its Raft, its disk, and the controller's duty when it leads.
+"""Assembles the parts of a candidate: Raft, its storage, and the controller's driver.
 
-Puts together what only candidates have. Refuses to know shards and clients.
+Independent of shards and clients.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.frames import MessageType
 
 GROUP = b"metadata"
-"""Links keep clusters apart, so what travels on them needs no name of its own."""
+"""The Raft group's name. Constant, because links already reject other clusters."""
 
 
 def settings_at_founding(config: ServerConfig, voters: int) -> ClusterSettings:
-    """Return what a new cluster begins with: it has no older nodes to wait for."""
+    """Return a new cluster's settings. It has no older nodes, so it uses the newest format."""
     return ClusterSettings(
         capabilities=with_entries(built_in=True),
         format_version=FORMAT_VERSION_MAX,
@@ -98,16 +98,16 @@ class Candidate:
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None],
         on_role: Callable[[], None],
     ) -> Candidate:
-        """Recover what this candidate promised and what is agreed, or begin.
+        """Recover this candidate's Raft state, or initialize it.
 
-        `began_before`: it has voted in an earlier life, so that there must be something; a
-        candidate that lost its promises does not begin again. Raises as `RaftStorage.open`.
+        `began_before`: the node was a voter in an earlier run, so the state must exist; a candidate
+        that lost its votes must not start afresh. Raises as `RaftStorage.open`.
         """
         voters = tuple(sorted(node for node, _ in me.candidates))
         if began_before:
             first = None
         elif config.cluster.join or me.cluster_id or me.node_id not in voters:
-            # There is a cluster already: it says who votes.
+            # The cluster already exists, and its log defines the voters.
             first = Snapshot()
         else:
             first = Snapshot(config=RaftConfig(voters=voters))
@@ -143,34 +143,34 @@ class Candidate:
 
     @property
     def leader(self) -> NodeId:
-        """Who leads, as far as is known here; 0: nobody."""
+        """The Raft leader as known here; 0: none."""
         return self.raft.leader_id or NOBODY
 
     @property
     def told_by(self) -> NodeId:
-        """Who leads, if what is committed is replayed here; 0: it has to be fetched."""
-        # What the disk does not take goes no further.
+        """The leader that replicates metadata to this node; 0: the node must fetch it."""
+        # Raft applies no entries while the disk is full.
         return NOBODY if self.raft.disk_full else self.leader
 
     def refused(self, node: NodeId) -> None:
-        """No process listens where a node was: if it led, its silence would show it much later."""
+        """Handle a refused connection: if that node was the leader, skip the election timeout."""
         self.raft.leader_gone(node)
 
     def receive(self, source: NodeId, body: bytes) -> None:
-        """Take what another candidate says. Raises RemoteProtocolError."""
+        """Handle Raft messages from another candidate. Raises RemoteProtocolError."""
         self.raft.receive(source, body)
 
     def on_request(self, source: NodeId, type_: int, body: bytes) -> Awaitable[bytes]:
-        """Answer what a node, this one too, asks of the controller."""
+        """Handle a request to the controller from any node, including this one."""
         if not MessageType.NODE_REGISTER <= type_ < MessageType.RAFT:
             raise RemoteProtocolError(f"node {source} asks something of type {type_}")
         return self.controller.on_request(source, type_, body)
 
     async def ask(self, type_: int, body: bytes) -> bytes:
-        """Ask the controller's driver of this very node."""
+        """Send a request to the local controller driver."""
         return await self.on_request(self._me.node_id, type_, body)
 
-    # --- inside ----------------------------------------------------------------------------
+    # --- internals -------------------------------------------------------------------------
 
     def _send(self, node: NodeId, body: bytes) -> bool:
         return self._links.send(node, MessageType.RAFT, body)

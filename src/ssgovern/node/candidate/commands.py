@@ -1,4 +1,4 @@
-"""What operators may want of the controller, from the message that says it. Pure."""
+"""Decodes operators' commands to the controller. Pure."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ Command = (
 
 
 def command_of(request: native_pb2.ClusterCommandRequest) -> Command:
-    """Return what is wanted. Raises InvalidArgumentError if nothing is, or of a newer version."""
+    """Decode a command. Raises InvalidArgumentError if it is empty or unknown."""
     match request.WhichOneof("command"):
         case "leave":
             return Leave(NodeId(request.leave))

@@ -1,18 +1,17 @@
-"""The duty of the elected candidate: one `Controller`, its log, its passes and who asks it.
+"""Runs the `Controller` on the Raft leader: serves requests, runs passes, appends decisions.
 
-One decision at a time: what is decided next has to see what was decided before, so a decision is
-appended right behind what was replayed, and the next is made when it came back. A heartbeat waits
-for none of that, nor for a disk.
+Decisions are serialized, because each must see the previous one: it is appended directly after the
+last replayed entry, and the next waits until it is replayed. Heartbeats wait neither for decisions
+nor for the disk.
 
-Leases. `controller.settings` holds the arithmetic; what this driver owes it: a lease is granted
-only while the log confirms that a majority obeyed this candidate within `CONTROLLER_CONFIRMED_MS`
-(`confirmed_at`: no other had been elected before that moment). A controller that was cut off,
-paused or overtaken therefore grants nothing that a successor does not wait out, and it need not
-know that it has one. Nor is a lease granted to a node whose fencing is being appended. Time in
-which this node's own loop stood still is nobody's silence.
+Leases (the arithmetic is in `controller.settings`) are granted only if a majority confirmed this
+leader within `CONTROLLER_CONFIRMED_MS`; no successor was elected before `confirmed_at`. So a
+successor waits out every lease of a partitioned, paused or replaced controller, even one that is
+unaware of being replaced. A node gets no lease while its fencing is being appended. Stalls of the
+local event loop do not count towards heartbeat timeouts.
 
-A decision whose outcome is not known ends the duty; the log says what became of it, and the next
-duty, here or elsewhere, begins with that. Refuses to know how the log agrees and how links live.
+If the outcome of an append is unknown, the controller steps down. The next controller, here or
+elsewhere, finds the outcome in the log. Consensus and links are behind interfaces.
 """
 
 from __future__ import annotations
@@ -78,7 +77,7 @@ _RETRY_PAUSE_S = 0.05
 
 
 class _Waiting:
-    """A request and who waits for what is decided."""
+    """A queued request and the future for its result."""
 
     __slots__ = ("answer", "request")
 
@@ -103,8 +102,8 @@ class ControllerDriver:
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None] = lambda: None,
         addresses: Mapping[NodeId, str] | None = None,
     ) -> None:
-        """`settings`, `claims` and `inherited` are for the founding (`Founder`); `addresses` are
-        those of the candidates as configured, for who asks the wrong one.
+        """`settings`, `claims` and `inherited` are passed to `Founder`. `addresses` are the
+        candidates' configured addresses, used for redirects.
         """
         self._me = me
         self._log = agreed
@@ -119,7 +118,7 @@ class ControllerDriver:
         self._woken = Signal()
         self._last_run_ms = self._now_ms()
         self._changing_candidates = False
-        # Sessions that end with what is being appended: they get no lease any more.
+        # Nodes fenced by the entry being appended: they get no further lease.
         self._ending: dict[NodeId, None] = {}
         self._feed = MetadataFeed(metadata, links, self._members)
         self._founder = Founder(
@@ -134,20 +133,20 @@ class ControllerDriver:
 
     @property
     def is_controller(self) -> bool:
-        """Whether this node decides now."""
+        """Whether this node is the active controller."""
         return self._in_office() is not None
 
     @property
     def trouble(self) -> str:
-        """Why there is no cluster yet, for people; empty if there is, or others have to say."""
+        """Why the cluster is not founded yet; empty if it is, or the reason is unknown here."""
         return "" if self._metadata.state.cluster_id else self._founder.trouble
 
     def wake(self) -> None:
-        """Say that leadership may have changed: the duty begins or ends at once."""
+        """Signal that leadership may have changed."""
         self._woken.set()
 
     async def run(self) -> None:
-        """Decide, whenever this candidate leads. Ends by cancellation."""
+        """Act as controller whenever this candidate leads. Runs until cancelled."""
         try:
             async with TaskGroup() as tasks:
                 tasks.create_task(self._watch_stalls(), name="controller-stalls")
@@ -176,9 +175,9 @@ class ControllerDriver:
             self._note_running()
 
     def _note_running(self) -> float:
-        """Return the time, having made good for any that this loop did not run.
+        """Return the time, after extending deadlines by any stall of the event loop.
 
-        Called before silence is judged: after a stall nobody knows what comes first.
+        Called before every timeout check, because tasks resume in any order after a stall.
         """
         now_ms = self._now_ms()
         late_ms = now_ms - self._last_run_ms - limits.CONTROLLER_PASS_MS
@@ -188,10 +187,10 @@ class ControllerDriver:
             self._controller.suspend(late_ms)
         return now_ms
 
-    # --- beginning and ending the duty -----------------------------------------------------
+    # --- becoming controller and stepping down ---------------------------------------------
 
     def _in_office(self) -> Controller | None:
-        """Return the controller if this node is it now, as far as it knows."""
+        """Return the controller if this node still believes that it leads."""
         controller = self._controller
         if controller is None or not self._log.is_leader or self._log.term != self._term:
             return None
@@ -224,7 +223,7 @@ class ControllerDriver:
         self._refuse_waiting(self._not_controller())
 
     def _refuse_waiting(self, error: SsGovernError) -> None:
-        """Nothing was done for those who wait in the queue."""
+        """Fail all queued requests. None of them has had any effect."""
         while self._waiting:
             answer = self._waiting.popleft().answer
             if not answer.done():
@@ -244,7 +243,7 @@ class ControllerDriver:
     # --- deciding --------------------------------------------------------------------------
 
     async def _decide_what_is_due(self) -> None:
-        """Decide for those who wait, then look at everything, until nothing is left to do."""
+        """Alternate between queued requests and passes until there is no work left."""
         for _ in range(_PASSES_IN_A_ROW_MAX):
             if not await self._serve_waiting():
                 return
@@ -255,7 +254,7 @@ class ControllerDriver:
         await self._follow_candidates()
 
     async def _serve_waiting(self) -> bool:
-        """Decide what was asked; False if the duty has ended."""
+        """Process queued requests; return False if this node is no longer the controller."""
         while self._waiting:
             controller = self._in_office()
             if controller is None:
@@ -272,7 +271,7 @@ class ControllerDriver:
             try:
                 index = await self._append(decided.records)
             except (FencedError, OverloadedError):
-                # Nothing was done, and this is still its office, or the next look will tell.
+                # Nothing was appended, so retry. A loss of leadership is detected separately.
                 self._waiting.extendleft(reversed(batch))
                 await asyncio.sleep(_RETRY_PAUSE_S)
                 return self._in_office() is not None
@@ -295,7 +294,7 @@ class ControllerDriver:
         )
 
     async def _append(self, records: Sequence[Record]) -> int:
-        """Commit records right behind what was replayed; return up to where the log is then."""
+        """Commit records directly after the last replayed entry; return the resulting index."""
         after = self._metadata.index
         if not records:
             return after
@@ -309,7 +308,7 @@ class ControllerDriver:
         return index
 
     async def _pass(self) -> bool:
-        """Look at everything; whether something was done."""
+        """Run one controller pass; return whether it committed anything."""
         controller = self._in_office()
         if controller is None:
             return False
@@ -321,7 +320,7 @@ class ControllerDriver:
         return await self._carry_out(decision)
 
     async def _carry_out(self, decision: Decision) -> bool:
-        """Append what a pass decided; whether that worked and there was something."""
+        """Append the decision of a pass; return whether any records were committed."""
         if not decision.records:
             if decision.sentence:
                 log.warning(decision.sentence)
@@ -349,7 +348,7 @@ class ControllerDriver:
     # --- candidates ------------------------------------------------------------------------
 
     async def _follow_candidates(self) -> None:
-        """Let nodes know who votes, and let those who leave vote no more."""
+        """Record the Raft members in the metadata, and remove those that are leaving."""
         controller = self._in_office()
         if controller is None or self._changing_candidates:
             return
@@ -379,9 +378,9 @@ class ControllerDriver:
     # --- requests --------------------------------------------------------------------------
 
     async def on_request(self, source: NodeId, type_: int, body: bytes) -> bytes:
-        """Answer what a node asks of the controller. Raises NotControllerError elsewhere.
+        """Handle a node's request. Raises NotControllerError if this is not the controller.
 
-        A node asks in its own name; commands it may pass on for anybody.
+        A node may only make requests for itself, except for forwarded commands.
         """
         if type_ == MessageType.NODE_HEARTBEAT:
             return self.on_heartbeat(source, body)
@@ -397,7 +396,7 @@ class ControllerDriver:
         request = _request_of(type_, body)
         _check_own_name(source, request.node)
         if isinstance(request, NodeRegistration):
-            # Whatever its configuration says: who votes is agreed upon.
+            # Raft membership overrides the node's configuration.
             request = replace(request, candidate=request.node in self._members())
         sentence, index = await self._decide(request)
         if not isinstance(request, NodeRegistration):
@@ -405,7 +404,7 @@ class ControllerDriver:
         state = self._metadata.state
         granted = state.nodes[request.node]
         if granted.boot_id != request.boot_id:
-            # Decided together with this, and after it.
+            # A later registration in the same batch replaced this one.
             raise UnavailableError(f"another process registered as node {request.node} meanwhile")
         return encode(
             peer_pb2.NodeRegisterResponse(
@@ -414,7 +413,7 @@ class ControllerDriver:
         )
 
     def on_heartbeat(self, source: NodeId, body: bytes) -> bytes:
-        """Answer a heartbeat, at once."""
+        """Answer a heartbeat synchronously."""
         said = decode(peer_pb2.NodeHeartbeatRequest, body)
         node = NodeId(said.node_id)
         _check_own_name(source, node)
@@ -423,7 +422,7 @@ class ControllerDriver:
         if node in controller.state.retired:
             raise FencedError(f"node {node} has left the cluster", node=node, left=1)
         if known is None or known.session < said.session:
-            # Whoever granted that session came later than all that this candidate knows.
+            # A newer controller must have granted that session.
             raise self._not_controller()
         now_ms = self._note_running()
         positions = {
@@ -438,7 +437,7 @@ class ControllerDriver:
         return encode(peer_pb2.NodeHeartbeatResponse(lease_ms=lease_ms, index=self._metadata.index))
 
     def _may_grant(self, node: NodeId, now_ms: float) -> bool:
-        """Whether whoever fences this node next will have waited until its lease is over."""
+        """Whether any controller that fences this node would wait out a lease granted now."""
         unconfirmed_ms = now_ms - self._log.confirmed_at * 1000.0
         return unconfirmed_ms <= limits.CONTROLLER_CONFIRMED_MS and node not in self._ending
 
@@ -457,7 +456,7 @@ class ControllerDriver:
         return controller
 
     async def _decide(self, request: Request) -> tuple[str, int]:
-        """Have something decided; return what, and the index of the log that shows it."""
+        """Queue a request; return the decision's description and its log index."""
         self._in_office_or_refuse()
         if len(self._waiting) >= limits.CONTROLLER_REQUESTS_MAX:
             raise OverloadedError(f"{len(self._waiting)} requests wait for the controller already")
@@ -467,7 +466,7 @@ class ControllerDriver:
         return await waiting.answer
 
     async def command(self, request: native_pb2.ClusterCommandRequest) -> str:
-        """Do what an operator wants; return one sentence about it.
+        """Execute an operator's command; return a one-sentence result.
 
         Raises NotControllerError, InvalidArgumentError, NotFoundError with the reason.
         """
@@ -484,7 +483,7 @@ class ControllerDriver:
         if to == self._me:
             return f"Node {to} is the controller already."
         if not await self._log.transfer(to):
-            # Not UnavailableError: whoever passes the order on would give it again and again.
+            # Not UnavailableError, which the forwarding node would keep retrying.
             raise InvalidArgumentError(
                 f"node {to} did not take over in time: node {self._me} is still the controller",
                 field="node_id",
@@ -492,9 +491,9 @@ class ControllerDriver:
         return f"Node {to} takes over as the controller."
 
     async def hand_over(self) -> None:
-        """Let another candidate be the controller if this one is: its node stops, or leaves.
+        """Transfer leadership, if this node has it, before the node stops or leaves.
 
-        Asks those that are here, one after the other; who finds nobody stays the controller.
+        Tries each live candidate in turn, and stays controller if none takes over.
         """
         for node in self._log.candidates:
             if not self._log.is_leader:

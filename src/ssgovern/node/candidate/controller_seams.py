@@ -1,4 +1,4 @@
-"""What the controller's driver asks of consensus and of the links between nodes."""
+"""The interfaces to Raft and to peer links that the controller's driver depends on."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ssgovern.model import NodeId
 
 
 class AgreedLog(Protocol):
-    """What of `RaftDriver` is used here; `controller.log.MetadataLog` says more of `append`."""
+    """The subset of `RaftDriver` used here. For `append`, see `controller.log.MetadataLog`."""
 
     @property
     def term(self) -> int: ...
@@ -39,7 +39,7 @@ class AgreedLog(Protocol):
 
 
 class PushLinks(Protocol):
-    """What of `PeerLinks` is used here."""
+    """The subset of `PeerLinks` used here."""
 
     def send(self, node: NodeId, type_: int, body: bytes) -> bool: ...
 

@@ -1,4 +1,4 @@
-"""Founds the cluster: the leader of an empty metadata log, once all candidates are there."""
+"""Founds the cluster, on the leader of an empty metadata log, once all candidates are up."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _CLUSTER_ID_BYTES = 16
 
 
 class Founder:
-    """Asked again and again by who leads, until there is a cluster."""
+    """Polled by the leader until the cluster exists."""
 
     def __init__(
         self,
@@ -37,18 +37,18 @@ class Founder:
         claims: Callable[[], Mapping[NodeId, Claim]],
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None] = lambda: None,
     ) -> None:
-        """`settings` are those of the cluster, whose first placement waits for all candidates.
+        """`settings` are the new cluster's; its first placement waits for all candidates.
 
-        `claims` tells what each candidate that was heard, this one included, belongs to
-        (`founding.claims_of`); `inherited` what this node brings as the first of several: its
-        registration and its map, None if it brings nothing or has not read it yet. It raises
-        ConfigError if nobody could use what this node founds.
+        `claims` returns the cluster ids of every connected candidate, including this one.
+        `inherited` returns this node's registration and shard map from its time as a single node,
+        or None if it has none or has not read them yet. It raises ConfigError if the cluster would
+        lack a required admin.
         """
         check_settings(settings)
         self.trouble = ""
-        """Why there is no cluster yet, for people; empty if there is, or others have to say."""
+        """Why the cluster is not founded yet; empty if it is, or the reason is unknown here."""
         self.is_stuck = False
-        """Only an operator can end the trouble."""
+        """Founding cannot proceed without an operator."""
         self._me = me
         self._log = agreed
         self._metadata = metadata
@@ -58,7 +58,7 @@ class Founder:
         self._inherited = inherited
 
     async def maybe_found(self) -> None:
-        """Found the cluster, if all its candidates are there and agree that there is none."""
+        """Found the cluster if all candidates are connected and none belongs to one."""
         step = decide_founding_step(
             self._me,
             self._log.candidates,

@@ -1,9 +1,9 @@
-"""When a cluster may be founded, and as which. Pure; asked again until it is done.
+"""Decides when a cluster may be founded, and with which id. Pure.
 
-A cluster is founded once, by the controller, when it has heard every candidate: only then is it
-certain that none of them belongs to a cluster already, and how many bring data of a time when
-they were alone. One may: its cluster id and its data become the cluster's, and it has to lead the
-founding, as nobody else knows the epochs of its shards. What two bring cannot be made one.
+The leader waits for every candidate, to be sure that none already belongs to a cluster and to learn
+which have single-node data. At most one may, since data cannot be merged. The cluster adopts that
+node's cluster id and data, and that node must lead the founding, because only it knows the epochs
+of its shards.
 """
 
 from __future__ import annotations
@@ -16,28 +16,28 @@ from ssgovern.transport.handshake import PeerIdentity, PeerSaid
 
 
 class Claim(NamedTuple):
-    """What a candidate says its data directory belongs to; empty: to nothing yet."""
+    """The cluster that a candidate's data directory belongs to; empty: none yet."""
 
     cluster_id: bytes = b""
     single_node_cluster_id: bytes = b""
-    """It served alone, under this id."""
+    """The cluster id under which it ran as a single node."""
 
 
 class FoundAs(NamedTuple):
-    """Found it now; `inherits`: from this node's own data, under their id."""
+    """Found the cluster now. `inherits`: adopt this node's data and cluster id."""
 
     cluster_id: bytes
     inherits: bool
 
 
 class LetFound(NamedTuple):
-    """Another candidate has to: hand the lead over to it."""
+    """Transfer leadership to the candidate that must found the cluster."""
 
     node: NodeId
 
 
 class Waits(NamedTuple):
-    """Nothing can be done now, and why."""
+    """Founding must wait."""
 
     why: str
     for_ever: bool
@@ -45,7 +45,7 @@ class Waits(NamedTuple):
 
 
 def claims_of(me: PeerIdentity, said: Mapping[NodeId, PeerSaid]) -> dict[NodeId, Claim]:
-    """Return what this node and those that it heard belong to."""
+    """Return the claims of this node and its connected peers."""
     claims = {
         node: Claim(hello.cluster_id, hello.single_node_cluster_id) for node, hello in said.items()
     }

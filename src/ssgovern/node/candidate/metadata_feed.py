@@ -1,7 +1,7 @@
-"""Tells the nodes that are no candidates what was committed, as soon as it was replayed here.
+"""Pushes committed metadata to non-candidates as soon as it is replayed here.
 
-Pushes may be lost with their link; nothing is kept about who got what. A node that misses
-something sees it by the next push, or by its next heartbeat, and fetches it.
+Delivery is not tracked, and pushes may be lost. A node detects a gap from the next push or
+heartbeat response, and fetches the missing entries.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ssgovern.wire.pb import peer_pb2
 
 
 class MetadataFeed:
-    """Pushes while `begin` was called and `end` was not."""
+    """Active between `begin` and `end`."""
 
     def __init__(
         self,
@@ -25,7 +25,7 @@ class MetadataFeed:
         links: PushLinks,
         members: Callable[[], tuple[NodeId, ...]],
     ) -> None:
-        """`members` of the agreed log get it from there."""
+        """`members` are skipped: they receive the log through Raft."""
         self._metadata = metadata
         self._links = links
         self._members = members
@@ -36,18 +36,18 @@ class MetadataFeed:
         metadata.listeners.append(self._on_change)
 
     def begin(self) -> None:
-        """Push from now on; tell everybody at once where heartbeats are to be sent."""
+        """Start pushing, and announce the new controller immediately."""
         self._active = True
         self._pushed = self._metadata.index
         self._tell(self._metadata.message(self._pushed))
 
     def end(self) -> None:
-        """Push no more: another node may."""
+        """Stop pushing."""
         self._active = False
 
     def _on_change(self, _change: MetadataChange) -> None:
         if self._active and not self._is_due:
-            # After all that was committed with it.
+            # Deferred, so that entries committed together share a push.
             self._is_due = True
             self._loop.call_soon(self._push)
 
@@ -62,6 +62,6 @@ class MetadataFeed:
     def _tell(self, body: bytes) -> None:
         members = self._members()
         for node in self._metadata.state.sorted_nodes():
-            # Also who is fenced because it stops: its clients learn from it who took over.
+            # Include fenced nodes: a stopping node redirects its clients to the new primaries.
             if node.id not in members:
                 self._links.send(node.id, MessageType.METADATA, body)

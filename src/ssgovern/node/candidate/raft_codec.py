@@ -1,10 +1,8 @@
-"""What candidates say to each other, as bytes and back. The layout is `RaftBatch` of `peer.proto`.
+"""Encodes and decodes Raft messages as `RaftBatch` of `peer.proto`.
 
-Knows which fields a kind of message has, and nothing of what any of it means.
-
-Invariant: what `decode_messages` returns is well-formed as the core's own messages are (entries
-follow each other, terms never fall, members are sorted), whoever made the bytes; all else is a
-`RemoteProtocolError`. The core asserts such things, because they would be mistakes of its own.
+Invariant: for any input, `decode_messages` returns well-formed messages (consecutive entries,
+non-decreasing terms, sorted members) or raises `RemoteProtocolError`. The core only asserts these
+properties.
 """
 
 from __future__ import annotations
@@ -136,7 +134,7 @@ def _entry_to_wire(entry: RaftEntry) -> peer_pb2.RaftEntry:
     return wire
 
 
-# --- and back -------------------------------------------------------------------------------
+# --- from the wire --------------------------------------------------------------------------
 
 
 def _from_wire(wire: peer_pb2.RaftMessage) -> Message:

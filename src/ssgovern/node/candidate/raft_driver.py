@@ -1,18 +1,15 @@
-"""The owner of this candidate's Raft: its clock, its disk, its messages; the metadata log.
+"""Drives a candidate's Raft core with timers, storage and messages; provides the metadata log.
 
-Does what the core says in the order of `Ready`, and refuses to know what entries mean, how
-messages travel, and who the controller is besides who leads.
+Performs the core's output in the order of `Ready`. Entries and transport are opaque to it.
 
 Invariants:
-- One batch is written at a time, with one sync, and nothing that it promises leaves before.
-  What promises nothing leaves at once, whatever the disk does: no election because of a slow one.
-- One tick per wake-up: a loop that stood still does not catch up, or it would stand for election
-  for having slept.
-- What was applied was handed to `on_applied` in order, without gaps, before anybody's `append`
-  of it returns.
-- A full disk promises nothing and loses nothing: the same batch is written again until it fits.
-  A candidate that leads meanwhile offers its office to another, since it can do nothing in it.
-- Anything else that fails ends `run`: a core that is in doubt does not go on.
+- One batch is written at a time, with one sync, before any message that depends on it is sent.
+  Other messages are sent immediately, so a slow disk causes no election.
+- One tick per wake-up: catching up after an event loop stall would trigger an election.
+- Entries reach `on_applied` in order and without gaps, before their `append` returns.
+- On a full disk the batch is retried until it fits; nothing is acknowledged or lost. Meanwhile a
+  leader tries to transfer leadership, since it cannot make progress.
+- Any other failure ends `run`, because the core's state can no longer be trusted.
 """
 
 from __future__ import annotations
@@ -65,7 +62,7 @@ SETTINGS: Final = RaftSettings(
 
 _MARK_AFTER_S: Final = 1.0
 _MESSAGE_BYTES: Final = 64
-"""About what a message takes besides the payloads in it, and an entry besides its own."""
+"""Approximate overhead of a message or an entry, excluding payloads."""
 _TRY_AGAIN: Final = (
     Refusal.FULL,
     Refusal.TRANSFERRING,
@@ -76,7 +73,7 @@ _TRY_AGAIN: Final = (
 
 
 class _Waiter(NamedTuple):
-    """Somebody who wants to know whether the entry of this term is the one at its index."""
+    """A caller waiting to learn whether its entry, of this term, commits at its index."""
 
     term: int
     future: asyncio.Future[int]
@@ -85,12 +82,11 @@ class _Waiter(NamedTuple):
 class RaftDriver:
     """Owner of one `Raft` and its storage; a `controller.log.MetadataLog`.
 
-    `send` takes an encoded `RaftBatch` for one node and may drop it. `on_applied` gets committed
-    entries in order, also those that are consensus' own (with an empty body); `on_restored` a
-    snapshot in place of all entries up to its index: at the start, and when this candidate had
-    fallen far behind. `on_role` is called when `term`, `leader_id` or `is_leader` changed.
-    `snapshot` encodes the state as it is at the last applied entry. All of these are called
-    from within, and must neither block nor raise.
+    `send` transmits an encoded `RaftBatch` to one node and may drop it. `on_applied` receives
+    committed entries in order; Raft's internal entries have an empty body. `on_restored` receives a
+    snapshot that replaces all entries up to its index, at startup or after falling far behind.
+    `on_role` is called when `term`, `leader_id` or `is_leader` changes. `snapshot` encodes the
+    state as of the last applied entry. These callbacks are synchronous and must not block or raise.
     """
 
     def __init__(
@@ -119,7 +115,7 @@ class RaftDriver:
         self._tick_times: deque[float] = deque(
             [self._loop.time()], maxlen=4 * raft.state.settings.election_ticks
         )
-        """When the last ticks were; the last one is that of the core's own `now`."""
+        """Times of recent ticks; the last corresponds to the core's `now`."""
         self._role = (raft.term, raft.leader_id, False)
         self._waiters: dict[int, _Waiter] = {}
         self._reads = 0
@@ -127,7 +123,7 @@ class RaftDriver:
         self._failure: Exception | None = None
         self._closed = False
         self._busy_since: float | None = None
-        """Since when the disk is at what the next batch waits for."""
+        """Start time of the disk write in progress, if any."""
         self._unmarked_since: float | None = None
         self._to_compact: Snapshot | None = None
         self._compact_wanted = asyncio.Event()
@@ -136,12 +132,12 @@ class RaftDriver:
         self.applied_index = 0
         """The last entry that `on_applied` or `on_restored` was given."""
         self.disk_full = ""
-        """Why nothing can be written; empty while the disk takes what it is given."""
+        """The disk-full error message; empty while writes succeed."""
 
     def __repr__(self) -> str:
         return f"<RaftDriver applied={self.applied_index} {self._raft!r}>"
 
-    # --- what is known ---------------------------------------------------------------------
+    # --- state -----------------------------------------------------------------------------
 
     @property
     def id(self) -> NodeId:
@@ -153,7 +149,7 @@ class RaftDriver:
 
     @property
     def leader_id(self) -> NodeId | None:
-        """Who leads, as far as this candidate knows. A leader need not be ready to decide yet."""
+        """The leader as known here. It may not be ready to act as controller yet."""
         return self._raft.leader_id
 
     @property
@@ -164,11 +160,10 @@ class RaftDriver:
 
     @property
     def confirmed_at(self) -> float:
-        """Return a moment, in `loop.time()`, before which no other candidate had been elected
-        in a later term; 0.0 if this one is not the controller.
+        """Return a `loop.time()` before which no later leader was elected; 0.0 if not leading.
 
-        A majority obeyed this one after that moment; it leans on no other clock. How much later
-        others may have been elected is not known here: who needs certainty asks `confirm_read`.
+        A majority acknowledged this leader after that time, measured on the local clock only.
+        Another leader may have been elected since; use `confirm_read` for certainty.
         """
         leader = self._raft.leader
         if leader is None or not self.is_leader:
@@ -180,7 +175,7 @@ class RaftDriver:
 
     @property
     def candidates(self) -> tuple[NodeId, ...]:
-        """Who votes, by the last entry about it, committed or not."""
+        """The voters in the latest configuration entry, committed or not."""
         return tuple(self._raft.log.config.all_voters())
 
     @property
@@ -188,11 +183,11 @@ class RaftDriver:
         return self._raft.log.config.learners
 
     def story(self) -> list[str]:
-        """Return the last turns of this candidate's life, oldest first."""
+        """Return this candidate's recent state transitions, oldest first."""
         return self._raft.story()
 
     def read(self, after: int) -> list[MetadataEntry] | None:
-        """Return what was applied behind an index; None if a snapshot is in its place."""
+        """Return the applied entries after an index; None if they were compacted."""
         raft_log = self._raft.log
         if after < raft_log.base_index:
             return None
@@ -201,7 +196,7 @@ class RaftDriver:
     # --- requests --------------------------------------------------------------------------
 
     async def append(self, body: bytes, *, after: int) -> int:
-        """Commit an entry behind all records up to `after`; see `MetadataLog.append`."""
+        """Commit an entry directly after the records up to `after`; see `MetadataLog.append`."""
         assert body, "an empty body is an entry of the log's own"
         if len(body) > limits.METADATA_ENTRY_BYTES_MAX:
             raise LimitExceededError(
@@ -218,13 +213,12 @@ class RaftDriver:
     async def change_members(
         self, voters: Iterable[NodeId], learners: Iterable[NodeId] = ()
     ) -> int:
-        """Change who votes and who listens; return the index at which it is done.
+        """Change the voters and learners; return the index at which the change is complete.
 
-        A new voter has to be a learner that caught up. Raises NotControllerError,
-        OverloadedError (nothing was done, try again; a learner is behind, too),
-        InvalidArgumentError, UnavailableError
-        if this node stopped being the leader meanwhile: then the change may be done, or undone,
-        or half way and completed by the next leader.
+        A new voter must be a learner that has caught up. Raises NotControllerError,
+        InvalidArgumentError, OverloadedError (no effect, retry; also for a lagging learner), or
+        UnavailableError if leadership was lost: the change may then be committed, discarded, or
+        completed by the next leader.
         """
         self._check_room()
         voters = tuple(voters)
@@ -232,7 +226,7 @@ class RaftDriver:
         if result is Refusal.NOT_CAUGHT_UP and set(voters) <= {*self.candidates, *self.learners}:
             raise OverloadedError("a learner has not caught up yet; nothing was done")
         index = await self._outcome(self._accepted(result))
-        # The first of two entries asks both groups; when it is committed the second follows.
+        # Joint consensus: the final configuration follows once the joint one commits.
         raft_log = self._raft.log
         last, term = raft_log.config_index, raft_log.term_at(raft_log.config_index)
         if last > self.applied_index and term is not None:
@@ -240,7 +234,7 @@ class RaftDriver:
         return max(index, last)
 
     def leader_gone(self, node: NodeId) -> None:
-        """Take note that no process answers where the leader was: it need not be waited for."""
+        """Report that a node's process is gone; if it was the leader, stop waiting for it."""
         if self._raft.leader_id == node:
             self._raft.leader_gone(node)
             self._stir()
@@ -260,8 +254,10 @@ class RaftDriver:
         return True
 
     async def confirm_read(self) -> int:
-        """Return an index, already applied here, behind which nothing was committed before this
-        call. Raises NotControllerError if this node does not lead (any more)."""
+        """Return a locally applied index that covers everything committed before this call.
+
+        Raises NotControllerError if this node is not the leader.
+        """
         if self._closed:
             raise ShuttingDownError("this node is stopping")
         if self._reads >= limits.METADATA_WAITING_MAX:
@@ -309,12 +305,12 @@ class RaftDriver:
 
     async def _outcome(self, accepted: Accepted) -> int:
         if accepted.index <= self.applied_index:
-            # Alone, with nothing to wait for, it is applied while it is proposed.
+            # A sole voter may have applied the entry already.
             return accepted.index
         future: asyncio.Future[int] = self._loop.create_future()
         replaced = self._waiters.pop(accepted.index, None)
         if replaced is not None:
-            # Of an earlier term of ours. Had it been committed, it would still be in our log.
+            # Proposed here in an earlier term. If committed, it would still be in the log.
             _fail(replaced.future, FencedError("another controller appended there"))
         self._waiters[accepted.index] = _Waiter(accepted.term, future)
         return await future
@@ -322,7 +318,7 @@ class RaftDriver:
     # --- events ----------------------------------------------------------------------------
 
     def receive(self, source: NodeId, body: bytes) -> None:
-        """Take in what another candidate sent. Raises RemoteProtocolError."""
+        """Handle messages from another candidate. Raises RemoteProtocolError."""
         messages = decode_messages(body)
         if any(message.source != source for message in messages):
             raise RemoteProtocolError(f"node {source} sends messages of another node")
@@ -332,14 +328,14 @@ class RaftDriver:
             for message in messages:
                 self._raft.step(message)
         except (SafetyViolationError, AssertionError) as failure:
-            # Not the link's business: the core is in doubt, and nothing more is heard or said.
+            # Not the link's fault. The core cannot be trusted: stop all traffic and fail `run`.
             self._failure = failure
             self._wake_up()
             return
         self._stir()
 
     def _stir(self) -> None:
-        """Something happened in the core: say what can be said, and let the rest be done."""
+        """After an input to the core, send urgent messages and wake the log task."""
         if self._failure is not None or self._closed:
             return
         self._send(self._raft.urgent())
@@ -417,7 +413,7 @@ class RaftDriver:
             self._maybe_compact()
 
     async def _wait(self) -> None:
-        """Return when something happened; meanwhile prove, once, that the last batch is there."""
+        """Wait for work; when idle, write one mark that proves the last batch durable."""
         self._wake = self._loop.create_future()
         timer = None
         if self._unmarked_since is not None:
@@ -432,7 +428,7 @@ class RaftDriver:
             try:
                 await self._storage.mark()
             except DiskFullError:
-                # It only narrows what a recovery can prove; the next batch proves the same.
+                # Harmless: the next batch gives recovery the same proof as the mark.
                 log.warning("no space for a mark in the metadata log")
             self._busy_since = None
 
@@ -456,7 +452,7 @@ class RaftDriver:
         self.disk_full = ""
 
     def _maybe_hand_over(self) -> None:
-        """Let another lead while this disk takes nothing, one that was heard of a moment ago."""
+        """Transfer leadership to a recently active voter, as the disk is full or stuck."""
         leader = self._raft.leader
         if leader is None or leader.transferee is not None:
             return
@@ -551,7 +547,7 @@ def _committed(entry: RaftEntry) -> MetadataEntry:
 
 
 def _in_frames(messages: Sequence[Message]) -> Iterator[list[Message]]:
-    """Yield the messages in parts that are worth a frame each."""
+    """Split the messages into batches of about one frame each."""
     part: list[Message] = []
     part_bytes = 0
     for message in messages:

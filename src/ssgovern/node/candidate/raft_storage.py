@@ -1,7 +1,7 @@
-"""What a candidate has promised and been told, on its disk: votes, log and snapshot of its Raft.
+"""A candidate's durable Raft state: term and vote, log, and snapshot.
 
-Knows where each thing is kept and when old bytes may go; refuses to know terms, roles or what
-entries mean. The log is a `Wal` in a directory of its own. It has two "shards":
+Handles layout and compaction, and does not interpret entries. The log is a `Wal` in its own
+directory, with two "shards":
 
     0  the log: one record per entry, at (term, index)
     1  promises: term, vote and the least snapshot that later recoveries have to find; the last
@@ -10,16 +10,15 @@ entries mean. The log is a `Wal` in a directory of its own. It has two "shards":
     entry    u8 kind (0 nothing, 1 command, 2 members, 3 the log begins anew after here) | body
     promise  u64 term | u64 vote, 0 for none | u64 index of the snapshot
 
-The snapshot is the only one in a directory of its own; its first chunk is the members, the
-others are the state.
+The snapshot has its own directory. Its first chunk holds the members, the others the state.
 
 Invariants:
-- A record at an index that the log has replaces it and all that follows. Terms of replaced
-  entries may be higher, so positions are no order here; the order of records is.
-- A snapshot is durable before the record that says that the log begins anew after it, and
-  before any segment is released because of it.
-- The newest promise is in a segment that stays: it is written again before others go.
-- What cannot be read is never taken for nothing: a promise that is gone would be broken.
+- A record at an existing index replaces that entry and all later ones. Replaced entries may have
+  higher terms, so record order counts, not log position.
+- A snapshot is durable before the record that restarts the log after it, and before any segment it
+  covers is released.
+- The newest promise (term and vote) is rewritten before old segments are released.
+- Unreadable data is never treated as absent: a node that forgot its vote could vote twice.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ _PROMISE: Final = struct.Struct(">QQQ")
 
 
 class Recovered(NamedTuple):
-    """What `Raft` starts from."""
+    """The recovered state that `Raft` starts from."""
 
     hard_state: HardState
     snapshot: Snapshot
@@ -86,11 +85,11 @@ class RaftStorage:
         first: Snapshot | None,
         segment_bytes: int = limits.METADATA_SEGMENT_BYTES,
     ) -> tuple[RaftStorage, Recovered]:
-        """Recover what the disks hold; if they never held anything, begin with `first`.
+        """Recover the stored state; if there is none, initialize it from `first`.
 
-        `first` None: there must be something; a node that once voted does not begin again.
-        Raises CorruptionError (all bytes are kept), ConfigError for what another node or a
-        newer program wrote, DiskFullError, StorageFailedError.
+        With `first` None the state must exist: a former voter must not start afresh. Raises
+        CorruptionError (all bytes are kept), ConfigError for data of another node or a newer
+        version, DiskFullError, StorageFailedError.
         """
         had_log = bool(find_segments(log))
         replay = _Replay()
@@ -111,7 +110,7 @@ class RaftStorage:
         storage._snapshot_index = snapshot.index
         replay.check(snapshot)
         if not replay.continues(snapshot):
-            # A crash came between an installed snapshot and the record that says so.
+            # The node crashed between installing a snapshot and logging that.
             await wal.append_first([_begins_anew(snapshot)])
             replay.entries.clear()
         return storage, Recovered(replay.hard, snapshot, replay.entries)
@@ -125,14 +124,14 @@ class RaftStorage:
         return self._wal.size_bytes
 
     async def write(self, batch: Ready) -> None:
-        """Make all that a batch wants written durable.
+        """Persist a batch.
 
-        Raises DiskFullError: nothing of it is promised, and all of it has to be written again;
-        StorageFailedError: nothing is known any more.
+        Raises DiskFullError (retry the whole batch before acknowledging any of it) or
+        StorageFailedError (the state on disk is unknown).
         """
         records: list[LogEntry] = []
         if batch.snapshot is not None:
-            # A snapshot may be of a term that is news here; none is on disk of a term that is not.
+            # Persist the term first: a snapshot on disk must never be of a higher term.
             await self._append([], batch.hard_state)
             async with self._snapshots_turn:
                 await self._write_snapshot(batch.snapshot)
@@ -150,10 +149,9 @@ class RaftStorage:
             self._promises += 1
 
     async def compact(self, snapshot: Snapshot) -> int:
-        """Put a snapshot of what was applied in place of the log up to it.
+        """Replace the log up to a snapshot by that snapshot; return the bytes freed.
 
-        Return the bytes freed. Raises DiskFullError (what was promised still holds),
-        StorageFailedError.
+        Raises DiskFullError (durable state is intact), StorageFailedError.
         """
         async with self._snapshots_turn:
             if snapshot.index > self._snapshot_index:
@@ -171,8 +169,10 @@ class RaftStorage:
         self._promises += 1
 
     async def mark(self) -> None:
-        """Write down that the last batch is durable; damage to it is then told from a torn
-        write. Raises DiskFullError (nothing is lost), StorageFailedError."""
+        """Record that the last batch is durable, to distinguish corruption from a torn write.
+
+        Raises DiskFullError (nothing is lost), StorageFailedError.
+        """
         async with self._wal_turn:
             await self._wal.mark()
 
@@ -188,7 +188,7 @@ class RaftStorage:
 
 
 class _Replay:
-    """What the records of the log come to, one after the other."""
+    """Rebuilds the Raft state from WAL records, in order."""
 
     def __init__(self) -> None:
         self.hard = HardState()
@@ -197,7 +197,7 @@ class _Replay:
         self.entries: list[RaftEntry] = []
         self.is_empty = True
         self._base: int | None = None
-        """The log begins after this index; None: no record said anything about it."""
+        """The log begins after this index; None until the first log record."""
         self._least_snapshot = 0
 
     def on_record(self, record: WalRecord) -> None:
@@ -238,7 +238,7 @@ class _Replay:
         self.entries.append(RaftEntry(index, record.epoch, _decode_payload(record)))
 
     def check(self, snapshot: Snapshot) -> None:
-        """Raise CorruptionError unless snapshot, log and promises can be of one history."""
+        """Raise CorruptionError unless snapshot, log and promises are consistent."""
         if snapshot.index < self._least_snapshot:
             raise _damaged(f"the snapshot at {self._least_snapshot} is gone: {snapshot.index}")
         if self._base is not None and self._base > snapshot.index:
@@ -248,7 +248,7 @@ class _Replay:
             raise _damaged(f"term {max(term, snapshot.term)} was seen, {self.hard!r} promised")
 
     def continues(self, snapshot: Snapshot) -> bool:
-        """Say whether the next entry of a log that begins with `snapshot` is the next here."""
+        """Return whether the replayed log is a valid continuation of `snapshot`."""
         if self._base is None or self._base == snapshot.index:
             return True
         offset = snapshot.index - self._base - 1

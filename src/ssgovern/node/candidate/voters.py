@@ -1,8 +1,8 @@
-"""How the candidates change: one at a time, and nobody votes who has not caught up.
+"""Adds and removes candidates, one at a time. A node votes only after it has caught up.
 
-A node becomes a candidate in steps: it is written down as one, so that it begins to take part in
-the consensus; it follows the log without a vote until it has caught up; then it votes. Each step
-can be taken again, so an operator repeats the command if the controller was lost in between.
+A new candidate is first recorded in the metadata, which makes it start Raft. It then catches up as
+a learner and is promoted to voter. Each step is idempotent, so an operator can repeat the command
+after a controller failover.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _TRY_AGAIN_S = 0.2
 
 
 class Members(Protocol):
-    """What of the agreed log is used here."""
+    """The subset of `RaftDriver` used here."""
 
     @property
     def candidates(self) -> tuple[NodeId, ...]: ...
@@ -41,10 +41,10 @@ async def change_candidates(
     wanted: AddCandidate | RemoveCandidate,
     tell: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
-    """Add or remove one candidate; return a sentence about it.
+    """Add or remove one candidate; return a description of the result.
 
-    `tell` writes down who the candidates are. Raises InvalidArgumentError or NotFoundError if it
-    cannot be, or did not come about in time.
+    `tell` records the candidates in the metadata. Raises InvalidArgumentError or NotFoundError if
+    the change is invalid or times out.
     """
     if isinstance(wanted, AddCandidate):
         return await _add(members, state, wanted.node, tell)
@@ -73,7 +73,7 @@ async def _add(
             await _agreed(members, (*members.candidates, node), ())
     except TimeoutError:
         await _agreed(members, [voter for voter in members.candidates if voter != node], ())
-        # Not UnavailableError: whoever passes the order on would give it again and again.
+        # Not UnavailableError, which the forwarding node would keep retrying.
         raise InvalidArgumentError(
             f"node {node} did not catch up with the metadata log in time: it is no candidate",
             field="node_id",
@@ -82,10 +82,10 @@ async def _add(
 
 
 async def _remove(members: Members, state: ClusterState, me: NodeId, node: NodeId) -> str:
-    # Who only listens is one as well, to all who read the cluster's metadata.
+    # The metadata lists learners as candidates too.
     if node not in (*members.candidates, *members.learners):
         _known(state, node)
-        # No error: the last controller may have done it, and its answer was lost with it.
+        # Not an error: the previous controller may have removed it and failed before replying.
         return f"Node {node} is no candidate."
     if node == me:
         raise InvalidArgumentError(
@@ -113,7 +113,7 @@ def _known(state: ClusterState, node: NodeId) -> NodeRow:
 
 
 async def _agreed(members: Members, voters: Iterable[NodeId], learners: Iterable[NodeId]) -> None:
-    """Change the members as soon as that is possible: the last change, or catching up, first."""
+    """Change the members, retrying while another change is pending or a learner lags."""
     voters, learners = tuple(sorted(voters)), tuple(sorted(learners))
     while (members.candidates, members.learners) != (voters, learners):
         try:
@@ -125,7 +125,7 @@ async def _agreed(members: Members, voters: Iterable[NodeId], learners: Iterable
 
 
 def demote_leaving(state: ClusterState, members: Members) -> NodeId | None:
-    """Return a candidate that leaves and holds nothing any more, if others remain."""
+    """Return a leaving candidate that holds no shards, unless it is the last voter."""
     voters = members.candidates if len(members.candidates) > 1 else ()
     holding = frozenset(node for row in state.rows for node in row.holders)
     for node in (*members.learners, *voters):

@@ -1,6 +1,6 @@
-"""Faults that lie in several keys together, and how a fault is told.
+"""Validation across configuration keys, and the formatting of faults.
 
-Refuses to know where values were read. Invariant: a secret's value is in no fault.
+Invariant: a fault never contains a secret's value.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from ssgovern.node.config.topology import (
 
 @dataclass(frozen=True, slots=True)
 class ConfigFault:
-    """One thing that is wrong: where it was said, what was said, and what would be right."""
+    """One configuration error: its source, key, value and explanation."""
 
     source: str
     key: str
@@ -37,14 +37,14 @@ class ConfigFault:
 
 @dataclass(frozen=True, slots=True)
 class Said:
-    """A value and who said it."""
+    """A configuration value and its source."""
 
     value: object
     source: str
 
     @property
     def is_default(self) -> bool:
-        """Whether nobody said it."""
+        """Whether the key was left unset."""
         return self.source == "default"
 
 
@@ -55,7 +55,7 @@ def fault_of(name: str, said: Said, problem: str) -> ConfigFault:
 
 
 def contradictions(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
-    """Yield the faults that lie in two keys; keys that are wrong by themselves are absent."""
+    """Yield conflicts between keys. `effective` omits keys that are invalid on their own."""
     yield from _http(effective)
     yield from _tls(effective)
     yield from _heartbeats(effective)
@@ -84,7 +84,7 @@ def _tls(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
         yield fault_of("tls.cert", cert, "tls.key has to name the certificate's key")
     if key.value and not cert.value:
         yield fault_of("tls.key", key, "tls.cert has to name the certificate it belongs to")
-    # A variable may be meant for the command line, which has one of the same name.
+    # The variable may be meant for the CLI, which reads one of the same name.
     if ca.value and not cert.value and not ca.source.startswith("environment"):
         yield fault_of("tls.ca", ca, "without tls.cert and tls.key there is no TLS at all")
     if auth.value != "none" and not (cert.value and ca.value):
@@ -126,7 +126,7 @@ def _copies(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
 
 
 def _cluster(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
-    """Yield what is wrong with a node that is to be one of several."""
+    """Yield faults in the configuration of a cluster node."""
     said_candidates = effective.get("cluster.candidates")
     candidates = parse_candidates(str(said_candidates.value)) if said_candidates else ()
     if said_candidates and candidates:
@@ -173,7 +173,7 @@ def _candidate_list(said: Said, candidates: tuple[CandidateAddress, ...]) -> Ite
 
 
 def _self(effective: Mapping[str, Said], mine: Address | None) -> Iterator[ConfigFault]:
-    """Yield what is wrong with where others are to reach this node."""
+    """Yield faults in this node's advertised address."""
     host, port = effective.get("listen.host"), effective.get("listen.port")
     advertise = effective.get("listen.advertise")
     if advertise and advertise.value:
@@ -222,11 +222,11 @@ def _secret(
         )
 
 
-# --- telling -----------------------------------------------------------------------------------
+# --- formatting --------------------------------------------------------------------------------
 
 
 def _is_secret(key: str) -> bool:
-    # Also a name that was misspelt.
+    # Also matches misspelt names.
     name = key.upper().replace("_", ".")
     return ("SECRE" in name or "CONFIG.KEY" in name) and "FILE" not in name
 

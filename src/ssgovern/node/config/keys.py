@@ -1,10 +1,8 @@
-"""What a node can be told: one table of keys, with their types, limits and defaults.
+"""A node's configuration keys, with their types, limits and defaults.
 
 The key `session.ttl_ms` is `ttl_ms` under `[session]` in the file, the variable
 `SS_GOVERN_SESSION_TTL_MS` and the flag `--session-ttl-ms`. `ssgovern.node.config.load` reads
 them. Relative paths are relative to the working directory of the process.
-
-Refuses to know how a key is used and where it was said.
 """
 
 from __future__ import annotations
@@ -40,7 +38,7 @@ SECRET_ALLOWED = "16 to 256 letters, digits and signs without spaces; two while 
 
 @dataclass(frozen=True, slots=True)
 class Allowed:
-    """Words for what a key allows, where its type does not say it."""
+    """Describes a key's allowed values where its type is not enough."""
 
     text: str
     several: bool = False
@@ -65,7 +63,7 @@ class _Section(BaseModel):
 
 
 class NodeConfig(_Section):
-    """`[node]`: who this node is."""
+    """`[node]`: this node's identity."""
 
     name: Annotated[
         str,
@@ -86,7 +84,7 @@ class NodeConfig(_Section):
 
 
 class _PortSection(_Section):
-    """A section that says where one port is."""
+    """A section that configures a listening port."""
 
     host: str
 
@@ -121,7 +119,7 @@ class ListenConfig(_PortSection):
 
 
 class HttpConfig(_PortSection):
-    """`[http]`: console, open API, metrics and health. On where `load_config` says so."""
+    """`[http]`: console, HTTP API, metrics and health. `load_config` sets the default port."""
 
     host: Annotated[
         str,
@@ -182,7 +180,7 @@ class TlsConfig(_Section):
 
 
 class ClusterConfig(_Section):
-    """`[cluster]`: which nodes this one belongs together with. Nothing said: it stands alone."""
+    """`[cluster]`: this node's peers. Without any, it runs as a single node."""
 
     candidates: Annotated[
         str,
@@ -243,7 +241,7 @@ class ClusterConfig(_Section):
 
 
 class AccessConfig(_Section):
-    """`[access]`: who may do anything before anybody else is set up."""
+    """`[access]`: the bootstrap admin token."""
 
     admin_token_hash: Annotated[
         str,
@@ -269,7 +267,7 @@ class ConfigurationConfig(_Section):
             description="and those that were published in so many days, up to 1000; 0: no more",
         ),
     ] = 0
-    # Excluded as the secret of the cluster is.
+    # Excluded from dumps and reprs, like `cluster.secret`.
     keys: Annotated[
         str,
         AfterValidator(values.secret_keys),
@@ -293,7 +291,7 @@ class ConfigurationConfig(_Section):
 
 
 class SessionConfig(_Section):
-    """`[session]`: when a silent client is given up."""
+    """`[session]`: client heartbeats and expiry."""
 
     ttl_ms: Annotated[
         int, Field(ge=1000, le=3_600_000, description="a session silent for so long expires")
@@ -344,7 +342,7 @@ class StorageConfig(_Section):
 
 
 class LimitsConfig(_Section):
-    """`[limits]`: what may connect."""
+    """`[limits]`: connection limits."""
 
     connections_max: Annotated[int, Field(ge=1, le=1_000_000, description="connections in all")] = (
         limits.CONNECTIONS_MAX
@@ -355,7 +353,7 @@ class LimitsConfig(_Section):
 
 
 class LogConfig(_Section):
-    """`[log]`: what the node tells operators."""
+    """`[log]`: log output."""
 
     style: Annotated[
         Literal["console", "files", "json"],
@@ -374,7 +372,7 @@ class LogConfig(_Section):
 
 
 class ServerConfig(_Section):
-    """Everything a node can be told. Frozen; built by `load_config` or, in tests, by hand."""
+    """A node's whole configuration. Frozen; built by `load_config`, or directly in tests."""
 
     node: NodeConfig = Field(default_factory=NodeConfig)
     listen: ListenConfig = Field(default_factory=ListenConfig)
@@ -407,12 +405,12 @@ class ServerConfig(_Section):
 
     @property
     def is_clustered(self) -> bool:
-        """Whether this node is, or wants to be, one of several."""
+        """Whether this node is configured with peers."""
         return bool(self.cluster.candidates or self.cluster.join)
 
     @property
     def candidates(self) -> tuple[CandidateAddress, ...]:
-        """The nodes that vote when the cluster is founded, by id. Later its log says who does."""
+        """The initial voters, sorted by id. After founding, the metadata log defines them."""
         return parse_candidates(self.cluster.candidates)
 
     @property
@@ -437,7 +435,7 @@ class ServerConfig(_Section):
 
     @property
     def cluster_secrets(self) -> tuple[bytes, ...]:
-        """What nodes prove to each other, the older one first; empty: nothing, on one machine."""
+        """The secrets that authenticate peers, older first. May be empty on loopback."""
         return tuple(map(str.encode, self.cluster.secret.split()))
 
     @property
@@ -454,7 +452,7 @@ class ServerConfig(_Section):
 
     @property
     def min_in_sync_at_founding(self) -> int:
-        """Copies without which no write is taken, if this node founds the cluster."""
+        """In-sync copies required to accept writes, if this node founds the cluster."""
         return self.cluster.min_in_sync or (2 if self.copies_at_founding >= 3 else 1)
 
     @property
@@ -474,7 +472,7 @@ class ServerConfig(_Section):
 
 @dataclass(frozen=True, slots=True)
 class ConfigKey:
-    """One key in its three spellings."""
+    """One key, with its names in the file, the environment and the flags."""
 
     name: str
     kind: type

@@ -1,4 +1,4 @@
-"""Reading the configuration: file, environment and flags, and every fault in them at once.
+"""Loads the configuration from file, environment and flags.
 
 Flags win over the environment, the environment over the file, the file over the defaults. A
 variable that is set but empty counts as not set. Invariant: either all is valid, or every
@@ -45,13 +45,15 @@ _CLIENT_VARIABLES = frozenset(
 _SERVICE_LINK = re.compile(
     r".*_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)$"
 )
-"""What Kubernetes puts into every container beside a Service named `ss-govern…`."""
+"""Variables that Kubernetes injects for a Service named `ss-govern…`."""
 _LINKED_PORT = re.compile(r"(tcp|udp|sctp)://")
-"""What `…_PORT` says there: of a Service `ss-govern-http` the variable is that of `http.port`."""
+"""The value of an injected `…_PORT`. For a Service `ss-govern-http` it collides with
+`http.port`.
+"""
 
 
 class ConfigFaultsError(ConfigError):
-    """All that is wrong in one configuration; `faults` for programs, the message for people."""
+    """All faults of one configuration, listed in `faults` and in the message."""
 
     def __init__(self, faults: tuple[ConfigFault, ...]) -> None:
         head = "1 fault" if len(faults) == 1 else f"{len(faults)} faults"
@@ -67,7 +69,7 @@ def load_config(
 ) -> ServerConfig:
     """Return the configuration of a node, or raise ConfigError with every fault found.
 
-    `flags` maps keys (`session.ttl_ms`) to what was given, None for what was not.
+    `flags` maps keys (`session.ttl_ms`) to their values, or to None if not given.
     """
     keys = {key.name: key for key in config_keys()}
     faults: list[ConfigFault] = []
@@ -104,7 +106,7 @@ def load_config(
 
 
 def _meant(item: Said, key: ConfigKey) -> Said:
-    """Return a value as its key wants it, whoever said it, if that is what it says."""
+    """Convert a value from any source to its key's type, if possible."""
     return Said(
         as_meant(item.value, key.kind, key.choices, several=key.several, secret=key.is_secret),
         item.source,
@@ -112,7 +114,7 @@ def _meant(item: Said, key: ConfigKey) -> Said:
 
 
 def _shares_machine(config: ServerConfig) -> bool:
-    """Tell whether other nodes of the cluster are on this one's machine: their names differ."""
+    """Return whether a peer runs on this machine, so that default names would collide."""
     mine = config.advertised(config.listen.port).rpartition(":")[0].strip("[]").lower()
     others = [seed.folded.host for seed in config.seeds]
     return mine.removesuffix(".") in others or any(map(is_loopback, others))
@@ -157,7 +159,7 @@ _ERROR_LINE = re.compile(r"at line (\d+)")
 
 
 def _cause(text: str, error: str) -> str:
-    """Name the usual mistake that the line of a fault shows, if it does."""
+    """Return a hint if the line with the TOML error shows a common mistake."""
     found = _ERROR_LINE.search(error)
     lines = text.splitlines()
     line = lines[min(int(found[1]), len(lines)) - 1] if found and lines else ""
@@ -195,7 +197,7 @@ def _from_environment(
 def _read_secret(
     key: ConfigKey, file: ConfigKey, said: dict[str, Said], faults: list[ConfigFault]
 ) -> None:
-    """Take what a secret's file holds as the secret."""
+    """Set a secret from the content of its file."""
     item = said.get(file.name)
     if item is None or not isinstance(item.value, str) or not item.value:
         return
@@ -212,15 +214,15 @@ def _read_secret(
     except (UnicodeDecodeError, ValueError):
         faults.append(fault_of(file.name, item, f"holds other than {key.allowed}"))
     else:
-        # An empty file is a secret that is wrong, not one that is not there.
+        # An empty file counts as an invalid secret, not as an absent one.
         said[key.name] = Said(secret or " ", f"{item.source}: {item.value}")
 
 
 def _open_http(said: dict[str, Said]) -> None:
-    """Give HTTP its usual port where the native one is the usual one.
+    """Enable HTTP on its default port if the native port is the default too.
 
-    Whoever chose another may run several nodes on one machine: the port beside it may be the
-    next node's.
+    With another native port, several nodes may share the machine, and the adjacent port may belong
+    to the next node.
     """
     native = said.get("listen.port")
     if "http.port" not in said and (native is None or native.value == LISTEN_PORT):
@@ -228,8 +230,7 @@ def _open_http(said: dict[str, Said]) -> None:
 
 
 def _validated(said: Mapping[str, Said]) -> tuple[ServerConfig | None, dict[str, str]]:
-    """Return the configuration, or the keys that are wrong, each with its mistake if it has a
-    name."""
+    """Return the configuration, or the invalid keys, each with an explanation if available."""
     nested: dict[str, object] = {}
     for name, item in said.items():
         section, dot, leaf = name.rpartition(".")
@@ -254,7 +255,7 @@ def _validated(said: Mapping[str, Said]) -> tuple[ServerConfig | None, dict[str,
 
 
 def _unknown(name: str, known: list[str]) -> str:
-    """Say that a key is unknown, and which one may have been meant."""
+    """Return the message for an unknown key, with suggestions."""
     leaf = name.rpartition(".")[2]
     meant = [key for key in known if key.rpartition(".")[2] == leaf]
     if len(meant) > 1:

@@ -1,6 +1,6 @@
-"""Addresses of a cluster as its configuration names them. Pure; faults are ValueError.
+"""Parses the cluster addresses in a configuration. Raises ValueError for invalid ones.
 
-Refuses to know who listens there: names are not looked up, nothing is dialled.
+Pure: it resolves no names and opens no connections.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from ssgovern.model.hosts import Address, is_any, is_loopback
 __all__ = ["Address", "is_any", "is_loopback"]
 
 CANDIDATE_COUNTS = (1, 3, 5)
-"""An even number of votes survives no more than one vote less, and stops sooner."""
+"""An even number of voters tolerates no more failures than one voter fewer."""
 
 
 class CandidateAddress(NamedTuple):

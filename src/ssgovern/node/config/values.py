@@ -1,8 +1,7 @@
-"""Converts configuration values from what people write to the one form that a node uses.
+"""Validates and normalizes configuration values, whatever their key or source.
 
-Knows types and spellings, and no key and no source. A validator raises ValueError: with words where
-a mistake has a name, else without, and what the key allows says enough. Invariant: free text (a
-name, a path, a secret) is never changed.
+A validator raises ValueError, with a message only if the key's description of allowed values would
+not explain the mistake. Invariant: free text (a name, a path, a secret) is never changed.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ _SPACE = re.compile(r"[\u00a0\u2000-\u200b\u202f\u3000\ufeff]")
 def as_meant(
     value: object, kind: type, choices: Sequence[str], *, several: bool, secret: bool
 ) -> object:
-    """Return a value in the type that its key has, if it says one; else as it is.
+    """Convert a value to its key's type if possible; otherwise return it unchanged.
 
     `choices`: the words that are allowed, if only some are; `several`: it may be a list.
     """
@@ -101,7 +100,7 @@ def line_or_nothing(text: str) -> str:
 
 
 def hosts_to_listen(port_key: str) -> Callable[[str], str]:
-    """Return what checks the addresses to listen on, whose port is another key's."""
+    """Return a validator for listen addresses whose port is set by `port_key`."""
 
     def hosts(text: str) -> str:
         found = [without_brackets(each.strip()) for each in bare(text).split(",")]
@@ -120,7 +119,7 @@ def hosts_to_listen(port_key: str) -> Callable[[str], str]:
 
 
 def public_url(text: str) -> str:
-    """Bring the address of the console to the form in which browsers name it."""
+    """Normalize the console's URL to a browser origin."""
     return origin_of(text) if text else ""
 
 
@@ -130,7 +129,7 @@ def networks(text: str) -> str:
 
 
 def durability(text: str) -> str:
-    """Check when a write is synced."""
+    """Check the durability mode."""
     text = bare(text).lower()
     if text == "sync":
         return text
@@ -145,7 +144,7 @@ _UNIT_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
 def parse_keeping(text: str) -> tuple[Keeping, ...]:
-    """Return for how long lost instances stay, in the order in which it is said."""
+    """Parse the retention rules for lost instances, keeping their order."""
     found = []
     for item in filter(None, map(str.strip, text.split(","))):
         said = _KEEPING.fullmatch(item)

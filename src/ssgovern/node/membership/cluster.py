@@ -97,11 +97,11 @@ class ClusterMembership:
         self._identity_turn = asyncio.Lock()
         self._joined = asyncio.Event()
         self._joining = False
-        # Its Raft is open or about to be: there must never be two on one disk.
+        # Raft is open or being opened; it must never be opened twice on one disk.
         self._voting = False
         self._voted_out = False
         self._callers: dict[NodeId, str] = {}
-        """Nodes that dialled this one before it knew of them, the last ones, and where they are."""
+        """Addresses of the most recent nodes that connected before the metadata listed them."""
         # Set by `attach`.
         self._group: TaskGroup
         self._host: ShardHost
@@ -163,7 +163,7 @@ class ClusterMembership:
 
     async def open(self) -> None:
         """Recover the Raft log, if this node votes."""
-        # Who votes is a matter of configuration only until there is a cluster.
+        # The configuration defines the voters only until the cluster is founded.
         founds = self._config.is_candidate and not self._me.cluster_id
         if (founds or self.identity.candidate) and not self._damages.votes:
             self._voting = True
@@ -185,9 +185,9 @@ class ClusterMembership:
         return candidate
 
     def _inherited(self) -> tuple[NodeRegistration, ShardMap] | None:
-        """Return what this node brings if it served alone before the cluster was founded.
+        """Return this node's registration and shard map if it used to be a single node.
 
-        Raises ConfigError if nobody could use a cluster that this node founds.
+        Raises ConfigError if a cluster founded here would lack a required admin.
         """
         check_set_up(self._config, self._access)
         if not self._me.single_node_cluster_id:
@@ -264,7 +264,7 @@ class ClusterMembership:
         for task in self._tasks:
             task.cancel()
 
-    # --- what changes in the cluster -------------------------------------------------------
+    # --- cluster events --------------------------------------------------------------------
 
     def _on_metadata(self, change: MetadataChange) -> None:
         cluster_id = self.metadata.state.cluster_id
@@ -291,7 +291,7 @@ class ClusterMembership:
         self._joined.set()
 
     async def _begin_candidate(self) -> None:
-        """The cluster made this node a candidate while it runs."""
+        """Start Raft after this node was made a candidate at runtime."""
         candidate = await when_it_fits(self._open_candidate, self._stop)
         self._dial()
         if candidate is not None and not self._stop.is_set():
@@ -299,7 +299,7 @@ class ClusterMembership:
             self._tasks += candidate.start(self._group)
 
     def _dial(self) -> None:
-        """Dial every node there is; until the map says who, the candidates."""
+        """Connect to all known nodes; initially those are the configured candidates."""
         mine, named = self.identity, dict(self._me.candidates)
         nodes, retired = self.metadata.state.sorted_nodes(), self.metadata.state.retired
         known = {n.id: n.address for n in nodes}
@@ -324,7 +324,7 @@ class ClusterMembership:
 
     def _look_whether_voted_out(self) -> None:
         mine = self.metadata.state.nodes.get(self.identity.node_id)
-        # What is replayed may be of long ago, until it shows this very life of the node.
+        # The metadata may be stale until it contains this node's current session.
         is_news = mine is not None and 0 < self.member.session == mine.session
         if self._voted_out or not self._damages.votes:
             return
@@ -378,15 +378,15 @@ class ClusterMembership:
         self.metadata.check_directory(said)
         dialled = self.links.said(said.node_id)
         if dialled is not None and dialled.boot_id != said.boot_id:
-            # Of a process that ended, the link to it ends at once; of one without power, soon.
+            # A link to a dead process closes immediately, or soon after a power failure.
             raise PeerRefusedError(
                 f"node {said.node_id} runs already, as another process that answers at its "
                 "address: a copied data directory? Start the copy with another node.id and an "
                 "empty data directory"
             )
         if address and said.node_id not in self.metadata.state.nodes:
-            # It may lead the candidates since this node was away, and until it is answered it
-            # tells nothing of what is committed, itself included.
+            # It may have become leader while this node was down. Without a link for replies, this
+            # node would never receive the metadata that lists it.
             self._callers[said.node_id] = address
             while len(self._callers) > limits.PEER_CANDIDATES_MAX:
                 del self._callers[next(iter(self._callers))]
@@ -435,7 +435,7 @@ class ClusterMembership:
         self, request: native_pb2.ClusterStatusRequest
     ) -> native_pb2.ClusterStatusResponse:
         """Describe the cluster as this node knows it."""
-        # Without a leader its consensus is out of date: it may have been dismissed.
+        # Without a leader the local Raft state may be stale: this voter may have been removed.
         voting = self.candidate if self._leader() else None
         me = self.identity.node_id
         status = self.metadata.cluster_status(
@@ -445,7 +445,7 @@ class ClusterMembership:
             candidates=None if voting is None else voting.raft.candidates,
         )
         if not status.nodes:
-            # Until the cluster is founded its metadata names nobody, and the configuration does.
+            # Before founding the metadata has no nodes, so list the configured ones.
             for node, address in self._me.candidates:
                 is_there = node == me or self.links.is_open(node)
                 status.awaited.add(node_id=node, address=address, candidate=True, live=is_there)

@@ -1,9 +1,9 @@
-"""Which cluster secrets a node accepts: one, or two while one takes the place of the other.
+"""The cluster secrets that a node accepts: one, or two during a rotation.
 
-Those of a file are read again when the file changes, so that no node has to be restarted. It is
-the operator who brings a new secret to each machine; nodes tell an admin how far that is, by a few
-digits of a hash. Invariants: a change that has no secret in common with what held before is not
-taken, because this node would talk to nobody; what is not taken changes nothing, and is told of.
+The secret file is reloaded when it changes, so rotation needs no restart. The operator distributes
+the new secret, and nodes report short fingerprints to show progress. Invariants: a change that
+keeps none of the current secrets is rejected, because it would isolate the node; a rejected change
+has no effect and is reported.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ _HOW = "`ss-govern cluster secret` makes a good one"
 
 
 def is_weak(secret: bytes) -> bool:
-    """Tell whether somebody might find a secret by trying."""
+    """Return whether a secret is easy to guess."""
     return len(secret) < _CHARS_MIN or len(dict.fromkeys(secret)) < _DIFFERENT_MIN
 
 
 def check_strength(config: ServerConfig, *, founds: bool) -> None:
-    """Refuse a weak secret for a cluster that is to be founded; of one that is there warn.
+    """Reject a weak secret for a new cluster; only warn for an existing one.
 
     Raises ConfigError.
     """
@@ -55,12 +55,12 @@ def check_strength(config: ServerConfig, *, founds: bool) -> None:
 
 
 def mark_of(secret: bytes) -> str:
-    """Return by what people tell a secret from another one. It is worth nothing to others."""
+    """Return a short fingerprint of a secret that is safe to display."""
     return hmac.digest(secret, b"ss-govern mark of a secret", "sha256")[:3].hex()
 
 
 def read_file(file: str) -> str:
-    """Return what a secret's file holds. Raises OSError, ValueError if it is no text."""
+    """Read a secret file. Raises OSError, or ValueError if it is not text."""
     return decode_text(Path(file).read_bytes()).strip()
 
 
@@ -71,7 +71,7 @@ class ClusterSecrets:
         self.accepted: Secrets = config.cluster_secrets
         self.file = config.cluster.secret_file
         self.fault = ""
-        """Why the file, as it is, is not what holds."""
+        """Why the file's current content was rejected; empty if it is in use."""
         self.on_change: Callable[[Secrets], None] = lambda _: None
         self._taken = " ".join(map(bytes.decode, self.accepted))
         self._seen = (self._taken, "")
@@ -81,17 +81,17 @@ class ClusterSecrets:
 
     @property
     def marks(self) -> list[str]:
-        """By what people tell the accepted secrets apart."""
+        """The fingerprints of the accepted secrets."""
         return list(map(mark_of, self.accepted))
 
     async def run(self) -> None:
-        """Look at the file for ever."""
+        """Poll the file until cancelled."""
         while True:
             await asyncio.sleep(limits.TLS_LOOK_MS / 1000.0)
             self.look()
 
     def look(self) -> None:
-        """Look once. What changed is taken when a second look finds it the same."""
+        """Poll once. A change is applied when two consecutive polls agree."""
         seen = self._read()
         if seen != self._seen:
             self._seen = seen
@@ -104,7 +104,7 @@ class ClusterSecrets:
         self.fault = fault
 
     def _read(self) -> tuple[str, str]:
-        """Return what the file holds, and why it cannot be read."""
+        """Return the file's content and an error message, if any."""
         try:
             return " ".join(read_file(self.file).split()), ""
         except OSError as error:
@@ -113,7 +113,7 @@ class ClusterSecrets:
             return "", f"holds other than {SECRET_ALLOWED}"
 
     def _take(self, text: str) -> str:
-        """Accept what the file holds, or return why not."""
+        """Apply the file's content, or return why it is rejected."""
         try:
             secrets = changed(self.accepted, text)
         except InvalidArgumentError as error:
@@ -126,7 +126,7 @@ class ClusterSecrets:
 
 
 def changed(before: Secrets, text: str) -> Secrets:
-    """Return what holds after a file was changed. Raises InvalidArgumentError if that cannot be."""
+    """Validate a changed file and return its secrets. Raises InvalidArgumentError."""
     try:
         secrets = split(values.secret(text))
     except ValueError:

@@ -1,9 +1,8 @@
-"""What this node lost, until the cluster knows (ADR 9, point "My log is not intact").
+"""Tracks this node's data loss until the cluster knows of it (ADR 9, "My log is not intact").
 
-Owner of `damaged.json` while the node runs. Refuses to know how the cluster is told. Invariant: a
-part of the mark goes only when what it keeps this node from is settled elsewhere: the controller
-has answered a registration that named the shards; the others have agreed without this node's
-vote.
+Owns `damaged.json` while the node runs. Invariant: damaged shards are cleared only after the
+controller has accepted a registration that lists them, and lost votes only after this node has been
+removed from the voters.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ log = logging.getLogger("ssgovern.node")
 
 
 class Damages:
-    """Read when the node starts. Raises CorruptionError if the mark makes no sense."""
+    """Loaded at startup. Raises CorruptionError if the file is malformed."""
 
     def __init__(self, root: Disk) -> None:
         self._root = root
@@ -39,23 +38,23 @@ class Damages:
 
     @property
     def shards(self) -> tuple[ShardId, ...]:
-        """Shards of which this node must not be promoted for what it has."""
+        """Shards whose local copy is incomplete and must not be promoted."""
         return self._now.shards
 
     @property
     def votes(self) -> bool:
-        """It must not vote."""
+        """Whether this node lost its Raft state and must not vote."""
         return self._now.votes
 
     async def told(self) -> None:
-        """The controller granted a session, and knows of the shards."""
+        """Clear the damaged shards: the controller has accepted a registration with them."""
         async with self._turn:
             if self._now.shards:
                 await write_damaged(self._root, replace(self._now, shards=()))
                 self._now = replace(self._now, shards=())
 
     async def not_voting(self) -> None:
-        """The others have agreed on candidates without this node."""
+        """Clear the lost votes: this node has been removed from the voters."""
         async with self._turn:
             if self._now.votes:
                 await write_damaged(self._root, replace(self._now, votes=False))

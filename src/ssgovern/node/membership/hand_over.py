@@ -1,6 +1,6 @@
-"""The last thing a node of a cluster does before it stops: it has others take over its shards.
+"""Hands a node's shards to other nodes before it stops.
 
-Refuses to know how the node itself ends. Invariant: nobody is waited for who cannot be reached.
+Invariant: it never waits when no other node is reachable.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _CONTROLLER_TIMEOUT_S = 2.0
 
 
 class HandingOver:
-    """Made with the node, run once."""
+    """Created with the node, and run once at shutdown."""
 
     def __init__(
         self,
@@ -45,7 +45,7 @@ class HandingOver:
         self._waiting: asyncio.Timeout | None = None
 
     async def run(self, candidate: Candidate | None) -> None:
-        """Hand all to other nodes, as far as there are any and they take it in time."""
+        """Hand all roles to other nodes: best effort, with a timeout."""
         if self._is_alone():
             log.info("stopping: no other node can be reached to take over")
             return
@@ -64,7 +64,7 @@ class HandingOver:
             self._waiting = None
 
     def on_link_lost(self) -> None:
-        """If it was the last, all nodes are stopping: there is nobody to wait for."""
+        """Stop waiting if the last link is gone, as when the whole cluster shuts down."""
         waiting = self._waiting
         if waiting is not None and not waiting.expired() and self._is_alone():
             waiting.reschedule(asyncio.get_running_loop().time())
@@ -74,7 +74,7 @@ class HandingOver:
         return not any(self._links.is_open(node) for node in others)
 
     async def _hand_over(self, candidate: Candidate | None) -> None:
-        """Finish what was taken, then tell the controller that this life of the node is over."""
+        """Finish accepted writes, then notify the controller that this node is stopping."""
         member, host = self._member, self._host
         if not member.session:
             return
@@ -82,8 +82,8 @@ class HandingOver:
         await hand_over_controller(candidate)
         while host.uncommitted():
             await asyncio.sleep(0.01)
-        # The controller does not wait for the lease of who says that it stops, nor must it be
-        # talked into another session.
+        # The controller does not wait out a stopping node's lease, so release it first. The node
+        # must not register again either.
         host.give_up_lease()
         member.leave()
         request = peer_pb2.NodeStoppingRequest(node_id=self._node, session=member.session)
@@ -95,9 +95,9 @@ class HandingOver:
 
 
 async def hand_over_controller(candidate: Candidate | None) -> None:
-    """Have another node be the controller, if this one is and another is there.
+    """Transfer the controller role, if this node has it and another candidate is live.
 
-    Or what this node asks next waits until the others have noticed and held an election.
+    Otherwise this node's next request would have to wait for an election.
     """
     if candidate is not None:
         with suppress(TimeoutError):

@@ -1,7 +1,6 @@
-"""Who a data directory belongs to: one small file, written once, never changed.
+"""`node.json`: the node and cluster that a data directory belongs to.
 
-It keeps a directory that was copied from elsewhere, or named in the wrong configuration, from
-being taken for this node's own.
+It keeps a node from using another node's directory after a copy or a configuration mistake.
 """
 
 from __future__ import annotations
@@ -25,29 +24,31 @@ _ID_BYTES = 16
 
 
 class Identity(NamedTuple):
-    """Cluster, node number, and 16 bytes that no other node of any cluster has."""
+    """The cluster id, the node id, and a globally unique 16-byte directory id."""
 
     cluster_id: bytes
-    """Empty: of a node that is to be one of several and belongs to no cluster yet."""
+    """Empty if the node is configured with peers but has not joined yet."""
     node_id: NodeId
     node_uuid: bytes
     clustered: bool = False
-    """The directory was written by a node of a cluster of several."""
+    """The directory was written by a node with peers."""
     candidate: bool = False
-    """It voted: what it promised then has to be here."""
+    """The node has been a voter, so its Raft state must exist."""
     peers: tuple[tuple[NodeId, str], ...] = ()
-    """Where other candidates are that its configuration does not name: without them there may be
-    no majority, and without a majority nobody to ask. Changed only by who has a
-    session: what is known without one may be of long ago."""
+    """Candidates' addresses that the configuration lacks; a majority may be unreachable without
+    them. Updated only while the node has a session, because its metadata may otherwise be stale.
+    """
     directories: tuple[tuple[NodeId, bytes], ...] = ()
-    """The data directories of the other candidates. After a restart nobody says what is
-    committed until there is a leader; who lost its directory, and with it the votes it gave,
-    must not help to elect one."""
+    """The other candidates' directory ids. After a restart the metadata is unavailable until a
+    leader is elected, and a node that lost its directory, and so its votes, must be kept out of
+    that election.
+    """
     first_epoch: int = 1
-    """Of a node that began by itself: the epoch in which its log began (`rows.first_epoch`)."""
+    """The log's first epoch, if the node started as a single node (`rows.first_epoch`)."""
     refuses_older: bool = False
-    """Its cluster has no node of the first version any more: none is taken for one, not even
-    before the metadata log says so again."""
+    """The cluster has no first-version nodes left, so reject such peers even before the metadata
+    log is replayed.
+    """
 
     @property
     def is_member(self) -> bool:
@@ -58,14 +59,13 @@ class Identity(NamedTuple):
 async def load_or_create(
     disk: Disk, node_id: NodeId, runtime: Runtime, *, clustered: bool = False
 ) -> Identity:
-    """Return the identity in `disk`, or make one there.
+    """Load the identity from `disk`, or create one.
 
-    Raises ConfigError if the directory belongs to another node or to a cluster that the
-    configuration does not speak of, or if something was begun in it and not finished;
-    CorruptionError if the file cannot be understood.
+    Raises ConfigError if the directory belongs to another node, belongs to a cluster while none is
+    configured, or has an unfinished repair or restore; CorruptionError if the file is malformed.
     """
-    # Names that a killed process left in the page cache only would be believed now, and gone with
-    # the next power cut: this file, what says who may do what, the directories below.
+    # Sync the directory first: a killed process may have left entries (this file, the access file,
+    # subdirectories) only in the page cache, where a power cut would lose them.
     await pin_names(disk)
     check_finished(disk, has_identity=FILE in disk.names())
     if FILE in disk.names():
@@ -78,7 +78,7 @@ async def load_or_create(
         node_id,
         runtime.random_bytes(_ID_BYTES),
         clustered,
-        # In a cluster the controller says where logs begin.
+        # In a cluster the controller assigns the first epoch.
         first_epoch=1 if clustered else first_epoch(runtime.wall_ms()),
     )
     await _write(disk, identity)
@@ -86,7 +86,7 @@ async def load_or_create(
 
 
 def check_ours(identity: Identity, node_id: int, *, clustered: bool) -> None:
-    """Raise ConfigError if a directory is of another node than is configured."""
+    """Raise ConfigError if the directory does not match the configured node."""
     if identity.node_id != node_id:
         raise ConfigError(
             f"the data directory belongs to node {identity.node_id}, not to node {node_id}: "
@@ -102,7 +102,7 @@ def check_ours(identity: Identity, node_id: int, *, clustered: bool) -> None:
 def known_candidates(
     nodes: Iterable[NodeRow], me: NodeId, named: Mapping[NodeId, str]
 ) -> dict[str, Any]:
-    """Return what an identity keeps of the other candidates: `peers` and `directories`.
+    """Return the identity's `peers` and `directories` fields for the other candidates.
 
     `named` are the addresses in the configuration.
     """
@@ -122,13 +122,13 @@ def read(disk: Disk) -> Identity:
 
 
 async def create(disk: Disk, identity: Identity) -> None:
-    """Make a directory that of a node; what it is to begin with has to be there already."""
+    """Write a directory's first identity. Its initial data must already be in place."""
     assert FILE not in disk.names(), "a directory stays that of one node"
     await _write(disk, identity)
 
 
 async def change(disk: Disk, identity: Identity, changed: Identity) -> Identity:
-    """Write down what became of a node: its cluster, its part in it. Return that.
+    """Persist and return an updated identity.
 
     Raises DiskFullError (nothing was changed), StorageFailedError.
     """

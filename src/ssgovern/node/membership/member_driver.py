@@ -1,14 +1,10 @@
-"""A node's life in its cluster: its session, its heartbeats, its lease, and following the metadata.
+"""Maintains a node's session, heartbeats and lease, and follows the cluster metadata.
 
-Finds the controller wherever it is (told by this node's own consensus, by what the controller
-pushes, by whoever was asked and is not it, by the seeds), asks it for a session until it grants
-one, and shows it every half a second that this node lives.
+Finds the controller through local Raft, metadata pushes, redirects or the seeds; registers until it
+gets a session; then sends a heartbeat every half second.
 
-A lease counts from the moment before its heartbeat was sent, so that no delay on the way, in this
-node or in the controller makes it longer than the controller thinks. Heartbeats do not wait for
-each other: one that hangs must not use up the lease.
-
-Refuses to know what a session and a lease are good for, and how links are made.
+A lease counts from just before its heartbeat was sent, so no delay can extend it beyond the
+controller's view. Heartbeats run concurrently, so that a hung one cannot use up the lease.
 """
 
 from __future__ import annotations
@@ -50,7 +46,7 @@ _ROUND_PAUSE_MS = 100.0
 
 
 class Links(Protocol):
-    """What of `PeerLinks` is used here."""
+    """The subset of `PeerLinks` used here."""
 
     def is_open(self, node: NodeId) -> bool: ...
 
@@ -62,14 +58,14 @@ class Links(Protocol):
 
 
 class _Target(NamedTuple):
-    """Somebody who may be the controller, by id (0: not known) and by address."""
+    """A possible controller: its id (0: unknown) and address."""
 
     node: NodeId
     address: str
 
 
 Local = Callable[[int, bytes], Awaitable[bytes]]
-"""Asks the controller's driver of this very node."""
+"""Sends a request to the local controller driver."""
 
 
 class MemberDriver:
@@ -94,20 +90,18 @@ class MemberDriver:
         leader: Callable[[], NodeId | None] = lambda: None,
         local: Local | None = None,
     ) -> None:
-        """`registration` is asked each time a session is needed, `positions` for each heartbeat.
+        """`registration` is called for each new session, `positions` for each heartbeat.
 
-        While it is not `is_able` to do what it is there for, it shows no life: others are. If its
-        disk `is_full`, it says so.
-        `positions` may give all ends of logs or only those that changed since it was called.
-        `leader` is what this node's own consensus says: 0 if it knows of none, None if this node
-        has no consensus. Without a leader that tells it everything, it follows the metadata by
-        what it is told, and has to fetch what is missing.
+        No heartbeats are sent while `is_able` is false, so that other nodes take over. `is_full`
+        reports a full disk. `positions` may return all log tails or only the changed ones. `leader`
+        returns the local Raft's leader: 0 if unknown, None if this node runs no Raft. Without a
+        leader, the node relies on metadata pushes and fetches any gaps.
         """
         self.session = 0
-        """The one that heartbeats are sent for; 0: none now."""
+        """The current node session; 0: none."""
         self.lease_until_ms = 0.0
         self.refusal = ""
-        """Why the controller does not grant a session; empty if it does, or did not answer."""
+        """Why the controller rejected the registration; empty if it has not."""
         self._me = me
         self._my_address = ""
         self._metadata = metadata
@@ -130,17 +124,17 @@ class MemberDriver:
         self._beats = 0
         self._last_good = _Target(NOBODY, "")
         self._rotation = 0
-        # Who let a question hang, and until when others are asked first.
+        # Targets that timed out, and until when they are tried last.
         self._silent: dict[_Target, float] = {}
         self._leaving = False
         self.stands_back = False
-        """Others do this node's work, and it asks for no session."""
+        """This node has given up its roles because it is slow, and does not register."""
         self._woken = Signal()
         self._behind = asyncio.Event()
-        # Up to where the metadata log is committed, by what was last heard.
+        # The highest commit index that the controller has reported.
         self._known_index = 0
         self._known: dict[ShardId, LogPosition] = {}
-        # To the controller of this term, for this session: another one knows none of them.
+        # Positions reported in this term and session; a new controller needs them all again.
         self._told: dict[ShardId, LogPosition] = {}
         self._told_in = 0
 
@@ -159,7 +153,7 @@ class MemberDriver:
 
     @property
     def knows_all(self) -> bool:
-        """Whether this node has replayed all that the controller has told it of lately."""
+        """Whether this node has a lease and has replayed up to the reported commit index."""
         return self.controller_heard and self._metadata.index >= self._known_index
 
     async def run(self) -> None:
@@ -168,7 +162,7 @@ class MemberDriver:
             self._tasks.create_task(self._follow(), name="metadata-follow")
             while not self._leaving:
                 if self.stands_back:
-                    # No answer to a heartbeat tells of what is missing.
+                    # Without heartbeat responses gaps go unnoticed, so poll.
                     self._behind.set()
                 else:
                     if self.session == 0:
@@ -177,17 +171,14 @@ class MemberDriver:
                 await self._pause(limits.NODE_HEARTBEAT_MS)
 
     def leave(self) -> None:
-        """Send no more heartbeats and ask for no other session: this life of the node is over.
-
-        What the cluster agrees upon is followed on.
-        """
+        """Stop heartbeats and registration permanently, but keep following the metadata."""
         self._leaving = True
 
     async def stand_back(self, why: str) -> None:
-        """Give the session up for good and let others follow at once; ask for no other for now.
+        """End the session so that other nodes take over immediately, and pause registration.
 
-        Raises OverloadedError if others cannot do without this node, or why nobody answered. Then
-        it is back already, with a new session: the question may still be on its way.
+        Raises OverloadedError if the cluster cannot spare this node, or the request's error. The
+        node then rejoins with a new session, because the request may still be in flight.
         """
         request = peer_pb2.NodeStoppingRequest(
             node_id=self._me, session=self.session, if_spared=True
@@ -202,12 +193,12 @@ class MemberDriver:
             raise
 
     def come_back(self) -> None:
-        """Take part again."""
+        """Resume registration after `stand_back`."""
         self.stands_back = False
         self.wake()
 
     def wake(self) -> None:
-        """Say that there may be a new controller: it is sent a heartbeat at once."""
+        """Send a heartbeat immediately, because the controller may have changed."""
         self._woken.set()
 
     async def _pause(self, ms: float) -> None:
@@ -243,9 +234,9 @@ class MemberDriver:
         self.refusal = why
 
     def _maybe_left(self, error: SsGovernError) -> None:
-        """A node that was a member in this life, and is none for good, has nothing left to do.
+        """Call `on_left` if this node was removed from the cluster while it was running.
 
-        One that starts with the id of such a node is refused like any stranger.
+        A process that starts with a retired id is only rejected.
         """
         if self._had_session and "left" in error.fields and not self._leaving:
             self._had_session = False
@@ -291,7 +282,7 @@ class MemberDriver:
             self._lose_session(session, str(error))
             self._maybe_left(error)
         except SsGovernError as error:
-            # The next one will tell; what counts is how long none was answered.
+            # A single failure is harmless: only the time since the last response matters.
             log.debug("a heartbeat was not answered: %s", error)
         finally:
             self._beats -= 1
@@ -310,7 +301,7 @@ class MemberDriver:
         return encode(request)
 
     def _untold(self) -> dict[ShardId, LogPosition]:
-        """Return ends of logs that the controller did not confirm to know, as many as fit."""
+        """Return the log tails that the controller has not acknowledged, as many as fit."""
         if self._told_in != self._metadata.term:
             self._told_in, self._told = self._metadata.term, {}
         self._known.update(self._positions())
@@ -329,7 +320,7 @@ class MemberDriver:
             return
         self._note_index(answer.index, patience=True)
         if answer.lease_ms == 0:
-            # It is not sure to be the controller any more: somebody else may be.
+            # The responder cannot confirm its leadership: there may be a new controller.
             self._last_good = _Target(NOBODY, "")
         elif (until_ms := self._lease_end(sent_ms, answer.lease_ms)) > self.lease_until_ms:
             self.lease_until_ms = until_ms
@@ -341,7 +332,7 @@ class MemberDriver:
     # --- the metadata ----------------------------------------------------------------------
 
     def on_metadata(self, source: NodeId, body: bytes) -> None:
-        """Take a push of the controller; fetch if it does not follow what is here.
+        """Apply a metadata push, and start a fetch if there is a gap before it.
 
         Raises InvalidArgumentError or UnsupportedVersionError if it cannot be read.
         """
@@ -353,20 +344,20 @@ class MemberDriver:
             self._behind.set()
 
     def _note_index(self, index: int, *, patience: bool) -> None:
-        """Take note of how far the log is; with `patience`, what is missing may be on its way."""
+        """Record the commit index. With `patience`, allow for pushes still in flight."""
         missed = max(self._known_index, 0 if patience else index)
         self._known_index = max(self._known_index, index)
         if self._metadata.index < missed:
             self._behind.set()
 
     async def _follow(self) -> None:
-        """Fetch what is missing of the metadata log, whenever something is."""
+        """Fetch missing metadata entries whenever a gap is detected."""
         complained = False
         while True:
             await self._behind.wait()
             self._behind.clear()
             if self._leader():
-                # It brings what is missing. Nobody does to a candidate that was dismissed.
+                # The Raft leader fills the gap. A removed candidate has no leader and must fetch.
                 continue
             after = self._metadata.index
             body = encode(peer_pb2.MetadataFetchRequest(after=after))
@@ -391,11 +382,11 @@ class MemberDriver:
     async def ask_controller(
         self, type_: int, body: bytes, deadline: float, *, patient: bool = False
     ) -> bytes:
-        """Ask the controller, whoever that is by then.
+        """Send a request to the current controller, with retries.
 
-        What is asked may be done twice, if the first answer was lost; who hangs is given up for
-        another, unless one is to be `patient` (commands take their time). Raises the controller's
-        error; UnavailableError if none was found until the deadline (in loop time, seconds).
+        The request may execute twice if a response is lost. Each attempt has its own timeout unless
+        `patient` is set (for slow commands). Raises the controller's error, or UnavailableError if
+        no controller is found by the deadline (loop time, seconds).
         """
         while True:
             try_until = deadline
@@ -411,7 +402,7 @@ class MemberDriver:
                 await asyncio.sleep(pause_s)
 
     async def _ask_around(self, type_: int, body: bytes, deadline: float) -> bytes:
-        """Ask who is most likely the controller, then the others, each once."""
+        """Try each possible controller once, the likeliest first."""
         found: SsGovernError = UnavailableError("no candidate is known")
         tried: dict[_Target, None] = {}
         hint: _Target | None = None
@@ -427,7 +418,7 @@ class MemberDriver:
                 if isinstance(found, UnavailableError):
                     found = error
                 if self._loop.time() >= deadline:
-                    # Nobody is left the time to answer, so that it is not held against others.
+                    # Stop here, or the remaining targets would be blamed for this timeout.
                     self._let_wait(target)
                     raise found from None
             except DeadlineExceededError:
@@ -441,7 +432,7 @@ class MemberDriver:
         raise found
 
     def _let_wait(self, target: _Target) -> None:
-        """Ask others first for a while: this one used up all the time there was."""
+        """Try a target last for a while, because it timed out."""
         self._silent[target] = self._loop.time() + limits.NODE_LEASE_MS / 1000.0
         self._last_good = _Target(NOBODY, "")
 
@@ -457,11 +448,11 @@ class MemberDriver:
         return None
 
     def _can_ask(self, target: _Target) -> bool:
-        """Whether there is a way to a target. The address of a node may only be hinted at later."""
+        """Whether a target can be contacted. A later redirect may supply its address."""
         return bool(target.address) or target.node == self._me or self._links.is_open(target.node)
 
     def _targets(self) -> list[_Target]:
-        """Return who may be the controller, the likeliest first."""
+        """Return the possible controllers, the likeliest first."""
         likely = [self._leader() or NOBODY, self._metadata.controller_id, self._last_good.node]
         nodes = self._metadata.state.nodes
         known = {node.id: node.address for node in nodes.values() if node.candidate}

@@ -1,11 +1,10 @@
-"""The metadata of the cluster as replayed on this node: what every node knows of its cluster.
+"""The cluster metadata as replayed on this node.
 
-Fed by the agreed log itself on a candidate, by what the controller pushes and answers elsewhere.
-Committed entries are final, so that it does not matter who hands them over, nor whether two do:
-entries are taken in the order of their indexes, each once.
+Candidates receive entries from Raft, other nodes from the controller's pushes and responses.
+Committed entries are final, so their source does not matter and duplicates are harmless: each is
+applied once, in index order.
 
-Refuses to know who decides, and what this node makes of it: whoever wants to know is called after
-each entry. Keeps the newest entries as bytes for those that follow this node.
+Listeners are called after each entry. Recent entries are kept encoded, to serve other nodes.
 """
 
 from __future__ import annotations
@@ -28,11 +27,11 @@ from ssgovern.wire.pb import native_pb2, peer_pb2
 
 
 class MetadataChange(NamedTuple):
-    """What an entry, or a snapshot, changed."""
+    """The changes made by an entry or a snapshot."""
 
     shards: tuple[ShardId, ...]
     nodes_changed: bool
-    """A node, or a setting of the cluster."""
+    """Whether a node or a cluster setting changed."""
 
 
 OnChange = Callable[[MetadataChange], None]
@@ -46,21 +45,20 @@ class Metadata:
     def __init__(self, shards: int = SHARDS) -> None:
         self.state = ClusterState(shards)
         self.index = 0
-        """Of the last entry that was replayed."""
+        """Index of the last replayed entry."""
         self.remembered_directories: Mapping[NodeId, bytes] = {}
-        """Of other candidates, from an earlier life: they count until `state` knows better."""
+        """Other candidates' directory ids from an earlier run; used until `state` has them."""
         self.controller_id = NOBODY
-        """Who was last heard to be the controller, in `term`; 0: nobody."""
+        """The last known controller, in `term`; 0: none."""
         self.term = 0
         self.listeners: list[OnChange] = []
         self.record_listeners: list[OnRecords] = []
-        """Told of the records of each entry, before `listeners`; not told of snapshots."""
+        """Called with each entry's records, before `listeners`. Not called for snapshots."""
         self.entry_listeners: list[OnEntry] = []
-        """Told the same with the index and the wall time of the entry, and with the rows that it
-        changed as they were before."""
+        """Called with each entry's index, wall time, records, and its rows' previous values."""
         self._entries: deque[tuple[int, bytes]] = deque(maxlen=limits.METADATA_PUSHED_ENTRIES_MAX)
         self._snapshot = (-1, b"")
-        """The last one that was made, and its index."""
+        """The index and bytes of the last encoded snapshot."""
         # The map_version with which each row, and the nodes, changed last.
         self._rows_changed_at = [0] * shards
         self._nodes_changed_at = 0
@@ -76,10 +74,9 @@ class Metadata:
         return self.state.map_version
 
     def check_directory(self, said: PeerSaid) -> None:
-        """Refuse who has a known node's id and not its data directory, whoever dialled whom.
+        """Reject a peer, inbound or outbound, that has a known id but another data directory.
 
-        Nothing that was promised under that id is in another directory: neither votes nor
-        entries. Raises PeerRefusedError.
+        It lacks the votes and entries acknowledged under that id. Raises PeerRefusedError.
         """
         known = self.state.nodes.get(said.node_id)
         if known is None:
@@ -94,13 +91,13 @@ class Metadata:
                 "leaves the cluster"
             )
 
-    # --- taking ----------------------------------------------------------------------------
+    # --- replay ----------------------------------------------------------------------------
 
     def apply(self, index: int, body: bytes) -> bool:
         """Replay the entry at an index; an older one is ignored. False: entries are missing.
 
-        An empty body is an entry of the consensus' own. Raises UnsupportedVersionError for an
-        entry that this version does not understand: nothing after it can be replayed then.
+        Raft's internal entries have an empty body. Raises UnsupportedVersionError for an entry that
+        this version does not understand; replay cannot continue past it.
         """
         if index <= self.index:
             return True
@@ -124,7 +121,7 @@ class Metadata:
         return True
 
     def restore(self, snapshot: bytes) -> bool:
-        """Take over a snapshot (`snapshot()`), unless it is older than what was replayed."""
+        """Install the result of `snapshot()`, unless it is no newer than the current state."""
         state, index = decode_snapshot(snapshot)
         if index <= self.index:
             return False
@@ -156,30 +153,30 @@ class Metadata:
             listener(change)
 
     def on_applied(self, entries: Iterable[MetadataEntry]) -> None:
-        """Take what this node's own consensus committed."""
+        """Replay entries committed by the local Raft."""
         for entry in entries:
             in_order = self.apply(entry.index, entry.body)
             assert in_order, f"consensus left out what is between {self.index} and {entry.index}"
 
     def on_restored(self, snapshot: MetadataEntry) -> None:
-        """Take a snapshot that this node's own consensus started from, or was sent."""
+        """Install a snapshot that the local Raft recovered or received."""
         if snapshot.body:
             self.restore(snapshot.body)
         elif snapshot.index > self.index:
-            # Of a time before the cluster was founded: only indexes were used up.
+            # The snapshot predates the founding, so only the index advances.
             assert not self.state.cluster_id, "a snapshot of nothing follows something"
             self.index = snapshot.index
             self._entries.clear()
 
     def note_controller(self, controller: NodeId, term: int) -> bool:
-        """Take note of who is said to be the controller; False if that is older news."""
+        """Record the reported controller; return False if the report is stale."""
         if term < self.term or (term == self.term and controller == NOBODY):
             return False
         self.controller_id, self.term = controller, term
         return True
 
     def take(self, body: bytes) -> bool:
-        """Take a message of another node (`message`). False: entries are missing, fetch them.
+        """Apply another node's `message`. Return False if entries are missing before it.
 
         Raises InvalidArgumentError or UnsupportedVersionError if it cannot be read.
         """
@@ -192,16 +189,16 @@ class Metadata:
             in_order = self.apply(item.index, item.body) and in_order
         return in_order
 
-    # --- telling other nodes ---------------------------------------------------------------
+    # --- for other nodes -------------------------------------------------------------------
 
     def snapshot(self) -> bytes:
-        """Return all there is, as of `index`."""
+        """Return the whole state, encoded, as of `index`."""
         if self._snapshot[0] != self.index:
             self._snapshot = self.index, encode_snapshot(self.state, self.index)
         return self._snapshot[1]
 
     def message(self, after: int) -> bytes:
-        """Return a message with the entries behind an index, as many as fit, or a snapshot."""
+        """Return a message with the entries after an index, as many as fit, or a snapshot."""
         message = peer_pb2.Metadata(controller_id=self.controller_id, term=self.term)
         missing = self.index - after
         if missing > len(self._entries):
@@ -218,13 +215,13 @@ class Metadata:
             message.entries.add(index=index, body=body)
         return encode(message)
 
-    # --- telling clients -------------------------------------------------------------------
+    # --- for clients -----------------------------------------------------------------------
 
     def map_update(self, since: int, me: NodeId = NOBODY) -> native_pb2.ShardMapUpdate:
-        """Return what changed in the shard map behind a version; behind 0 it is everything.
+        """Return the shard map's changes since a version; the whole map for 0.
 
-        The address of `me` is left empty: a client is to keep the one it came by. A client that
-        is ahead of this node is told nothing but how far this node is.
+        The address of `me` is left empty, so a client keeps the one it connected to. A client that
+        is ahead of this node receives only this node's version.
         """
         version = self.map_version
         update = native_pb2.ShardMapUpdate(
@@ -232,7 +229,7 @@ class Metadata:
         )
         if since > version:
             return update
-        # Not all that happens to a node raises the version, so equal is not old enough.
+        # `>=`, because some node changes do not increase the version.
         if since == 0 or self._nodes_changed_at >= since:
             update.nodes.extend(_map_node(node, me) for node in self.state.sorted_nodes())
         for shard, changed_at in enumerate(self._rows_changed_at):
@@ -241,7 +238,7 @@ class Metadata:
         return update
 
     def shards_below_copies(self) -> int:
-        """Return how many shards have fewer in sync than the nodes that stay would allow."""
+        """Count shards with fewer in-sync copies than configured and currently possible."""
         state = self.state
         wanted = min(state.settings.copies, sum(node.stays for node in state.nodes.values()))
         return sum(row.epoch > 0 and len(row.in_sync) < wanted for row in state.rows)
@@ -254,9 +251,9 @@ class Metadata:
         controller_heard: bool,
         candidates: Sequence[NodeId] | None = None,
     ) -> native_pb2.ClusterStatusResponse:
-        """Return what an operator wants to see; `shards`: with every row of the map.
+        """Return the cluster's status; with `shards`, include every row of the map.
 
-        `candidates` are those that vote, if this node's own consensus knows them.
+        `candidates` are the voters according to the local Raft, if known.
         """
         state = self.state
         nodes = state.sorted_nodes()

@@ -1,27 +1,25 @@
-"""Whether a node keeps up with its work, as far as it can see that itself.
-
-Pure: it is told at every look since when the disk has been at its write, and how many looks were
-missed because the node's loop stood still. One long standstill proves nothing; to stand still
-again and again does.
-"""
+"""Detects that this node is slow."""
 
 from __future__ import annotations
 
 from typing import Final
 
 LOOK_S: Final = 0.5
-"""From one look to the next."""
+"""Interval between checks."""
 
 _SLOW_LOOKS: Final = 8
-"""So many more looks found the node behind than found it well: it is slow."""
+"""The node is slow once failed checks outnumber passed ones by this many."""
 _MISSED_MAX: Final = 4
-"""More missed looks in a row count as so many."""
+"""At most this many consecutive missed checks count."""
 _TRUSTED_LOOKS: Final = 60
-"""A slow node keeps up again after so many looks that found it well."""
+"""A slow node has recovered after this many passed checks in a row."""
 
 
 class Pace:
-    """One node, looked at every `LOOK_S`."""
+    """Detects a slow node from periodic checks of its disk and event loop. Pure.
+
+    One long event loop stall is not enough; repeated stalls are.
+    """
 
     __slots__ = ("_at", "_behind", "_doubted")
 
@@ -35,7 +33,7 @@ class Pace:
         return self._doubted > 0
 
     def look(self, busy_since: float | None, missed: int = 0) -> None:
-        """`busy_since`: when the write began that the disk is at; None: it is at none."""
+        """Record a check. `busy_since`: start of the disk write in progress, if any."""
         behind = min(missed, _MISSED_MAX)
         if busy_since is not None and busy_since == self._at:
             behind += 1

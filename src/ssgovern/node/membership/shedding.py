@@ -20,7 +20,7 @@ LOOK_S = 0.5
 
 
 class Membership(Protocol):
-    """What this node is in its cluster."""
+    """The subset of `MemberDriver` that decides when to disconnect subscribers."""
 
     lease_until_ms: float
     refusal: str
@@ -30,10 +30,11 @@ class Membership(Protocol):
 async def send_elsewhere(
     member: Membership, shed: Callable[[SsGovernError], int], *, has_joined: Callable[[], bool]
 ) -> None:
-    """Send subscribers elsewhere when this node is cut off, stands back or is not taken; for ever.
+    """Disconnect subscribers when this node is partitioned, slow or rejected by the cluster.
 
-    What it tells is old then, or nothing if it is not taken. `shed` closes their connections and
-    returns how many those were.
+    Its data is then stale or absent. A client that finds no other node may reconnect and is served,
+    unless the cluster rejects this node. `shed` closes the connections and returns their number.
+    Runs until cancelled.
     """
     loop = asyncio.get_running_loop()
     is_shed = False

@@ -1,11 +1,9 @@
-"""A node that is slow has others do its work, if they can, until it keeps up.
+"""Moves roles and subscribers away from a node that is slow or partitioned.
 
-A write waits for all who are in sync. A disk that takes seconds for each, or a machine that stands
-still every few seconds, would make the whole cluster as slow, for ever: in between, the node seems
-to be well. So it ends its session as if it stopped, and goes on as a copy that nobody waits for.
-By that it sees how it does; when it keeps up, or is missed, it is back as after a restart.
-
-Refuses to know what the disk is asked for, and how others take over.
+A write waits for all in-sync copies. A disk that takes seconds per write, or a machine that stalls
+every few seconds, would slow the whole cluster without ever being fenced. Such a node ends its
+session as if it were stopping, and keeps replicating outside the in-sync sets, which lets it
+measure its speed. It registers again when it has recovered or the cluster needs it.
 """
 
 from __future__ import annotations
@@ -29,7 +27,7 @@ _ASK_AGAIN_S = 10.0
 
 
 class StandingBack:
-    """Made with the node. `busy_since` says when the write began that the disk is at."""
+    """Gives up a slow node's roles. `busy_since` returns the start of the current write."""
 
     def __init__(
         self,
@@ -45,7 +43,7 @@ class StandingBack:
         self._pace = Pace()
 
     async def run(self, candidate: Callable[[], Candidate | None]) -> None:
-        """Look how this node does, for ever."""
+        """Check this node's speed periodically until cancelled."""
         member, pace = self._member, self._pace
         loop = asyncio.get_running_loop()
         while True:
@@ -65,7 +63,7 @@ class StandingBack:
         log.warning("this node is slow: others are to do its work until it keeps up")
         await hand_over_controller(candidate)
         if not self._member.takes_part:
-            # It stops by now, perhaps with a lease that others would not wait for.
+            # The node may be stopping by now, with a lease that other nodes would not wait out.
             return
         try:
             await self._member.stand_back("it is slow")

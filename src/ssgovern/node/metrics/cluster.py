@@ -1,7 +1,6 @@
-"""What a node of a cluster tells Prometheus besides: its shards, its peers, its part in deciding.
+"""Prometheus metrics of a node with peers: shards, replication, membership and Raft.
 
-Refuses to know HTTP. What is said of the whole cluster is what this node has replayed, so every
-node says about the same; which of them is right is for who looks at all of them.
+Cluster-wide values come from the locally replayed metadata, so they may differ between nodes.
 """
 
 from __future__ import annotations
@@ -16,14 +15,14 @@ from ssgovern.node.node import Node
 
 
 class ClusterMetrics:
-    """The part that only nodes of a cluster have."""
+    """The metrics that only nodes with peers have."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._loop = asyncio.get_running_loop()
 
     def __call__(self) -> Families:
-        """Yield it."""
+        """Yield the metric families."""
         cluster = self._node.cluster
         if cluster is None or not self._node.listening:
             return

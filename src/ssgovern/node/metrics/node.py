@@ -1,9 +1,8 @@
-"""What a node tells Prometheus of itself.
+"""The Prometheus metrics of every node.
 
-Reads counters that are kept anyway, when it is asked: costs a millisecond or two however many
-instances there are. Refuses to know HTTP. Invariants: names and units follow Prometheus'
-conventions; the only labels are roles, states, classes of status, ids of nodes and numbers of
-shards, so that the number of series is bounded by the size of the cluster.
+A scrape reads existing counters and takes a millisecond or two, however many instances there are.
+Invariants: names and units follow Prometheus conventions; the only labels are roles, states, status
+classes, node ids and shard numbers, so cluster size bounds the number of series.
 """
 
 from __future__ import annotations
@@ -44,12 +43,12 @@ class Metrics:
         self._registry.register(self)
 
     def collect(self) -> Families:
-        """Yield all there is now."""
+        """Yield the metric families of all parts."""
         for part in self._parts:
             yield from part()
 
     def render(self, accept: str) -> tuple[bytes, str]:
-        """Return the metrics and their media type: OpenMetrics for who asks for it."""
+        """Return the metrics and their media type: OpenMetrics if `accept` lists it."""
         if "application/openmetrics-text" in accept:
             body = openmetrics.generate_latest(self._registry)  # type: ignore[no-untyped-call]
             return body, _OPENMETRICS
@@ -57,17 +56,17 @@ class Metrics:
 
 
 def counter(name: str, text: str, value: float) -> CounterMetricFamily:
-    """What only rises; `_total` is added to its name."""
+    """Return a counter; `_total` is appended to its name."""
     return CounterMetricFamily(f"ssgovern_{name}", text, value)
 
 
 def gauge(name: str, text: str, value: float) -> GaugeMetricFamily:
-    """What goes up and down."""
+    """Return a gauge."""
     return GaugeMetricFamily(f"ssgovern_{name}", text, value)
 
 
 def labelled(name: str, text: str, label: str, values: dict[str, float]) -> GaugeMetricFamily:
-    """Several of a kind."""
+    """Return a gauge with one sample per label value."""
     family = GaugeMetricFamily(f"ssgovern_{name}", text, labels=[label])
     for key, value in values.items():
         family.add_metric([key], value)
@@ -75,7 +74,7 @@ def labelled(name: str, text: str, label: str, values: dict[str, float]) -> Gaug
 
 
 def histogram(name: str, text: str, values: Histogram) -> HistogramMetricFamily:
-    """How values are spread."""
+    """Return a histogram family."""
     return HistogramMetricFamily(f"ssgovern_{name}", text, values.buckets(), values.sum)
 
 
@@ -83,13 +82,13 @@ def histogram(name: str, text: str, values: Histogram) -> HistogramMetricFamily:
 
 
 class NodeMetrics:
-    """What every node tells, in a cluster or alone."""
+    """The metrics common to single nodes and cluster nodes."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
 
     def __call__(self) -> Families:
-        """Yield what there is so far: a node that recovers has little to tell."""
+        """Yield the metric families; during recovery, only `ready`."""
         node = self._node
         yield gauge("ready", "1 if clients may be sent to this node", not node.not_ready())
         if not node.listening:
@@ -217,14 +216,14 @@ class NodeMetrics:
 
 
 class ProcessMetrics:
-    """What the system says of this process, under the names every client of Prometheus uses."""
+    """Process metrics, under the standard Prometheus names."""
 
     def __init__(self, started_wall_s: float, resident_bytes: Callable[[], int]) -> None:
         self._started_wall_s = started_wall_s
         self._resident_bytes = resident_bytes
 
     def __call__(self) -> Families:
-        """Yield it. File descriptors are not listed: with 100,000 that would stop the loop."""
+        """Yield the metric families. Avoids listing descriptors: 100,000 would stall the loop."""
         used = resource.getrusage(resource.RUSAGE_SELF)
         cpu_s = used.ru_utime + used.ru_stime
         yield CounterMetricFamily("process_cpu_seconds", "CPU time, user and system", cpu_s)
@@ -240,6 +239,6 @@ class ProcessMetrics:
 
 
 def _open_files() -> int:
-    """Return how many files are open, 0 where only a list would tell (Linux before 6.2)."""
+    """Return the number of open files; 0 if that would need a listing (Linux before 6.2)."""
     directory = Path("/proc/self/fd")
     return os.stat(directory).st_size if directory.exists() else 0

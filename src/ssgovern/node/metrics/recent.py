@@ -1,7 +1,7 @@
-"""What a node remembers of its last minutes, a period at a time: what the console's charts show.
+"""A node's metrics for the last few minutes, by period, for the console's charts.
 
-Reads counters that are kept anyway. Pure: the time comes with each tick. Invariant: it remembers
-`limits.LATELY_PERIODS_MAX` periods at most, whether anybody looks or not.
+Reads existing counters. Pure: each tick supplies the time. Keeps at most
+`limits.LATELY_PERIODS_MAX` periods.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class _Period(NamedTuple):
 
 
 class RecentMetrics:
-    """Of one node. `entries` counts what it committed since its start."""
+    """One node's recent periods. `entries` returns the number committed since startup."""
 
     def __init__(self, entries: Callable[[], int], delays: Histogram) -> None:
         self._entries = entries
@@ -41,7 +41,7 @@ class RecentMetrics:
         return f"<Lately {len(self._periods)} periods>"
 
     def tick(self, now_s: float, late_ms: float) -> None:
-        """Note that time went on, and by how much the loop came late to say so."""
+        """Advance the time. `late_ms` is the event loop's delay for this tick."""
         if self._began_s is None:
             self._begin(now_s)
             return
@@ -67,7 +67,7 @@ class RecentMetrics:
         self._stall_ms = 0.0
 
     def tell(self, now_s: float, lately_ms: int) -> native_pb2.NodeDetails:
-        """Return the periods that ended in the last so many milliseconds."""
+        """Return the periods that ended in the last `lately_ms`."""
         since_s = now_s - lately_ms / 1000.0
         return native_pb2.NodeDetails(
             loop_stall_ms=int(max((each.stall_ms for each in self._periods), default=0.0)),
@@ -86,7 +86,7 @@ class RecentMetrics:
 
 
 def replica_lags(primaries: Iterable[ReplicatedPrimary]) -> Counter[NodeId]:
-    """Return how many entries replicas are not known to hold, of all these shards together."""
+    """Return each replica's unacknowledged entries, summed over these shards."""
     found: Counter[NodeId] = Counter()
     for primary in primaries:
         for node, entries in primary.lags():

@@ -1,8 +1,7 @@
-"""What a node tells Prometheus of each shard it leads.
+"""Per-shard Prometheus metrics.
 
-Only who leads a shard tells of it, so that over the whole cluster there are so many series as
-there are shards, whatever the number of nodes and copies. Refuses to know HTTP, and anything of
-single services or instances.
+Only the primary reports a shard, so each metric has one series per shard across the cluster,
+whatever the number of nodes and copies.
 """
 
 from __future__ import annotations
@@ -15,13 +14,13 @@ from ssgovern.node.node import Node
 
 
 class ShardMetrics:
-    """The part with a sample for each shard."""
+    """Metrics with one sample per shard."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
 
     def __call__(self) -> Families:
-        """Yield it."""
+        """Yield the metric families."""
         if not self._node.listening:
             return
         instances = _of_shards("shard_instances", "Instances in a shard that is led here")

@@ -1,4 +1,4 @@
-"""What a node tells Prometheus of its TLS. Knows no more than what is counted anyway."""
+"""A node's Prometheus metrics for TLS."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from ssgovern.node.tls.ports import NodeTls
 
 
 class TlsMetrics:
-    """Of a node with TLS; without it there are none of these."""
+    """Exported only if TLS is enabled."""
 
     def __init__(self, tls: NodeTls) -> None:
         self._tls = tls
 
     def __call__(self) -> Families:
-        """Yield what there is."""
+        """Yield the metric families."""
         tls = self._tls
         yield gauge(
             "tls_certificate_expiry_timestamp_seconds",

@@ -1,11 +1,8 @@
-"""A backup of data directories whose nodes do not run, and how any backup is put together.
+"""Backs up the data directories of stopped nodes, and completes the manifest of any backup.
 
-What is read is what the node's own recovery would find, tried out on an overlay: nothing in the
-directory is changed. Of a node of a cluster nobody knows here how much of its log was committed;
-all of it is taken, so that nothing acknowledged that is there is left out. Of several nodes of
-one cluster the longest log of each shard is taken.
-
-Refuses to know where a backup is kept, and connections.
+Normal recovery runs on an overlay, so the directory is unchanged. A cluster node's commit point is
+unknown offline, so its whole log is included, to omit no acknowledged write. Given several nodes of
+one cluster, the longest log of each shard is used.
 """
 
 from __future__ import annotations
@@ -30,11 +27,11 @@ from ssgovern.version import __version__
 _SEGMENT_BYTES = 1 << 30
 
 OnShard = Callable[[int, int], None]
-"""Told how many shards are done, of how many."""
+"""Called with the number of finished shards and the total."""
 
 
 class DirectoryRead(NamedTuple):
-    """What a data directory holds, with all entries of its log applied."""
+    """The content of a data directory, with all log entries applied."""
 
     identity: Identity
     states: list[ShardState]
@@ -44,10 +41,10 @@ class DirectoryRead(NamedTuple):
 async def read_directory(
     root: Disk, wal: Disk, snapshots: Disk, on_progress: OnRecovered
 ) -> DirectoryRead:
-    """Read the directory of a node that does not run; nothing in it is changed.
+    """Read a stopped node's directory without changing it.
 
-    Raises ConfigError if it is no node's directory or something in it has to be finished first,
-    CorruptionError if it is damaged.
+    Raises ConfigError if it is not a data directory or has an unfinished repair, CorruptionError if
+    it is damaged.
     """
     identity = identities.read(root)
     marks.check_finished(root, has_identity=True)
@@ -61,13 +58,13 @@ async def read_directory(
         apply_all=True,
     )
     epochs = [*found.wal.promises.values(), *(state.position.epoch for state in found.states)]
-    # What is only the beginning of something lost is no copy of it.
+    # Skip damaged shards: only a prefix of their log is left.
     states = [state for state in found.states if state.shard not in lost]
     return DirectoryRead(identity, states, max(epochs, default=0))
 
 
 class Longest(NamedTuple):
-    """Of several directories of one cluster, the best copy of each shard."""
+    """The best copy of each shard among several directories of one cluster."""
 
     cluster_id: bytes
     states: list[ShardState]
@@ -103,7 +100,7 @@ def longest_of(read: Sequence[DirectoryRead]) -> Longest:
 
 
 def source_of(found: Longest) -> str:
-    """Say where a backup of directories comes from, and what that means."""
+    """Describe the source of an offline backup and its limitations."""
     if not found.clustered:
         return "the data directory of a single node"
     of = "one node" if found.directories == 1 else f"{found.directories} nodes"

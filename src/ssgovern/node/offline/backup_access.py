@@ -1,7 +1,7 @@
-"""Users, tokens and roles in a backup: where a stopped node keeps them, and what a backup holds.
+"""Reads users, tokens and roles from a stopped node, and stores them in a backup.
 
-Passwords and tokens are there by their hashes alone, as everywhere. Whatever keeps them from
-being read is said in the backup and keeps nothing else out of it: the instances matter more.
+Passwords and tokens are stored only as hashes. If they cannot be read, the backup records why and
+continues, because the instances matter more.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ class AccessFound(NamedTuple):
 
 
 async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
-    """Read who may do what from the directory of a node that does not run.
+    """Read users, tokens and roles from a stopped node's directory without changing it.
 
-    Nothing in it is changed. `open_disk` opens what is there to be read.
+    `open_disk` opens existing directories for reading.
     """
     identity = identities.read(open_disk(data_dir))
     try:
@@ -57,13 +57,13 @@ async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
 
 
 def latest_of(found: Sequence[AccessFound]) -> AccessFound:
-    """Choose what the furthest metadata log says, of several nodes of one cluster."""
+    """Choose the state from the most advanced metadata log of one cluster's nodes."""
     there = [each for each in found if each.state is not None]
     return max(there, key=lambda each: each.position) if there else found[0]
 
 
 async def write_access(writer: BackupWriter, found: AccessFound) -> None:
-    """Add what was found to a backup that has begun."""
+    """Add the users, tokens and roles, if found, to a backup in progress."""
     state = found.state
     if state is not None:
         await writer.add_access(
@@ -75,7 +75,7 @@ async def write_access(writer: BackupWriter, found: AccessFound) -> None:
 
 
 def access_in(backup: Backup) -> AccessState | None:
-    """Return who may do what as a backup has it; None if it has not. Raises CorruptionError."""
+    """Return a backup's users, tokens and roles, or None. Raises CorruptionError."""
     encoded = backup.access()
     if encoded is None:
         return None

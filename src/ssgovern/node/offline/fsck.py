@@ -1,8 +1,7 @@
-"""Looks at all of a data directory whose node does not run, and says what is wrong, in words.
+"""Checks a stopped node's data directory, and describes any damage and its remedy.
 
-Read-only. The node's own recovery is the judge (it is tried out on an overlay); where that
-refuses, `storage.salvage` tells what is left. Knows what damage means and what can be done about
-it; doing it is `node.offline.repair`'s.
+Read-only: normal recovery runs on an overlay, and if it fails, `storage.salvage` determines which
+data is intact. `node.offline.repair` performs repairs.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ _ALONE = (
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """One thing that was looked at."""
+    """The result of one check."""
 
     where: str
     what: str
@@ -45,12 +44,12 @@ class Finding:
 
 @dataclass(slots=True)
 class Report:
-    """All that was found."""
+    """The results of all checks."""
 
     identity: Identity | None = None
     findings: list[Finding] = field(default_factory=list)
     left: Salvage | None = None
-    """Set if log or snapshots are damaged: what can be kept."""
+    """The salvageable data, if the log or snapshots are damaged."""
     metadata_damaged: bool = False
     unfinished: bool = False
     """A repair was decided and not finished."""
@@ -69,9 +68,9 @@ class Report:
 
 
 async def check(look_into: Callable[[str], Disk], on_progress: OnRecovered) -> Report:
-    """Look at a data directory; `look_into` opens a directory in it, "" the directory itself.
+    """Check a data directory. `look_into` opens a subdirectory, or the root for "".
 
-    Raises ConfigError for what a newer program wrote.
+    Raises ConfigError for data written by a newer version.
     """
     report = Report()
     root = look_into("")

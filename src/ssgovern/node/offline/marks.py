@@ -1,12 +1,11 @@
-"""What a data directory remembers besides its data: work that is not finished, damage not yet told.
+"""Marker files in a data directory, for unfinished operations and unreported damage.
 
-Small files beside `node.json`, each written whole or not at all. Knows their names and meaning,
-not what is done about them.
+They are stored next to `node.json` and written atomically.
 
-    restore.json     a restore has begun: until `node.json` is there this is no node's directory
-    restored.json    where the data came from, and by how much its epochs were raised
-    repair.json      a repair was decided and may be half done; it has to be finished first
-    damaged.json     what this node lost and the cluster has not been told yet (ADR 9)
+- `restore.json`: a restore has begun; the directory is unusable until `node.json` exists.
+- `restored.json`: the source of the data, and how far its epochs were raised.
+- `repair.json`: a repair may be half done and must be finished first.
+- `damaged.json`: data loss not yet reported to the cluster (ADR 9).
 """
 
 from __future__ import annotations
@@ -28,24 +27,24 @@ DAMAGED = "damaged.json"
 
 @dataclass(frozen=True, slots=True)
 class Damaged:
-    """What was lost of a node of a cluster, until the cluster knows."""
+    """Data loss that a node has not yet reported to its cluster."""
 
     shards: tuple[ShardId, ...] = ()
-    """It must not be promoted for them: what they lack is fetched from other nodes."""
+    """Incomplete shards: they must be fetched from other nodes, and not promoted here."""
     votes: bool = False
-    """It does not know what it voted for: it may not vote before it was removed as a candidate."""
+    """The Raft state is lost: the node must not vote until removed and added as a candidate."""
 
     def __bool__(self) -> bool:
         return bool(self.shards) or self.votes
 
 
 async def write_mark(disk: Disk, name: str, fields: Mapping[str, object]) -> None:
-    """Write a mark, durable on return. Raises DiskFullError, StorageFailedError."""
+    """Write a marker file durably. Raises DiskFullError, StorageFailedError."""
     await create_durably(disk, name, [json.dumps(fields, indent=2).encode()])
 
 
 def read_mark(disk: Disk, name: str) -> dict[str, object]:
-    """Return what a mark says. Raises CorruptionError if it makes no sense."""
+    """Return a marker file's fields. Raises CorruptionError if it is malformed."""
     try:
         fields = json.loads(disk.read(name))
     except ValueError as error:
@@ -56,7 +55,7 @@ def read_mark(disk: Disk, name: str) -> dict[str, object]:
 
 
 async def remove_mark(disk: Disk, name: str) -> None:
-    """Remove a mark, durably, if it is there. Raises StorageFailedError."""
+    """Remove a marker file durably, if it exists. Raises StorageFailedError."""
     try:
         await remove_if_there(disk, name)
     except OSError as error:
@@ -65,7 +64,7 @@ async def remove_mark(disk: Disk, name: str) -> None:
 
 
 def check_finished(disk: Disk, *, has_identity: bool) -> None:
-    """Refuse a directory in which something was begun and not finished. Raises ConfigError."""
+    """Raise ConfigError if the directory has an unfinished repair or restore."""
     names = disk.names()
     if REPAIRING in names:
         raise ConfigError(
@@ -78,7 +77,7 @@ def check_finished(disk: Disk, *, has_identity: bool) -> None:
 
 
 def read_damaged(disk: Disk) -> Damaged:
-    """Return what the cluster has not been told yet. Raises CorruptionError."""
+    """Return the unreported data loss. Raises CorruptionError."""
     if DAMAGED not in disk.names():
         return Damaged()
     fields = read_mark(disk, DAMAGED)
@@ -96,7 +95,7 @@ def read_damaged(disk: Disk) -> Damaged:
 
 
 async def write_damaged(disk: Disk, damaged: Damaged) -> None:
-    """Remember it, or that there is nothing to be told any more; durable on return."""
+    """Record the data loss durably, or remove the file if there is none."""
     if damaged:
         fields = {"shards": list(damaged.shards), "votes": damaged.votes}
         await write_mark(disk, DAMAGED, fields)

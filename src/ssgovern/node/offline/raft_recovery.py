@@ -1,19 +1,17 @@
-"""The last resort when a majority of candidates is lost for good: one of them goes on without.
+"""Forces a new set of voters: the last resort after a majority of candidates is lost for good.
 
-Works on the directory of a stopped candidate. It takes all that this candidate's metadata log
-holds for agreed, and rewrites it as a snapshot, in a new term, with the candidates that are named.
-The others may have agreed on things that this one never heard of, and nobody can know which.
-Therefore everything that otherwise only rises is raised by `limits.EPOCHS_PER_LIFE`, more than
-they can have used: the term, the index of the log, the version of the map, the epoch and version
-of each shard, the session of each node. So whatever a node or a client knows, what is decided
-from here on is newer. All nodes are fenced and register again.
+Works on a stopped candidate's directory. Its whole metadata log is treated as committed and
+rewritten as a snapshot, in a new term, with the given voters. The lost majority may have committed
+entries that this node never received, so every monotonic counter is raised by
+`limits.EPOCHS_PER_LIFE`, more than they can have used: term, log index, map version, shard epochs
+and versions, and node sessions. New decisions thus supersede anything that a node or client has
+seen. All nodes are fenced and register again.
 
-What may be lost: decisions of the last moments. If one of them took a node out of a shard's
-in-sync set, that node may be promoted all the same, without the writes that came after. The
-choice among those who are there is by the longest log, as ever.
+The latest decisions may be lost. If one removed a node from an in-sync set, that node may still be
+promoted, without the later writes. As usual, the live copy with the longest log is chosen.
 
-Crash-safe: the old bytes are kept aside first; then it is what a follower does with a snapshot
-that its leader sent (`RaftStorage.write`), which leaves the old log or the new one.
+Crash-safe: the old files are copied aside first; then the snapshot is installed as on a follower
+(`RaftStorage.write`), which leaves either the old log or the new one.
 """
 
 from __future__ import annotations
@@ -47,7 +45,7 @@ class Candidate(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """What a stopped candidate knows of its cluster."""
+    """A stopped candidate's view of its cluster."""
 
     me: NodeId
     voters: tuple[Candidate, ...]
@@ -59,18 +57,18 @@ class Known:
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """What was done."""
+    """The result of a forced recovery."""
 
     aside: str
     voters: tuple[NodeId, ...]
     term: int
     index: int
     waiting: tuple[ShardId, ...]
-    """Shards of which no node is known to have everything: `cluster unclean` is for those."""
+    """Shards with no copy known to be complete; they need `cluster unclean`."""
 
 
 async def look_at(open_disk: OpenDisk, data_dir: str) -> Known:
-    """Read what a stopped candidate knows. Raises ConfigError if it is none, CorruptionError."""
+    """Read a stopped candidate's state. Raises ConfigError (no candidate), CorruptionError."""
     _, known = await _open(open_disk, data_dir)
     return known
 
@@ -78,10 +76,10 @@ async def look_at(open_disk: OpenDisk, data_dir: str) -> Known:
 async def recover_alone(
     open_disk: OpenDisk, data_dir: str, runtime: Runtime, voters: Sequence[NodeId]
 ) -> Recovery:
-    """Make `voters` the candidates, decided by this one alone.
+    """Force `voters` to be the candidates, without consensus.
 
-    Others among them have to be candidates of before, with their directories; they take over what
-    this one says. Raises ConfigError if that cannot be, DiskFullError, StorageFailedError.
+    The other voters must be former candidates with their directories; they adopt this node's state.
+    Raises ConfigError for invalid voters, DiskFullError, StorageFailedError.
     """
     await _keep_aside(open_disk, data_dir, aside := f"set-aside-{runtime.wall_ms()}")
     storage, known = await _open(open_disk, data_dir)
@@ -110,7 +108,7 @@ async def recover_alone(
 
 
 def raised(state: ClusterState, voters: Sequence[NodeId]) -> ClusterState:
-    """Return the state as it is in the cluster's new life: nobody is in, everything is newer."""
+    """Return a copy of the state with all nodes fenced and all counters raised."""
     new = state.copy()
     new.map_version += _RAISED
     for node in new.sorted_nodes():
@@ -135,7 +133,7 @@ async def _open(open_disk: OpenDisk, data_dir: str) -> tuple[RaftStorage, Known]
     metadata = Metadata()
     if found.snapshot.payload:
         metadata.restore(found.snapshot.payload)
-    # The state may know more than its place in the log: other nodes tell what is agreed, too.
+    # The state may be ahead of the snapshot's Raft index, since metadata is also fetched.
     metadata.index = max(metadata.index, found.snapshot.index)
     config = found.snapshot.config
     for entry in found.entries:

@@ -1,21 +1,19 @@
-"""Makes a damaged data directory one that a node can start on, and loses nothing it can keep.
+"""Repairs a damaged data directory so that a node can start, keeping all salvageable data.
 
-Every byte that is taken away is copied into a folder of its own first (`set-aside-…`). What
-becomes of a shard that may have lost entries:
+Every removed file is first copied to a `set-aside-…` folder. If entries may be lost:
 
-- A **node of a cluster** keeps what stands before the damage, and what it promised, and fetches
-  the rest from the other nodes. `damaged.json` says so until the controller has answered (ADR 9),
-  so that nobody takes that for the whole log. If no other node has the shard, an operator may go
-  on with what is left (`cluster unclean`).
-- A **single node** has nowhere to fetch it from. Only if its operator accepts the loss the shard
-  goes on with what stands before the damage. Clients may know more than that, so the node begins
-  a new life, as after a restore: a new cluster id and higher epochs.
-- A **candidate** whose metadata log is damaged does not know what it promised: it gives up being
-  one, follows as any node, and may become one again after it was removed (`damaged.json`).
+- A **cluster node** keeps its epoch promises and the entries before the damage, and fetches the
+  rest from its peers. `damaged.json` marks the log as incomplete until the controller has answered
+  (ADR 9). If no peer has the shard, an operator can promote the remainder (`cluster unclean`).
+- A **single node** continues with the entries before the damage only if the operator accepts the
+  loss. Clients may have seen later entries, so it gets a new cluster id and higher epochs, as after
+  a restore.
+- A **candidate** with a damaged metadata log has lost its votes. It becomes an ordinary node, and
+  can be added as a candidate again after it has been removed (`damaged.json`).
 
-Crash-safe: what is new is written beside what is there; then `repair.json` says what takes whose
-place, and from then on the repair is finished, however often it is cut short; until it is, the
-node refuses to start. Before `repair.json` nothing is changed.
+Crash-safe: new files are written next to the old ones, then `repair.json` lists the replacements.
+Before that nothing is changed. After it the repair can be resumed any number of times, and the node
+refuses to start until it is finished.
 """
 
 from __future__ import annotations
@@ -62,15 +60,15 @@ OpenDisk = Callable[[str], Disk]
 
 
 class Repaired(NamedTuple):
-    """What a repair did."""
+    """The result of a repair."""
 
     aside: str
-    """The folder in the data directory with all that was taken away."""
+    """The folder in the data directory that holds the removed files."""
     shards: tuple[ShardId, ...]
-    """Those that may have lost something."""
+    """Shards that may have lost entries."""
     votes: bool
     refetched: bool
-    """The shards are fetched from other nodes; else they go on with what is left."""
+    """Whether those shards are fetched from peers, rather than left truncated."""
 
 
 async def repair(
@@ -84,8 +82,8 @@ async def repair(
 ) -> Repaired:
     """Repair the log and the snapshots of a data directory, and a candidate's metadata.
 
-    Raises ConfigError if something of a single node is lost and its loss is not accepted;
-    DiskFullError (nothing was changed), StorageFailedError (to be done again).
+    Raises ConfigError if a single node lost data and `accept_loss` is false, DiskFullError (nothing
+    was changed), StorageFailedError (run the repair again).
     """
     root = open_disk(data_dir)
     identity = identities.read(root)
@@ -130,7 +128,7 @@ async def repair(
 
 
 async def finish_repair(open_disk: OpenDisk, data_dir: str) -> str:
-    """Do what `repair.json` says, as often as it takes; return the folder of what was set aside.
+    """Execute `repair.json`, idempotently; return the folder of the removed files.
 
     Raises CorruptionError if it cannot be understood, StorageFailedError.
     """
@@ -163,7 +161,7 @@ async def finish_repair(open_disk: OpenDisk, data_dir: str) -> str:
         disk = open_disk(f"{data_dir}/{directory}")
         await _swap(disk, renamed.get(directory, {}), removed.get(directory, []))
     if "snapshots" in removed:
-        # Without a list a log that begins later than at its start is refused.
+        # Without a snapshot list, recovery rejects a log whose first segments are gone.
         await list_shards(open_disk(f"{data_dir}/snapshots"), identity.node_uuid, ())
     await marks.remove_mark(root, marks.REPAIRING)
     return str(journal["set_aside"])
@@ -204,12 +202,12 @@ def _story(removed: dict[str, list[str]]) -> bytes:
 
 def _snapshots_to_go(disk: Disk, found: Salvage) -> list[str]:
     bad = {snapshot.name for snapshot in found.bad_snapshots}
-    # The list of those there are is written anew with the next ones.
+    # The snapshot list is rewritten later.
     return [name for name in disk.names() if name == LIST or name in bad]
 
 
 def _new_log(found: Salvage, identity: Identity) -> Iterator[bytes]:
-    """Yield a segment with all that is kept of the log, and what was promised."""
+    """Yield a segment with the salvaged entries and the epoch promises."""
     new_life = bool(found.in_doubt()) and not identity.clustered
     least = found.epoch_max + limits.EPOCHS_PER_LIFE if new_life else 0
     records: list[LogEntry] = []
@@ -237,7 +235,7 @@ def _new_log(found: Salvage, identity: Identity) -> Iterator[bytes]:
 
 
 async def copy_file(source: Disk, target: Disk, name: str, to: str) -> None:
-    """Copy a file durably. Raises DiskFullError (nothing under its name), StorageFailedError."""
+    """Copy a file durably and atomically. Raises DiskFullError, StorageFailedError."""
     temporary = to + TEMPORARY_SUFFIX
     size, offset = source.size(name), 0
     try:
@@ -259,8 +257,8 @@ async def copy_file(source: Disk, target: Disk, name: str, to: str) -> None:
 async def forget_votes(open_disk: OpenDisk, data_dir: str, runtime: Runtime) -> Repaired:
     """Make a candidate an ordinary node: its metadata log is set aside, its data stays.
 
-    For one that was left behind when the others were given another list of candidates. Raises
-    ConfigError if it is none.
+    For a candidate that was left out of a forced recovery. Raises ConfigError if the node is not a
+    candidate.
     """
     identity = identities.read(open_disk(data_dir))
     if not identity.clustered or not identity.candidate:

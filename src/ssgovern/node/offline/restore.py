@@ -1,18 +1,18 @@
-"""A data directory made from a backup: a new node, with old data, in a life that nobody knows yet.
+"""Creates the data directory of a new node from a backup.
 
-The rule. What clients know (revisions, epochs, lists they keep) is of the old life, which may have
-gone on after the backup. So that nothing of it is taken for current:
-- the directory gets a **new cluster id**: clients forget positions and take whole lists;
-- every shard begins a **new epoch**, higher by `limits.EPOCHS_PER_LIFE`, more than any old life
-  adds, than the highest that the backup knew and than a log that begins now would have: no epoch is
-  used twice, not even by two nodes made from one backup. That it began counts as an entry, so
-  every shard is one revision further than in the backup.
-Both are written down in `restored.json`. Sessions come along: their instances are there, and
-expire after the usual time unless their clients come back. Users, tokens and roles become the
-file that a single node keeps them in, which also brings them into a cluster that it founds.
+The original cluster may have run on after the backup, so clients' revisions, epochs and cached
+lists must not be mistaken for current ones:
+- The directory gets a **new cluster id**, so clients drop their positions and fetch whole lists.
+- Every shard starts a **new epoch**, `limits.EPOCHS_PER_LIFE` (more than a cluster ever uses) above
+  both the backup's highest epoch and that of a log created now. No epoch is reused, even by two
+  nodes restored from one backup. Its start counts as an entry, so each shard advances one revision.
 
-Crash-safe: until `node.json` is there the directory is nobody's and says so (`marks.RESTORING`);
-a restore that was cut short is begun again, in the same directory.
+`restored.json` records the change. Sessions and their instances are restored, and expire as usual
+unless their clients reconnect. Users, tokens and roles go into the single node's access file, and
+from there into any cluster that it founds.
+
+Crash-safe: until `node.json` exists, `restore.json` marks the directory as unusable. An interrupted
+restore can be run again in the same directory.
 """
 
 from __future__ import annotations
@@ -43,16 +43,16 @@ from ssgovern.wire.codec import MALFORMED
 
 
 class Restored(NamedTuple):
-    """What was made."""
+    """The result of a restore."""
 
     identity: Identity
     epoch: int
-    """In which every shard continues."""
+    """The new epoch of every shard."""
     instances: int
     missing: tuple[ShardId, ...]
     """Shards that the backup does not have; they are empty."""
     access: AccessState | None
-    """Who may do what again; None if the backup does not say."""
+    """The restored users, tokens and roles; None if the backup has none."""
 
 
 async def restore_backup(
@@ -63,11 +63,10 @@ async def restore_backup(
     runtime: Runtime,
     on_shard: OnShard,
 ) -> Restored:
-    """Make `data_dir` the directory of a new single node with what the backup holds.
+    """Restore a backup into `data_dir`, as a new single node.
 
-    Raises ConfigError if there is something in the directory that this did not leave there,
-    CorruptionError if the backup is damaged (nothing was begun then), DiskFullError,
-    StorageFailedError.
+    Raises ConfigError if the directory holds anything but an interrupted restore, CorruptionError
+    if the backup is damaged (nothing is written), DiskFullError, StorageFailedError.
     """
     manifest = backup.manifest
     epoch = max(manifest.epoch_max, first_epoch(runtime.wall_ms())) + limits.EPOCHS_PER_LIFE
@@ -87,7 +86,7 @@ async def restore_backup(
         state = _state_of(saved, chunks)
         began = LogPosition(epoch, saved.position.revision + 1)
         state.position = began
-        # Positions in older epochs are of the old life: none of them is on this log.
+        # Positions in older epochs belong to the original cluster, not to this log.
         state.epoch_starts = [began]
         pieces = encode_chunks(capture(state))
         await write_snapshot(snapshot_disk, identity.node_uuid, state.shard, began, pieces)
@@ -135,7 +134,7 @@ def _state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:
 
 
 async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> None:
-    # A mark that was not even written whole says that nothing was begun.
+    # A partly written marker file means that the restore never started.
     names = [name for name in root.names() if name != marks.RESTORING + TEMPORARY_SUFFIX]
     is_ours = marks.RESTORING in names and identities.FILE not in names
     if not is_ours and (names or wal.names() or snapshots.names()):
@@ -143,8 +142,8 @@ async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> No
             "the data directory is not empty: a restore makes a new one and replaces nothing"
         )
     await marks.write_mark(root, marks.RESTORING, {"backup_id": backup_id.hex()})
-    # Of an attempt that was cut short, maybe with another backup: who may do what, and what was
-    # written under an identity that nobody has.
+    # Remove the leftovers of an interrupted attempt, possibly from another backup: the access file,
+    # and data written under a discarded identity.
     of_access = [access_store.FILE, access_store.FILE + TEMPORARY_SUFFIX]
     left = ((root, of_access), (wal, wal.names()), (snapshots, snapshots.names()))
     for disk, names in left:

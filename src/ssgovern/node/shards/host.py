@@ -108,7 +108,7 @@ class ShardHost:
         self._incoming = SnapshotReceiver()
 
         self._unannounced: dict[ShardId, None] = {}
-        """Shards of which replicas may not know yet how far they are committed."""
+        """Shards whose commit point replicas may not know yet."""
         self._announcing = False
         self._lease_until_ms = 0.0
         self.lease_given_up = False
@@ -145,17 +145,17 @@ class ShardHost:
                 complete()
             self.flush()
 
-    # --- what leaves for other nodes -------------------------------------------------------
+    # --- messages to other nodes -----------------------------------------------------------
 
     def on_link(self, node: NodeId) -> None:
-        """The link to a node was made anew: what was on its way is lost."""
+        """Handle a reconnected link: messages in flight were lost."""
         self._replicas.on_link(node, self.hosted)
         for shard, primary in list(self.primaries.items()):
             self._perform(self.hosted[shard], primary.on_link(node))
         self.flush()
 
     def flush(self) -> None:
-        """Send what collected: messages of cores, then answers to clients."""
+        """Send buffered messages to peers, then responses to clients."""
         if self.shards.exclusive:
             self._flush_replies()
             return
@@ -167,7 +167,7 @@ class ShardHost:
             self._loop.call_later(limits.COMMIT_ANNOUNCED_MS / 1000.0, self._announce)
 
     def _announce(self) -> None:
-        """Tell replicas how far shards are committed that had nothing else to send since."""
+        """Send the commit point to the replicas of shards that have been idle since a commit."""
         self._announcing = False
         shards, self._unannounced = self._unannounced, {}
         self._replicate(shards)
@@ -228,7 +228,7 @@ class ShardHost:
         primary, replica = hosted.primary, hosted.replica
         if replica is not None:
             if hosted.installing or hosted.writes >= limits.REPLICATION_BACKLOG_MAX:
-                # It is sent again, each second, for as long as the disk may hang.
+                # Drop it: the primary resends every second, however long this disk hangs.
                 return
             if isinstance(message, AppendEntries):
                 effects = replica.on_append(message)
@@ -239,25 +239,25 @@ class ShardHost:
             if message.epoch > primary.epoch:
                 fenced = Fenced(hosted.shard, message.source, message.epoch)
                 self._perform(hosted, primary.on_fenced(fenced))
-                # It would be sent again, but not before it is missed, and writes wait for that.
+                # Keep it for the replica role, or writes would wait for the resend timeout.
                 hosted.remember(message)
             else:
                 fenced = Fenced(hosted.shard, self._node, primary.epoch)
                 self._outbox.add(message.source, fenced)
 
-    # --- what the controller says ----------------------------------------------------------
+    # --- events from the controller --------------------------------------------------------
 
     def on_session(self, session: int) -> None:
         """The controller granted this node a session, or (0) its session has ended."""
         self.shards.session = session
         self._is_shown = False
         if not session:
-            # Others may be promoted already; the map will say who follows its primaries.
+            # Other nodes may already be promoted; the map will name the new primaries.
             self._end_lease()
             return
         for hosted in self.hosted:
             if hosted.replica is not None:
-                # The same memory under another name: nothing that it acknowledged was lost.
+                # A new session of the same process: no acknowledged entry was lost.
                 hosted.replica.node_epoch = session
             hosted.settled = False
         self.on_rows_changed([hosted.shard for hosted in self.hosted])
@@ -279,17 +279,17 @@ class ShardHost:
         await written.wait()
 
     def on_lease(self, until_ms: float) -> None:
-        """Nobody is promoted past this node before `until_ms` of its own clock."""
+        """Extend the lease: no other node is promoted before `until_ms` on the local clock."""
         if self.lease_given_up:
             return
         self._lease_until_ms = max(self._lease_until_ms, until_ms)
         for primary in self.primaries.values():
-            # What was led in an earlier session is another's; the map may be late to say so.
+            # A primary from an earlier session is deposed, even if the map lags behind.
             if Member(self._node, self.shards.session) in primary.in_sync:
                 primary.on_lease(int(until_ms))
 
     def give_up_lease(self) -> None:
-        """Act as primary no more: from now on others may be promoted past this node."""
+        """Release the lease permanently, so that other nodes can be promoted."""
         self.lease_given_up = True
         self._end_lease()
 
@@ -299,12 +299,12 @@ class ShardHost:
             primary.lease_until_ms = 0
 
     def on_rows_changed(self, shards: Iterable[ShardId]) -> None:
-        """The metadata changed, and the rows of these shards: take the roles that they give."""
+        """Handle a metadata change: assume the roles that these shards' rows assign."""
         self._follow_settings()
         if not self.shards.session:
             return
         if not self._is_shown and self.shards.metadata_is_current:
-            # Only now is it sure of rows that changed before: they may have been of long ago.
+            # Revisit all rows: until now they could have been stale.
             self._is_shown = True
             shards = [hosted.shard for hosted in self.hosted]
         for shard in shards:
@@ -319,19 +319,20 @@ class ShardHost:
         )
 
     def _follow_settings(self) -> None:
-        # Before the rows: who left a set that is too small by then is taken to have it all.
+        # Apply settings before rows: a node that leaves an in-sync set smaller than the new
+        # `min_in_sync` is assumed to hold every committed entry.
         settings = self._settings()
         if settings != self._in_force:
             self._in_force = settings
             for shard, primary in list(self.primaries.items()):
                 if self.shards.row(shard).epoch != primary.epoch:
-                    # It is about to hear that another leads, who may lack what it would commit.
+                    # About to be deposed: it must not commit entries that its successor may lack.
                     continue
                 effects = primary.on_settings(settings)
                 self._perform(self.hosted[shard], effects)
 
     def _follow(self, hosted: HostedShard) -> None:
-        """Give a shard the role that its row says, as soon as that may be."""
+        """Move a shard to the role that its row assigns, as soon as possible."""
         if hosted.switching:
             return
         shard = hosted.shard
@@ -339,8 +340,8 @@ class ShardHost:
         mine = self.shards.metadata_is_current
         self._applier.maybe_settle(hosted)
         if self._node not in row.holders:
-            # Before the metadata knows of this life it may be of a time when the shard was not
-            # here yet: what is on disk must not be given up for that.
+            # Stale metadata may predate the shard's move to this node, so do not delete data until
+            # the metadata contains the current session.
             if mine or hosted.primary is not None:
                 self._leave(hosted)
         elif hosted.primary is not None:
@@ -360,13 +361,13 @@ class ShardHost:
     # --- changes of role -------------------------------------------------------------------
 
     def _begin_switch(self, hosted: HostedShard, finish: Callable[[HostedShard], None]) -> None:
-        """Change the role when all that was asked of the disk so far is there."""
+        """Change the role once all pending writes are on disk."""
         hosted.switching = True
         self._driver.after_all(lambda: self._end_switch(hosted, finish))
 
     def _end_switch(self, hosted: HostedShard, finish: Callable[[HostedShard], None]) -> None:
         if hosted.installing:
-            # Its effects are not done before the snapshot is in place.
+            # The replica's remaining effects wait for the snapshot to be installed.
             self._loop.call_later(_INSTALL_LOOK_S, self._begin_switch, hosted, finish)
             return
         hosted.switching = False
@@ -427,7 +428,7 @@ class ShardHost:
         self._driver.begin_epoch(shard, record)
 
     def _demote(self, hosted: HostedShard, unknown: Sequence[Proposal]) -> None:
-        """Stop acting as primary now; become a replica when the disk has what was asked of it."""
+        """Stop acting as primary now; become a replica once pending writes are on disk."""
         self._driver.forget(unknown)
         error = OutcomeUnknownError(
             f"shard {hosted.shard} has another primary now: whether the entry is committed there "
@@ -435,7 +436,7 @@ class ShardHost:
         )
         for proposal in unknown:
             proposal.answer(Outcome(error=error))
-        # Also if it did not serve yet: sessions may have registered with it since it led.
+        # Even if it was not serving yet: sessions may have registered since its promotion.
         self._applier.end_serving(hosted)
         if not hosted.switching:
             self._begin_switch(hosted, self._finish_demotion)
@@ -450,7 +451,7 @@ class ShardHost:
             self._become_replica(hosted)
 
     def _leave(self, hosted: HostedShard) -> None:
-        """This node is to hold the shard no more."""
+        """Start removing a shard that is no longer assigned to this node."""
         if hosted.primary is not None:
             self._perform(
                 hosted,
@@ -471,8 +472,8 @@ class ShardHost:
         self._drop_from_disk(hosted)
 
     def _drop_from_disk(self, hosted: HostedShard) -> None:
-        # Until the log says that the shard begins anew, nothing of it may be removed: what
-        # would be left could not be told from a log with a hole in it.
+        # Remove nothing until the cut record is durable: recovery could not distinguish the
+        # remainder from a log with a gap.
         hosted.switching = True
 
         def again() -> None:
@@ -547,11 +548,11 @@ class ShardHost:
         )
 
     def _maybe_resign(self, hosted: HostedShard, row: ShardRow) -> None:
-        """Say that the primary whom the row names has stopped, if that is so.
+        """Notify the controller if this node is the row's primary but has stopped leading.
 
-        It stops for its successor when all that it was given is committed, or nothing can be. It
-        also says so when it led the row's epoch and does no more, or obeys a later one: then the
-        epoch needs another.
+        In a hand-over it stops once all its proposals are committed, or none can be. It also
+        resigns if it was deposed in the row's epoch or has promised a later one, since the shard
+        then needs a new epoch.
         """
         primary = hosted.primary
         if row.primary != self._node or not self.shards.session:
@@ -592,12 +593,12 @@ class ShardHost:
         self._driver.note_committed(self._states)
         self.flush()
 
-    # --- questions -------------------------------------------------------------------------
+    # --- queries ---------------------------------------------------------------------------
 
     def uncommitted(self) -> int:
-        """Return how many entries of this node's primaries wait for somebody's disk."""
+        """Return how many entries of this node's primaries await a local or remote write."""
         return sum(primary.awaited for primary in self.primaries.values())
 
     def snapshots(self) -> tuple[int, int]:
-        """Return how many shards were sent whole, and how many were taken so."""
+        """Return the numbers of shard snapshots sent and installed."""
         return self._outgoing.sent, self._replicas.installed

@@ -52,31 +52,33 @@ class HostedShard:
         self.shard = shard
         self.log = log
         self.promised = promised
-        """Highest epoch that this node's disk says it obeys, as of the last role."""
+        """The highest epoch promised on disk, as of the last role change."""
         self.primary: ReplicatedPrimary | None = None
         self.replica: ReplicaLog | None = None
         self.switching = False
-        """Its role changes as soon as what was asked of the disk before is there."""
+        """A role change is waiting for pending writes."""
         self.backlog: deque[Message] = deque(maxlen=limits.REPLICATION_BACKLOG_MAX)
-        """Came while the role was being switched; what does not fit is sent again."""
+        """Messages received during a role change. Any that overflow are resent by the peer."""
         self.writes = 0
         """Effects of the replica that wait for the disk."""
         self.said: tuple[ReplicaLog | None, Send] | None = None
-        """What a replica told a primary last."""
+        """The replica's last message to a primary."""
         self.installing = False
-        """Its core took a snapshot that is not in place yet."""
+        """The core has accepted a snapshot that is not installed yet."""
         self.held: deque[Effect] = deque()
-        """Effects of the replica behind a snapshot that is being installed."""
+        """Replica effects that wait for the snapshot to be installed."""
         self.led = 0
-        """Highest epoch this life of the node has led, or begun to: it is not led again."""
+        """The highest epoch in which this process was promoted; it never leads one twice."""
         self.resigned = 0
-        """Version of the row by which it stopped for its successor, who may follow at once. A
-        later row takes that back."""
+        """The row version at which the primary resigned, letting its successor take over
+        immediately. A later version cancels the resignation.
+        """
         self.serving = False
-        """It may act as primary, and its sessions were given their time."""
+        """The primary may act, and the shard's sessions have been given a full TTL."""
         self.settled = False
-        """It was in sync in this life, and has applied all that was committed before the epoch of
-        then: what is here is the shard, not an old picture of it."""
+        """The copy is recent enough to read: it has been in sync since this process started, and
+        has applied everything committed before that epoch.
+        """
 
     @property
     def obeys(self) -> int:
@@ -85,19 +87,19 @@ class HostedShard:
 
     @property
     def is_gone(self) -> bool:
-        """Whether nothing of it is here, and the log on disk says so."""
+        """Whether the shard is absent from this node, both in memory and in the WAL."""
         has_role = self.replica is not None or self.primary is not None
         return not has_role and not self.switching and self.log.tail == ORIGIN
 
     def may_lead(self, epoch: int) -> bool:
-        """Tell whether this life of the node may begin an epoch: one that is new to it.
+        """Return whether this process may start an epoch, which must be new to it.
 
         The row that grants it may be late, and another primary may have begun a later one.
         """
         return epoch > self.led and epoch >= self.obeys and epoch > self.log.tail.epoch
 
     def may_read(self, now_ms: int) -> bool:
-        """Tell whether what is here is the newest: it leads, and nobody can have followed it."""
+        """Return whether reads are current: this node is primary and cannot have a successor."""
         primary = self.primary
         return (
             primary is not None
@@ -107,7 +109,7 @@ class HostedShard:
         )
 
     def remember(self, message: Message) -> None:
-        """Keep a message for the role that is to come, as far as there is room."""
+        """Buffer a message for the next role, dropping the oldest ones if the backlog is full."""
         backlog = self.backlog
         backlog.append(message)
         size_bytes = sum(map(size_of, backlog))
@@ -181,7 +183,7 @@ class HostedShards:
         return 0 if found is None else found.session
 
     def positions(self) -> dict[ShardId, LogPosition]:
-        """Return the ends of the logs that are here."""
+        """Return the log tail of every hosted shard."""
         return {
             hosted.shard: hosted.log.tail
             for hosted in self.hosted
@@ -189,13 +191,13 @@ class HostedShards:
         }
 
     def is_gone(self, shard: int) -> bool:
-        """Tell whether nothing of a shard is here, and the log on disk says so."""
+        """Return whether a shard is absent from this node, both in memory and in the WAL."""
         return self.hosted[shard].is_gone
 
     def uncommitted_of(self, shard: int) -> list[LogEntry] | None:
-        """Return all that the disk has of a shard behind its state; None while that is in motion.
+        """Return a shard's entries that are on disk but not applied; None while in flux.
 
-        To be asked when the disk is at nothing.
+        Call only while no write is in progress.
         """
         hosted, after = self.hosted[shard], self.states[shard].position.revision
         if hosted.switching or hosted.installing or hosted.log.base.revision > after:

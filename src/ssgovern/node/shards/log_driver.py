@@ -46,7 +46,7 @@ _WRITES_S = (0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0
 
 
 class Write:
-    """Records for the log, and what to do when they are on disk, or when it is full."""
+    """Records to write, with callbacks for success and for a full disk."""
 
     __slots__ = ("entries", "on_refused", "on_written", "size_bytes")
 
@@ -121,7 +121,7 @@ class LogDriver:
         self._proposals_done = 0
         self._writes_asked = self._writes_done = 0
         self._noted: dict[ShardId, LogPosition] = {}
-        """Up to where the log was last asked to say that shards are committed."""
+        """The last commit point queued for the WAL, by shard."""
         self._wal = wal
         self._wal_turn = asyncio.Lock()
         self._failpoint = failpoint
@@ -131,7 +131,7 @@ class LogDriver:
         self._closing = False
         self._drained = asyncio.Event()
         self.busy_since: float | None = None
-        """When the write began that the disk is at; None: it is at none."""
+        """Start time of the disk write in progress, if any."""
         self._unsynced_since: float | None = None
         self._unmarked_since: float | None = None
         self.writes_refused = ""
@@ -142,7 +142,7 @@ class LogDriver:
         self.clock: Callable[[], float] = self._loop.time
         self.batch_sizes = Histogram(_BATCHES)
         self.write_times = Histogram(_WRITES_S)
-        """Of a batch, with its sync if it has one."""
+        """Time to write each batch, including any sync."""
 
     @property
     def wal_size(self) -> tuple[int, int]:
@@ -151,12 +151,12 @@ class LogDriver:
 
     @property
     def free_bytes(self) -> int:
-        """What the log may grow by before its disk is full, roughly."""
+        """Approximate free disk space for the log."""
         return self._wal.free_bytes
 
     @property
     def is_stuck(self) -> bool:
-        """Whether the disk has been at one write for too long."""
+        """Whether the current disk write has exceeded `limits.DISK_STUCK_MS`."""
         since = self.busy_since
         return since is not None and self._loop.time() - since > limits.DISK_STUCK_MS / 1000.0
 
@@ -168,7 +168,7 @@ class LogDriver:
     # --- queueing --------------------------------------------------------------------------
 
     def check_room(self, entries: int, size_bytes: int) -> None:
-        """Raise unless so much may be proposed now."""
+        """Raise unless this many entries and bytes may be proposed now."""
         if self._closing:
             raise ShuttingDownError("this node is stopping")
         if self._epoch_starts and self._exclusive and self.writes_refused:
@@ -217,7 +217,7 @@ class LogDriver:
         self._wake()
 
     def is_last(self, write: Write) -> bool:
-        """Tell whether a write waits still and nothing was queued behind it."""
+        """Return whether a write is still queued, and last in the queue."""
         return bool(self._writes) and self._writes[-1] is write
 
     def after_all(self, done: Callable[[], None]) -> None:
@@ -228,10 +228,10 @@ class LogDriver:
         self._wake()
 
     def note_committed(self, states: Iterable[ShardState]) -> None:
-        """Write down how far shards are committed, if that has changed since it was asked last.
+        """Log the commit points that have changed since the last call.
 
-        A start applies so much before anybody waits for this node. Where there is no space for it
-        the start leaves more for later.
+        Recovery applies entries up to them before the node rejoins. If a full disk rejects the
+        records, more entries are applied after startup instead.
         """
         moved = {
             state.shard: state.position
@@ -244,12 +244,12 @@ class LogDriver:
             self.write(Write(records, _ignore, _ignore))
 
     def inherit(self, proposals: Sequence[Proposal]) -> None:
-        """Count what an earlier primary left, on disk and not yet known to be committed."""
+        """Count a previous primary's entries that are on disk but not known to be committed."""
         self._uncommitted += len(proposals)
         self._uncommitted_bytes += sum(len(proposal.body) for proposal in proposals)
 
     def forget(self, proposals: Sequence[Proposal]) -> None:
-        """Stop counting proposals of which nobody can tell any more whether they commit."""
+        """Stop counting proposals as uncommitted, for example when their outcome is unknown."""
         self._uncommitted -= len(proposals)
         for proposal in proposals:
             self._uncommitted_bytes -= len(proposal.body)
@@ -345,7 +345,7 @@ class LogDriver:
         return writes
 
     async def _append(self, entries: Sequence[LogEntry]) -> None:
-        """Write one batch. Raises DiskFullError (as if never asked), StorageFailedError."""
+        """Write one batch. Raises DiskFullError (nothing was written), StorageFailedError."""
         # If a power cut could lose the start of an epoch, its positions would be assigned twice.
         sync = self._sync_interval_s is None or bool(self._epoch_starts)
         started = self.clock()
@@ -364,7 +364,7 @@ class LogDriver:
         if sync:
             self._unsynced_since, self._unmarked_since = None, now
         else:
-            # These records say themselves what was synced before them.
+            # No mark is needed: these records carry the synced position.
             self._unmarked_since = None
             if self._unsynced_since is None:
                 self._unsynced_since = now
@@ -445,8 +445,7 @@ class LogDriver:
                 async with self._wal_turn:
                     await self._wal.mark()
             except DiskFullError:
-                # The mark only narrows what a later recovery can prove; the next batch
-                # proves the same.
+                # Harmless: the next batch gives recovery the same proof as the mark.
                 log.warning("no space for a mark in the log")
             finally:
                 self.busy_since = None
@@ -454,17 +453,20 @@ class LogDriver:
     # --- for snapshots ---------------------------------------------------------------------
 
     async def sync(self) -> None:
-        """Make durable what was written without a sync; nothing to do where each batch is."""
+        """Sync pending writes. Does nothing if every batch is synced anyway."""
         if self._sync_interval_s is None:
             return
         async with self._wal_turn:
-            # Looked at when it is our turn: a sync under way is one to wait for.
+            # Checked under the lock, in order to wait for a sync in progress.
             if self._unsynced_since is not None:
                 self._unsynced_since = None
                 await self._wal.sync()
 
     async def begin_segment(self) -> None:
-        """Let a later `release` remove all that is written by now. Raises DiskFullError."""
+        """Start a new segment, so that `release` can remove the current one.
+
+        Raises DiskFullError.
+        """
         async with self._wal_turn:
             await self._wal.roll()
 
@@ -473,10 +475,10 @@ class LogDriver:
         return self._wal.holding(snapshotted)
 
     async def write_again(self, entries: Callable[[], Sequence[LogEntry]]) -> int:
-        """Write entries that the log has; return the segment before which they are not needed.
+        """Copy entries to the end of the log; return the first segment that they still need.
 
-        `entries` is called when nothing is on its way to the disk. What it returns has to be all
-        that a shard's log has behind its snapshot. Raises DiskFullError, StorageFailedError.
+        `entries` is called while no write is in progress. For each shard it includes, it must
+        return every entry after the snapshot. Raises DiskFullError, StorageFailedError.
         """
         async with self._wal_turn:
             return await self._wal.write_again(entries())
@@ -489,4 +491,4 @@ class LogDriver:
 
 
 def _ignore() -> None:
-    """Nothing follows from it."""
+    """Do nothing: the write's outcome does not matter."""

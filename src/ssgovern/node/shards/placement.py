@@ -1,7 +1,7 @@
 """Which shards this node may read and write now, given its roles, its lease and the map.
 
-Refuses to change anything. Invariant: a write or a read at the primary is allowed only while this
-node's lease keeps everybody else from being promoted past it, or no other node can exist.
+Read-only. Invariant: the primary serves reads and writes only while its lease prevents another
+node's promotion, or if no other node can exist.
 """
 
 from __future__ import annotations
@@ -74,8 +74,8 @@ class ShardPlacement:
         )
 
     def holds(self, shard: ShardId) -> bool:
-        # What was in sync and applied once in this life is the shard as it was a moment ago, even
-        # if it is behind now; what never was may be of last week.
+        # A copy that has been in sync since this process started is recent, even if it lags now.
+        # Any other copy may be arbitrarily old.
         return self._shards.hosted[shard].settled
 
     def _not_here(self, shard: ShardId) -> SsGovernError:

@@ -47,11 +47,11 @@ class RecoveredShards(NamedTuple):
 
     wal: Wal
     states: list[ShardState]
-    """By shard, as far as it is known that they are committed."""
+    """Each shard's state, up to its known commit point."""
     logs: list[ShardLog]
-    """By shard: all entries that may be cut yet, and some before them for who is behind."""
+    """Each shard's uncommitted entries, plus some committed ones for lagging replicas."""
     promises: dict[int, int]
-    """Per shard that has one, the highest epoch that this node's disk obeys."""
+    """The highest epoch promised on disk, for each shard that has one."""
     snapshotted: dict[int, LogPosition]
     entries_found: int
 
@@ -68,7 +68,7 @@ OnRecovered = Callable[[StartProgress], None]
 
 
 class _RewrittenError(Exception):
-    """The log is not one that only grew: it has to be read whole before it can be applied."""
+    """The log has cuts or replaced entries, so it must be read fully before it is applied."""
 
 
 async def recover(
@@ -89,7 +89,7 @@ async def recover(
     DiskFullError, StorageFailedError.
     """
     if is_member and not find_segments(wal_disk):
-        # A new one would pass for all that there is, and this node may be asked to lead with it.
+        # A new, empty log would look complete, and this node could be promoted with it.
         raise CorruptionError(
             "the log of a node that belongs to a cluster is gone: is its disk mounted?",
             segment="wal",
@@ -171,12 +171,12 @@ class _LogReplay:
         return log
 
     def missing_cuts(self) -> list[LogEntry]:
-        """Return the cuts that a crash kept from following an installed snapshot."""
+        """Return the cut records missing after a crash during a snapshot's installation."""
         return [cut for replay in self._shards if (cut := replay.missing_cut()) is not None]
 
 
 async def _apply(state: ShardState, log: ShardLog, up_to: int) -> None:
-    """Apply entries up to a revision, some in a turn of the loop."""
+    """Apply entries up to a revision, yielding to the event loop between chunks."""
     while (done := state.position.revision) < up_to:
         for entry in log.between(done, min(done + _ENTRIES_AT_ONCE, up_to)):
             record = _decode(entry.epoch, entry.revision, state.shard, entry.body)
@@ -213,7 +213,7 @@ async def _recover_wal(
         # The first segment is durable before there is anything to take a snapshot of.
         raise CorruptionError("there are snapshots and no log", segment="wal", offset=0, shard=None)
     if not has_snapshots and any(file.header.sequence > 1 for file in find_segments(wal_disk)[:1]):
-        # The log is let go of only after the list of snapshots was written, even an empty one.
+        # Segments are released only after the snapshot list is written, even an empty one.
         raise CorruptionError(
             "the log begins later than at its start, and all snapshots are gone: "
             "is their disk mounted?",

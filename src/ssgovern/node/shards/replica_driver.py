@@ -1,14 +1,11 @@
-"""Does what the replicas of this node decide: what rests on the disk, after it is there.
+"""Performs replicas' effects, each after the writes that it depends on are durable.
 
-Effects of one shard are done in their order. Those with nothing to write and nothing ahead of
-them in the queue of the disk are done at once; all others ride with a `Write`. A snapshot is
-installed beside everything else: the shard's other effects wait for it, other shards' do not.
+A shard's effects run in order: immediately if the shard has no pending write, otherwise when their
+`Write` completes. A snapshot is installed in the background and delays only its own shard.
 
-What a full disk refused is dropped with all that rests on it, and nothing else: the core takes it
-back. A snapshot cannot be taken back, because the core has forgotten the log before it, so it
-waits for space; from when the core took it until it is in place nothing is fed to the core.
-
-Refuses to know roles and the shard map.
+If a full disk rejects a write, the core rolls it back and only the dependent effects are dropped. A
+snapshot cannot be rolled back, because the core has discarded the log before it, so it waits for
+space. The core receives no events until the snapshot is installed.
 """
 
 from __future__ import annotations
@@ -50,13 +47,13 @@ log = logging.getLogger("ssgovern.shards")
 
 
 class Snapshots(Protocol):
-    """Where snapshots that come from elsewhere are kept."""
+    """Storage for snapshots received from other nodes."""
 
     async def keep(self, shard: ShardId, position: LogPosition, chunks: Sequence[bytes]) -> None:
         """Write a shard's snapshot, durable on return. Raises DiskFullError."""
 
     async def settle(self, shard: ShardId, position: LogPosition) -> None:
-        """The log begins anew behind that snapshot: let go of all others of the shard."""
+        """Remove the shard's other snapshots, now that its log restarts after this one."""
 
 
 class _Work(NamedTuple):
@@ -66,7 +63,7 @@ class _Work(NamedTuple):
     hosted: HostedShard
     replica: ReplicaLog
     mark: int
-    """Of the last `Persist` that they rest on, which may be none of them."""
+    """Identifies the last `Persist` that the effects depend on, possibly an earlier one."""
     effects: list[Effect]
 
 
@@ -81,11 +78,11 @@ class ReplicaDriver:
         self._applier = applier
         self._snapshots = snapshots
         self._collecting: tuple[Write | None, list[_Work]] = (None, [])
-        """What is taken by the next batch, and the effects that wait for it."""
+        """The write being collected for the next batch, and the effects that wait for it."""
         self.installed = 0
 
     def do(self, group: TaskGroup, hosted: HostedShard, effects: list[Effect]) -> None:
-        """Do effects of a shard's replica, now or when it is their turn."""
+        """Perform a replica's effects now, or queue them behind its pending writes."""
         if not effects:
             return
         if hosted.installing:
@@ -105,7 +102,7 @@ class ReplicaDriver:
         self._queue(_Work(group, hosted, replica, replica.asked, effects))
 
     def on_link(self, node: NodeId, shards: Iterable[HostedShard]) -> None:
-        """The link to a node was made anew: repeat what it may not have heard and waits for."""
+        """Resend each replica's last message to a reconnected node, which may have missed it."""
         for hosted in shards:
             replica, said = hosted.said or (None, None)
             if said is not None and said.target == node and replica is hosted.replica:
@@ -146,7 +143,7 @@ class ReplicaDriver:
                     limits.SHARD_INSTALL_RETRY_MS / 1000.0, self._queue, work
                 )
             elif mark <= replica.persisted:
-                # It was in the queue for the sake of the order: all it rests on is on disk.
+                # Queued only to preserve order: the writes it depends on are on disk.
                 self._carry_out(group, hosted, effects)
             else:
                 replica.on_append_failed()
@@ -178,7 +175,7 @@ class ReplicaDriver:
     async def _install(
         self, group: TaskGroup, hosted: HostedShard, snapshot: InstallSnapshot
     ) -> None:
-        """Put a snapshot in place of state and log, durably, and go on behind it."""
+        """Durably replace state and log by a snapshot, then resume the held effects."""
         replica, shard, position = hosted.replica, hosted.shard, snapshot.position
         chunks = list(chunks_of(snapshot.state))
         state = ShardState(shard)
@@ -188,10 +185,10 @@ class ReplicaDriver:
         state.begin_at(position)
         while not await self._is_kept(shard, position, chunks):
             await asyncio.sleep(limits.SHARD_INSTALL_RETRY_MS / 1000.0)
-        # Without it a later start would take what the log had before for what follows.
+        # Without the cut, recovery would replay the old entries on top of the snapshot.
         while not await self._is_cut(shard, position):
             await asyncio.sleep(limits.SHARD_INSTALL_RETRY_MS / 1000.0)
-        # From here to where the state is in place nothing may come between.
+        # No other await may come between this one and adopting the state.
         await self._snapshots.settle(shard, position)
         hosted.installing = False
         if hosted.replica is not replica:

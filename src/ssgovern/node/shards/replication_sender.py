@@ -1,10 +1,8 @@
-"""What leaves this node for the sake of replication: messages, whole shards, questions.
+"""Outgoing replication traffic: messages to peers and requests to the controller.
 
-Messages collect until `flush` and leave as few frames. A message that cannot leave is dropped:
-the cores send again. A shard that is sent whole goes piece by piece, a few shards at a time.
-Questions to the controller are asked a few at a time, the newest of each shard only.
-
-Refuses to know what any of it means.
+Messages are buffered until `flush` and batched into frames. An undeliverable message is dropped,
+since the cores resend. Controller requests have bounded concurrency, and only the newest of each
+type and shard is kept.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import MessageType
 
 _MESSAGE_BYTES = 48
-"""About what a message takes beside the bodies of its entries."""
+"""Approximate size of a message, excluding entry bodies."""
 
 
 class Links(Protocol):
@@ -34,7 +32,7 @@ class Links(Protocol):
 
 
 AskController = Callable[[int, bytes, float], Awaitable[bytes]]
-"""Type, body, deadline; raises what the controller refuses with, or UnavailableError."""
+"""Arguments: type, body, deadline. Raises the controller's error, or UnavailableError."""
 
 
 _Key = tuple[int, ShardId]
@@ -57,7 +55,7 @@ class Outbox:
         waiting.append(message)
 
     def flush(self) -> None:
-        """Send all that waits."""
+        """Send all buffered messages."""
         if not self._waiting:
             return
         waiting, self._waiting = self._waiting, {}
@@ -90,7 +88,7 @@ def size_of(message: Message) -> int:
 
 
 class Asker:
-    """Questions of primaries to the controller, at most one of a kind and shard at a time."""
+    """Sends primaries' requests to the controller, one at a time per type and shard."""
 
     def __init__(self, ask: AskController, timeout_s: float) -> None:
         self._ask = ask
@@ -108,11 +106,10 @@ class Asker:
         body: bytes,
         refused: Callable[[SsGovernError], None],
     ) -> None:
-        """Ask unless the same is being asked; `refused` hears of a refusal.
+        """Send a request unless an identical one is in flight; call `refused` on an error.
 
-        Takes the place of the like that waits for its turn, and waits for the like that is being
-        asked: that may be refused for what is newer here. Who asks does so again and again, so
-        that nothing is lost by an answer that is.
+        It replaces a queued request of the same type and shard, and follows one in flight, which
+        may be rejected as stale. Callers repeat their requests, so a lost response is harmless.
         """
         key = (type_, shard)
         if self._asking.get(key) == body:

@@ -1,14 +1,12 @@
-"""The one task that takes snapshots and lets go of the log before them.
+"""The task that takes snapshots and releases the log segments they cover.
 
-When the log has grown enough, every shard that moved since its last snapshot gets a new one,
-one after the other, encoded a chunk at a time between writes; then the segments that only held
-what is in snapshots are removed. Growth is measured against what the snapshots weigh, so that
-the bytes written twice stay a fixed share of those written once; and against the room that is
-left, so that a log never fills a disk with what nobody needs.
+When the log has grown enough, each changed shard gets a new snapshot, encoded a chunk at a time
+between writes; then the covered segments are removed. The threshold scales with the size of the
+snapshots, to bound write amplification, and with free space, so that obsolete entries never fill
+the disk.
 
-What a shard has that is not committed is in no snapshot. While it cannot be committed, because
-too many of its nodes are gone, it is written again at the end of the log: else all that every
-other shard wrote since would be kept for it.
+Snapshots exclude uncommitted entries. If a shard cannot commit because too many of its nodes are
+down, those entries are copied to the end of the log; otherwise they would pin all later segments.
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ log = logging.getLogger("ssgovern.snapshots")
 _LOOK_EVERY_S = 1.0
 _AFTER_FULL_S = 10.0
 _EVERYTHING = LogPosition(1 << 32, 1 << 64)
-"""Behind every entry there can be."""
+"""A position after every possible entry."""
 
 
 class SnapshotDriver:
@@ -50,40 +48,40 @@ class SnapshotDriver:
         is_gone: Callable[[int], bool] | None = None,
         uncommitted: Callable[[int], Sequence[LogEntry] | None] | None = None,
     ) -> None:
-        """`is_gone` tells of shards that left this node, which need no log and no snapshot.
+        """`is_gone` identifies shards that left this node and need no log or snapshot.
 
-        `uncommitted` returns what the disk has of a shard behind its state; None: not now.
+        `uncommitted` returns a shard's unapplied entries on disk, or None while they are in flux.
         """
         self._disk = disk
         self._identity = identity
         self._states = states
         self._snapshotted = snapshotted
         self._listed: list[int] | None = None
-        """Shards of which the disk says that there is a snapshot; None: that is not known."""
+        """The shards in the snapshot list on disk; None if unknown."""
         self._coming: dict[int, LogPosition] = {}
-        """Snapshots from elsewhere that have yet to take the place of what is here."""
+        """Received snapshots that have not replaced the local state yet."""
         self._sizes: dict[int, int] = {}
         self._log = log_driver
         self._wal_bytes = wal_bytes
         self._gone = is_gone
         self._uncommitted = uncommitted
         self._left_bytes = 0
-        """Log that the last snapshots could not make superfluous: its newest segment."""
+        """Log bytes that the last pass could not release: the newest segment."""
         self._pass = asyncio.Lock()
-        """Of who brings all snapshots up to date."""
+        """Held for a whole pass over the shards."""
         self._turn = asyncio.Lock()
-        """Of who writes one, or lets go of the log: a shard that comes waits for one other."""
+        """Held per snapshot or log release, so a received shard need not wait for a whole pass."""
         self.taken = 0
         self.last_s: float | None = None
-        """When the last one was written, by the loop's clock."""
+        """Loop time of the last snapshot."""
 
     @property
     def kept(self) -> int:
-        """How many shards have a snapshot on disk that stands for their log."""
+        """The number of shards with a snapshot on disk that covers part of their log."""
         return len(self._snapshotted)
 
     async def run(self) -> None:
-        """Take snapshots when it is time, for ever."""
+        """Take snapshots whenever the log has grown enough. Runs until cancelled."""
         while True:
             await asyncio.sleep(_LOOK_EVERY_S)
             size_bytes, _ = self._log.wal_size
@@ -91,17 +89,17 @@ class SnapshotDriver:
             state_bytes = sum(self._sizes.values())
             # A byte of log takes several times as long to replay as a byte of snapshot to load.
             usual_bytes = max(self._wal_bytes, state_bytes // 4)
-            # For less than this it is not worth to write all that changed again.
+            # Less growth does not justify rewriting every changed shard.
             least_bytes = max(limits.WAL_RESERVE_BYTES, state_bytes // 8)
             if grown_bytes < min(usual_bytes, max(self._log.free_bytes // 2, least_bytes)):
                 continue
             try:
                 if grown_bytes < usual_bytes:
-                    # The segment in use may be all there is, or most of it.
+                    # The active segment may hold most or all of the log.
                     await self._log.begin_segment()
                 await self.snapshot_all()
             except DiskFullError as error:
-                # What is left of the log has to be looked at again, grown or not.
+                # Retry even if the log does not grow further.
                 self._left_bytes = 0
                 log.error("not all snapshots taken, the log keeps growing: %s", error)
                 await asyncio.sleep(_AFTER_FULL_S)
@@ -109,8 +107,8 @@ class SnapshotDriver:
     async def snapshot_all(self, *, empty_too: bool = True) -> int:
         """Bring the snapshots of all shards up to date; return how many were taken.
 
-        Shards with nothing in them hold old segments in place, but replay in no time.
-        Raises DiskFullError if one did not fit, when all others are done.
+        Empty shards pin old segments, but replay quickly. If a snapshot does not fit, raises
+        DiskFullError after finishing the others.
         """
         async with self._pass:
             before_bytes, _ = self._log.wal_size
@@ -118,11 +116,11 @@ class SnapshotDriver:
             refused: DiskFullError | None = None
             for shard in range(len(self._states)):
                 async with self._turn:
-                    # Looked up when it is our turn: another state may have taken its place.
+                    # Look the state up under the lock: it may have been replaced.
                     try:
                         taken += await self._snapshot(self._states[shard], empty_too=empty_too)
                     except DiskFullError as error:
-                        # The log that smaller ones let go of may make room for it.
+                        # Continue: smaller snapshots may release enough log to make room.
                         refused = error
             async with self._turn:
                 await self._list()
@@ -136,7 +134,7 @@ class SnapshotDriver:
             return taken
 
     async def _release_held(self) -> int:
-        """Let go of segments that are only kept for what cannot be committed."""
+        """Release segments that are pinned only by entries that cannot be committed."""
         uncommitted = self._uncommitted
         if uncommitted is None or not self._log.holding(self._covered()):
             return 0
@@ -145,7 +143,7 @@ class SnapshotDriver:
         def entries() -> list[LogEntry]:
             found: list[LogEntry] = []
             for shard in sorted(self._log.holding(self._covered())):
-                # One that moves is in the next snapshots.
+                # A shard that is making progress will be covered by the next pass.
                 if self._states[shard].position == self._snapshotted.get(shard):
                     behind = uncommitted(shard)
                     if behind is not None:
@@ -159,7 +157,7 @@ class SnapshotDriver:
     async def _snapshot(self, state: ShardState, *, empty_too: bool) -> bool:
         """Bring the snapshot of a shard up to date; return whether one was taken."""
         if state.position > self._coming.get(state.shard, _EVERYTHING):
-            # It would take the place of the one that comes.
+            # A snapshot now would supersede the received one that is being installed.
             return False
         if self._is_gone(state.shard):
             await self._remove(state.shard)
@@ -169,7 +167,7 @@ class SnapshotDriver:
         if not state.services and not state.parts and not empty_too:
             return False
         captured = capture(state)
-        # A snapshot must not be ahead of the log it stands for.
+        # A snapshot must not be ahead of the durable log.
         await self._log.sync()
         self._sizes[state.shard] = await write_snapshot(
             self._disk, self._identity, state.shard, captured.position, encode_chunks(captured)
@@ -181,10 +179,10 @@ class SnapshotDriver:
         return True
 
     async def keep(self, shard: ShardId, position: LogPosition, chunks: Iterable[bytes]) -> None:
-        """Keep the snapshot of a shard that came from elsewhere, durable on return.
+        """Durably store a snapshot received from another node.
 
-        It stands for no part of the log before the log itself says so: none is removed for it.
-        Raises DiskFullError (nothing changed), StorageFailedError.
+        It releases no segments until the log records its installation. Raises DiskFullError
+        (nothing changed), StorageFailedError.
         """
         async with self._turn:
             self._sizes[shard] = await write_snapshot(
@@ -194,10 +192,10 @@ class SnapshotDriver:
             self._coming[shard] = position
 
     async def settle(self, shard: ShardId, position: LogPosition) -> None:
-        """Let a snapshot that was kept be the only one: the log says by now that it counts.
+        """Remove a shard's other snapshots, once the log has recorded the received one.
 
-        Another may lie higher, if what it has was given up. The caller puts the state in place
-        before anything else is done. Raises StorageFailedError.
+        That includes any at a higher position, from a discarded history. The caller must adopt the
+        state before its next await. Raises StorageFailedError.
         """
         async with self._turn:
             await remove_snapshots(self._disk, shard, but=position)
@@ -214,9 +212,9 @@ class SnapshotDriver:
         return covered
 
     async def _remove(self, shard: ShardId) -> None:
-        # One that came from elsewhere has a size and stands for no part of the log.
+        # A received snapshot is in `_sizes` but not in `_snapshotted`.
         if self._snapshotted.pop(shard, None) is not None or shard in self._sizes:
-            # Known until it is gone: there may be no space now for the list that is without it.
+            # Track it until it is removed: writing the new list may fail on a full disk.
             self._sizes.setdefault(shard, 0)
             await self._list()
             await remove_snapshots(self._disk, shard)

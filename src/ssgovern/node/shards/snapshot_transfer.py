@@ -36,12 +36,12 @@ class SnapshotSender:
         self._states = states
         self._sending = asyncio.Semaphore(limits.SHARD_SNAPSHOTS_AT_ONCE)
         self._to_send: dict[tuple[ShardId, NodeId], SendSnapshot] = {}
-        """Shards that are being sent whole or wait for their turn, each to a node once."""
+        """Active and queued transfers, at most one per shard and target."""
         self.sent = 0
 
     def send(self, group: TaskGroup, hosted: HostedShard, effect: SendSnapshot) -> None:
         """Start sending a shard, unless the same transfer is in progress."""
-        # A primary asks again if it hears nothing for a while, which a large shard may take.
+        # A primary retries after a timeout, which a large transfer may exceed.
         key = (effect.shard, effect.target)
         begun = key in self._to_send
         if not begun or self._to_send[key] != effect:
@@ -74,9 +74,9 @@ class SnapshotSender:
 def _pieces(
     primary: ReplicatedPrimary, effect: SendSnapshot, captured: Captured, transfer: int
 ) -> Iterator[bytes]:
-    """Yield the pieces of a shard as long as they are wanted.
+    """Yield a shard's pieces, stopping early if the target is no longer a replica.
 
-    Over a slow link they take their time, and others wait for their turn.
+    On a slow link, a useless transfer would hold up the queued ones.
     """
     shard, epoch, position = effect.shard, effect.epoch, captured.position
     chunks = encode_chunks(captured)
