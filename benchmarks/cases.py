@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 import os
 import signal
 import statistics
@@ -108,15 +109,19 @@ async def push_delays(
         # Connect the writer last, or its session would expire while the subscribers connect.
         writer = Listener([], no_push)
         await open_one(server.address, writer)
-        for number in range(5 if bench.quick else 40):
-            await until(all_received, listeners)
-            arrived.clear()
-            began = time.perf_counter()
-            writer.send(change(number))
-            await until(all_received, None)
-            delays.append(arrived[-1] - began)
-            for listener in [*listeners, writer]:
-                listener.send(HEARTBEAT)
+        await until(all_received, listeners)
+        # Spread over each second, as real clients send them, and also during a push.
+        beating = asyncio.create_task(beat([*listeners, writer], math.inf))
+        try:
+            for number in range(5 if bench.quick else 40):
+                await asyncio.sleep(0.5)
+                arrived.clear()
+                began = time.perf_counter()
+                writer.send(change(number))
+                await until(all_received, None)
+                delays.append(arrived[-1] - began)
+        finally:
+            beating.cancel()
         close_all([*listeners, writer])
     return sorted(delays)
 

@@ -21,6 +21,7 @@ from benchmarks.load import ClosedLoop, LoadError, Shape, Tally, drive
 from benchmarks.ours import OurNode, OurServer, Registering
 from benchmarks.report import Figure, Result
 from benchmarks.sessions import Listener, close_all, no_push, open_one
+from ssgovern import limits
 from ssgovern.cli.bench.load import DIGITS, Requests
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
@@ -32,6 +33,7 @@ _FOLLOWERS = 10_000
 _ITEMS = 100_000
 _VERSIONS = 10
 _AT_ONCE = 512
+_SETTLED_WAL_BYTES = 6 * limits.WAL_SEGMENT_BYTES
 _READS_WANTED = 10_000
 
 
@@ -169,14 +171,15 @@ async def followers(bench: Bench) -> list[Result]:
             Kind.REQUEST, MessageType.CAPABILITY, 2, _publish(_item(1), str(number))
         )
 
-    last_told = await push_delays(bench, count, subscribe, change)
-    p99 = percentile(last_told, 0.99)
+    delays = await push_delays(bench, count, subscribe, change)
+    p99 = percentile(delays, 0.99)
     return [
         Result(
             f"configuration: one version of 1 KB to {count:,} followers, last one told: p99",
-            {OURS: Figure(p99, "s", last_told[0], last_told[-1])},
+            {OURS: Figure(p99, "s", delays[0], delays[-1])},
             wanted="≤ 500 ms",
             met=p99 <= 0.5,
+            notes=[f"{len(delays)} versions, p50 {statistics.median(delays) * 1e3:.0f} ms"],
         )
     ]
 
@@ -189,8 +192,13 @@ async def items(bench: Bench) -> list[Result]:
         began = time.perf_counter()
         await _fill(server, count)
         filled_s = time.perf_counter() - began
-        await asyncio.sleep(5.0)
+        # A saturated node writes its log faster than its snapshots: let them catch up.
         held = resident_bytes(server.pid)
+        async with asyncio.timeout(300.0):
+            while (wal_bytes := (await server.status()).wal_bytes) > _SETTLED_WAL_BYTES:
+                await asyncio.sleep(1.0)
+                held = max(held, resident_bytes(server.pid))
+        settled_s = time.perf_counter() - began - filled_s
         data = place.directory / "data"
         os.kill(server.pid, signal.SIGKILL)
         keep = place.directory.parent / "kept"
@@ -217,6 +225,7 @@ async def items(bench: Bench) -> list[Result]:
             {OURS: Figure(restart_s, "s")},
             wanted="≤ 30 s",
             met=restart_s <= 30 and len(last) == _VERSIONS,
+            notes=[f"killed {settled_s:.0f} s after the last publish, with {wal_bytes:,} B of log"],
         ),
     ]
 
