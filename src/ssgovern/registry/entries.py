@@ -41,7 +41,6 @@ class StoredInstance:
         instance_id: str,
         encoded: bytes,
         session_id: SessionId,
-        *,
         persistent: bool,
         available: bool,
         lease_ms: int = 0,

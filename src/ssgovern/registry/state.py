@@ -80,7 +80,8 @@ class ShardState(Topics[Service]):
         assert revision == self.position.revision + 1, (
             f"{self!r} asked to apply {epoch}/{revision}: entries commit in order"
         )
-        self.position = LogPosition(epoch, revision)
+        # Hot path: skips the named tuple's constructor, which is written in Python.
+        self.position = tuple.__new__(LogPosition, (epoch, revision))
         if isinstance(record, InstanceToRegister):
             return self._registered(revision, record)
         self._rules = record.rules
@@ -167,9 +168,9 @@ class ShardState(Topics[Service]):
             instance_id,
             encoded,
             session_id,
-            persistent=registered.persistent,
-            available=available,
-            lease_ms=registered.lease_ms,
+            registered.persistent,
+            available,
+            registered.lease_ms,
         )
         if joins:
             assert old is not None, "only an existing instance can be joined"

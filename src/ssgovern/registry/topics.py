@@ -126,7 +126,7 @@ class Topics(Generic[T]):
         if len(self._history) > limits.HISTORY_CHANGES_PER_SHARD:
             oldest = self._history.popleft()
             self.history_floor = oldest.history.pop(0)[0]
-            if not oldest.is_needed:
+            if not oldest.history and not oldest.is_needed:
                 self.topics.pop(oldest.key, None)
 
     def missing(self, key: ServiceKey, known: int, now: int) -> CatchUp:

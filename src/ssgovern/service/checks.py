@@ -120,17 +120,19 @@ def registered(
             field="instance",
             limit=limits.INSTANCE_BYTES_MAX,
         )
+    in_traffic = status == model_pb2.STATUS_UP and weight > 0.0
+    # Positional: keywords would build a dict for every registration.
     return InstanceToRegister(
         key,
         name,
         encoded,
         session_id,
         time_ms,
-        persistent=message.persistent,
-        in_traffic=status == model_pb2.STATUS_UP and weight > 0.0,
-        lease_ms=lease_ms,
-        condition=condition,
-        rules=rules,
+        message.persistent,
+        in_traffic,
+        lease_ms,
+        condition,
+        rules,
     )
 
 

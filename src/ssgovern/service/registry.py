@@ -152,8 +152,10 @@ class RegistryService:
         instances have no owner. `lease_ms` is set by `Leases.register`, which callers use for
         leases.
         """
-        registrations = request.registrations
-        checks.batch(len(registrations))
+        sent = request.registrations
+        checks.batch(len(sent))
+        # A list: each iteration over protobuf's container ends by raising an IndexError.
+        registrations = sent[:]
         owner = NO_SESSION if session is None else session.id
         time_ms = self._wall_ms()
         rules = self.placement.rules
@@ -177,18 +179,19 @@ class RegistryService:
         proposer = self._proposer
         check_write = self.placement.check_write
         size_bytes = 0
-        shards = []
-        for registration, record in zip(registrations, records, strict=True):
+        placed = []
+        for index, record in enumerate(records):
             shard = shard_of(*record.key)
             check_write(shard)
-            self._hosts.check(registration, record, self._states[shard])
-            sizes.check_registered(self._states[shard], record)
-            shards.append(shard)
+            state = self._states[shard]
+            self._hosts.check(registrations[index], record, state)
+            sizes.check_registered(state, record)
+            placed.append((shard, record))
             size_bytes += len(record.instance)
         proposer.check_room(len(records), size_bytes)
         ends_due = self._pending_ends.by_shard
         proposals = []
-        for shard, record in zip(shards, records, strict=True):
+        for shard, record in placed:
             if session is not None:
                 if ends_due:
                     self._end_first(owner, shard)

@@ -139,8 +139,8 @@ class FrameReader:
         """
         buffer = self._buffer
         offset = self._offset
-        available = len(buffer) - offset
-        if available < HEADER.size:
+        start, buffered = offset + HEADER.size, len(buffer)
+        if start > buffered:
             return None
         length, kind, flags, type_, request_id = HEADER.unpack_from(buffer, offset)
         body_bytes = length - _REST_BYTES
@@ -162,11 +162,11 @@ class FrameReader:
                 f"not a frame: length {length}, kind {kind}, flags {flags:#x}; "
                 "is the other side speaking the native protocol?"
             )
-        end = offset + HEADER.size + body_bytes
-        if end > len(buffer):
+        end = start + body_bytes
+        if end > buffered:
             return None
         self._offset = end
-        body = buffer[offset + HEADER.size : end]
+        body = buffer[start:end]
         return kind, flags, type_, request_id, body if type(body) is bytes else bytes(body)
 
 

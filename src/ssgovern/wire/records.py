@@ -40,7 +40,6 @@ class InstanceToRegister:
         instance: bytes,
         session_id: SessionId,
         time_ms: int,
-        *,
         persistent: bool,
         in_traffic: bool,
         lease_ms: int = 0,

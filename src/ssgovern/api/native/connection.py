@@ -515,7 +515,7 @@ class NativeConnection(FrameConnection):
         request = decode(native_pb2.RegisterRequest, body)
         of_one = len(request.registrations) == 1
         reply = replies.RegisterReply if of_one else replies.RegisterBatchReply
-        waiter = reply(self, request_id, tell_before=request.tell_before)
+        waiter = reply(self, request_id, request.tell_before)
         host = self.host
         if request.HasField("lease"):
             ends = host.session_end_refused()

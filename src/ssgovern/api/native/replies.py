@@ -44,8 +44,10 @@ class _WriteReply(_Reply):
 
     __slots__ = ("_tell_before",)
 
-    def __init__(self, connection: ReplyTo, request_id: int, *, tell_before: bool = False) -> None:
-        super().__init__(connection, request_id)
+    def __init__(self, connection: ReplyTo, request_id: int, tell_before: bool = False) -> None:
+        # Hot path: no call to the base class.
+        self._connection = connection
+        self._request_id = request_id
         self._tell_before = tell_before
 
     def _before(self, outcome: Outcome) -> model_pb2.Instance | None:
@@ -61,7 +63,8 @@ class RegisterReply(_WriteReply):
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         self._connection.in_flight -= 1
-        result = encode_result(proposal, outcome, self._before(outcome))
+        before = self._before(outcome) if self._tell_before else None
+        result = encode_result(proposal, outcome, before)
         self._connection.reply(_REGISTER, self._request_id, result)
 
 
