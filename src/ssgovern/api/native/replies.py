@@ -73,7 +73,7 @@ class RegisterBatchReply(_WriteReply):
 
     __slots__ = ("_outcomes", "_proposals")
 
-    def __init__(self, connection: ReplyTo, request_id: int, *, tell_before: bool = False) -> None:
+    def __init__(self, connection: ReplyTo, request_id: int, tell_before: bool = False) -> None:
         super().__init__(connection, request_id, tell_before=tell_before)
         self._outcomes: dict[Proposal, Outcome] = {}
         self._proposals: list[Proposal] = []
