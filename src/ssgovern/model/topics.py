@@ -29,6 +29,8 @@ class Usage(NamedTuple):
     """The version in use, or 0."""
     rejection: str = ""
     """Why the newest version received is not in use; empty if it is."""
+    rejected_revision: int = 0
+    """The revision at which that version was published."""
 
 
 UNVERSIONED = Usage()

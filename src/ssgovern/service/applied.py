@@ -177,7 +177,8 @@ class AppliedPositions:
             applied.pop(key, None)
             applied[key] = position
             if each.version or each.rejection:
-                usage = Usage(each.version, each.rejection[: limits.REJECTION_CHARS_MAX])
+                rejection = each.rejection[: limits.REJECTION_CHARS_MAX]
+                usage = Usage(each.version, rejection, each.rejected_revision)
                 self._usages.setdefault(subscriber, {})[key] = usage
             elif subscriber in self._usages:
                 self._usages[subscriber].pop(key, None)
@@ -410,11 +411,10 @@ class AppliedPositions:
         audience = self._audience(key)
         silent = [each for each in audience if each.applied is None]
         laggards = self._lacking(wait, now_s)
-        # A lagging subscriber's rejection is that of an earlier version.
+        # The rejection of an earlier version does not count, as when its fix is on trial elsewhere.
+        awaited = max(1, (wait.target or wait.position).revision)
         rejected = [
-            each
-            for each in audience
-            if self._usage(each, key).rejection and each not in laggards.connected
+            each for each in audience if self._usage(each, key).rejected_revision >= awaited
         ]
         named = limits.AWAIT_APPLIED_NAMED_MAX
         response = applied_pb2.AwaitAppliedResponse(
@@ -469,7 +469,7 @@ class AppliedPositions:
         if applied is not None:
             position = applied.get(key, ORIGIN)
             row.epoch, row.revision = position
-            row.version, row.rejection = self._usage(subscriber, key)
+            row.version, row.rejection, _ = self._usage(subscriber, key)
             since_s = self._lacks_since(key, applied)
             if since_s is not None:
                 row.behind_ms = min(max(1, int((now_s - since_s) * 1000.0)), _UINT32_MAX)

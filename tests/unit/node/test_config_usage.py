@@ -49,7 +49,7 @@ def test_a_rejected_version_fails_the_wait(way: str, secret: bool) -> None:
         [rejecting] = delivery.rejected
         assert (delivery.complete, delivery.rejected_total, rejecting.version) == (False, 1, 1)
         assert "1 of 1 rejected it" in missing(delivery)
-        assert ("hunter2" in missing(delivery)) is not secret
+        assert ("hunter2" in missing(delivery)) is not (secret or way == "layers")
 
         await configuration.publish(ITEM, "pool_size = 3")
         assert await configuration.wait_applied(ITEM)
@@ -77,6 +77,21 @@ def test_followers_of_a_trial_report_different_versions() -> None:
     with_clients(body)
 
 
+def test_an_earlier_rejection_does_not_fail_a_trial_elsewhere() -> None:
+    """It stays visible in the list of followers."""
+
+    async def body(admin: Registry, program: Registry) -> None:
+        await program.config(ITEM, Settings, key="old")
+        await admin.configuration.publish(ITEM, "pool_size = 'many'")
+        await admin.configuration.publish(ITEM, "pool_size = 3", audience=Audience(names=("new",)))
+
+        assert await admin.configuration.wait_applied(ITEM)
+        [follower] = (await admin.configuration.followers(ITEM)).subscribers
+        assert "version 2" in follower.rejection
+
+    with_clients(body)
+
+
 def test_a_rejection_ends_with_its_reader() -> None:
     """While it lasts, another reader in the same program does not hide it."""
 
@@ -87,7 +102,6 @@ def test_a_rejection_ends_with_its_reader() -> None:
         assert not await admin.configuration.wait_applied(ITEM)
 
         typed.close()
-        await asyncio.sleep(2.0)
         assert await admin.configuration.wait_applied(ITEM)
 
     with_clients(body)

@@ -54,5 +54,7 @@ OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
     ),
 }
 PARTS: dict[str, Message] = {
-    "applied-rejected": applied_pb2.AppliedService(service=KEY, version=3, rejection="no"),
+    "applied-rejected": applied_pb2.AppliedService(
+        service=KEY, version=3, rejection="no", rejected_revision=300
+    ),
 }

@@ -70,6 +70,7 @@ class Applied:
                 revision=view.position.revision,
                 age_ms=min(int((now_s - applied_s) * 1000.0), _AGE_MS_MAX),
                 version=usage.version,
+                rejected_revision=usage.rejected_revision,
                 # A reason may quote a lone surrogate, which protobuf cannot encode.
                 rejection=rejection.encode(errors="replace").decode(),
             )

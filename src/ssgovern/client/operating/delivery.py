@@ -53,6 +53,8 @@ ANSWER_S = 2.0
 MARGIN_S = 0.3
 """Nodes are asked to respond this long before the caller's deadline."""
 PAUSE_S = 0.1
+REJECTED_S = 1.5
+"""A rejection ends a wait no earlier than this: the next heartbeat may withdraw it."""
 
 
 def queried_nodes(session: ClientSession) -> list[NodeId]:
@@ -111,6 +113,7 @@ async def wait_for_delivery(
 ) -> Delivery:
     """Wait until every live subscriber has applied or rejected a position, or the deadline."""
     loop = asyncio.get_running_loop()
+    final_s = loop.time() + REJECTED_S
     while True:
         began_s = loop.time()
         wait_s = min(ROUND_S, deadline - began_s - MARGIN_S)
@@ -124,7 +127,7 @@ async def wait_for_delivery(
         delivery = _delivery(key, position, answers, nodes != queried_nodes(session))
         if delivery.complete and ended_s - began_s <= CONFIRM_S:
             return delivery
-        if delivery.rejected and not delivery.lacking_total:
+        if delivery.rejected and not delivery.lacking_total and began_s >= final_s:
             return delivery
         if on_progress is not None:
             on_progress(delivery)
@@ -132,7 +135,7 @@ async def wait_for_delivery(
         only_older = older and all(each.applied for each in answers.responses.values())
         if only_older or ended_s + PAUSE_S + MARGIN_S >= deadline:
             return delivery
-        if answers.failed or not answers.responses:
+        if answers.failed or not answers.responses or delivery.rejected:
             await asyncio.sleep(PAUSE_S)
 
 

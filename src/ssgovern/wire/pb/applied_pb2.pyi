@@ -14,20 +14,22 @@ class Applied(_message.Message):
     def __init__(self, services: _Optional[_Iterable[_Union[AppliedService, _Mapping]]] = ...) -> None: ...
 
 class AppliedService(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "age_ms", "version", "rejection")
+    __slots__ = ("service", "epoch", "revision", "age_ms", "version", "rejection", "rejected_revision")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     AGE_MS_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     REJECTION_FIELD_NUMBER: _ClassVar[int]
+    REJECTED_REVISION_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
     age_ms: int
     version: int
     rejection: str
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., age_ms: _Optional[int] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ...) -> None: ...
+    rejected_revision: int
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., age_ms: _Optional[int] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., rejected_revision: _Optional[int] = ...) -> None: ...
 
 class SubscribersRequest(_message.Message):
     __slots__ = ("service", "page_size", "after")

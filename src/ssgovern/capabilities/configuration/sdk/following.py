@@ -144,10 +144,14 @@ class ItemFollower:
             return None
         if received is None or received.version == usage.version:
             return Usage(usage.version)
-        if received.secret or not usage.rejection:
+        if received.content is None and isinstance(self._targets[0], Pattern):
+            # Another program's secret that happens to match the prefix.
+            return Usage(usage.version)
+        reason = usage.rejection
+        if received.secret or not reason:
             # An error may quote the content, and reports are shown without the right to secrets.
-            return Usage(usage.version, f"version {received.version}: see the program's log")
-        return usage
+            reason = f"version {received.version}: see the program's log"
+        return Usage(usage.version, reason, received.revision)
 
     async def _wait_loaded(self, watch: Watch, deadline: float) -> None:
         loop = asyncio.get_running_loop()

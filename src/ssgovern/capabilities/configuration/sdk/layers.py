@@ -51,7 +51,6 @@ class _Layer:
     scope: str
     value: dict[str, Any] = field(default_factory=dict)
     version: int = 0
-    is_secret: bool = False
     fault: str = ""
 
     def load(self, version: ConfigVersion | None) -> None:
@@ -62,7 +61,6 @@ class _Layer:
             raise InvalidArgumentError(f"{self.topic.service}: expected a mapping")
         self.value = value or {}
         self.version = 0 if version is None else version.version
-        self.is_secret = version is not None and version.secret
 
 
 def scoped_items(
@@ -153,9 +151,11 @@ class ConfigLayers(Generic[T]):
 
     async def open(self, timeout_s: float) -> None:
         """Subscribe, and wait for the first value. Raises the same errors as `Config.open`."""
+        now = asyncio.get_running_loop().time
+        deadline = now() + timeout_s
         try:
             for follower in self._followers:
-                await follower.open(timeout_s / len(self._followers))
+                await follower.open(deadline - now())
             for follower, layers in self._followers.items():
                 for name, version in follower.versions.items():
                     layers[name].load(version)
@@ -180,9 +180,8 @@ class ConfigLayers(Generic[T]):
         if self._in_use is None:
             return None
         layer = layers[name]
-        # The error of a merge may quote any layer.
-        shared = "" if any(each.is_secret for each in self._layers) else self._fault
-        return Usage(self._in_use[layer.topic].version, layer.fault or shared)
+        # The error of a merge is left out: it may quote an item with other readers.
+        return Usage(self._in_use[layer.topic].version, layer.fault)
 
     def _on_versions(
         self, layers: Mapping[str, _Layer], versions: Mapping[str, ConfigVersion | None]
