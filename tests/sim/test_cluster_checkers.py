@@ -20,7 +20,6 @@ from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.scenario import draw_cluster
 from ssgovern.sim.cluster.taps import ClusterTaps
 from ssgovern.sim.taps import Taps
-from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 from ssgovern.wire.codec import key_to_wire
@@ -334,7 +333,9 @@ def test_the_ears_are_where_the_cores_are_asked() -> None:
                 if batch is not None:
                     raft.persisted(batch)
 
-        process = Process(cluster.nodes[0].process.machine, "n1", main, number=9, clock_rate=1.0)
+        # Replace the idle process of n1: the checker identifies a node by its process name.
+        del world.processes["n1"]
+        process = world.process("n1", main)
         process.start()
         world.run(1.0)
         checker = cluster.checker

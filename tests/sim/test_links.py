@@ -294,7 +294,7 @@ def test_questions_without_an_answer_are_limited() -> None:
         for _ in range(limits.PEER_IN_FLIGHT_MAX - two.asked):
             nodes.spawn(1, one.links.request(TWO, ASK, b"", nodes.now(1) + 5))
         nodes.run(1.0)
-        with pytest.raises(OverloadedError, match="node 2 is at 256 requests"):
+        with pytest.raises(OverloadedError, match="node 2 already has 256 peer requests"):
             nodes.result(1, one.links.request(TWO, ASK, b"", nodes.now(1) + 5))
 
 
