@@ -160,7 +160,7 @@ def test_a_cluster_that_stops_as_a_whole_waits_for_nobody(three: Cluster) -> Non
         # A signal that means nothing: only its end is waited for.
         assert node.kill(signal.SIGCONT) == 0
         said = node.data_dir.with_suffix(".log").read_text()
-        assert "nobody took the shards over in time" not in said
+        assert "shard hand-over did not finish in time" not in said
 
 
 @pytest.mark.timeout(120)

@@ -167,14 +167,14 @@ ENTRIES = [peer_pb2.RaftEntry(index=8, term=5)]
                 "kind": peer_pb2.RaftMessage.KIND_INSTALL_SNAPSHOT,
                 "config": peer_pb2.RaftConfig(voters=[1], learners=[1]),
             },
-            "votes and learns",
+            "both voter and learner",
         ),
         (
             {
                 "kind": peer_pb2.RaftMessage.KIND_INSTALL_SNAPSHOT,
                 "config": peer_pb2.RaftConfig(outgoing=[1]),
             },
-            "nobody who comes",
+            "without incoming ones",
         ),
     ],
 )

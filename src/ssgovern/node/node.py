@@ -515,7 +515,7 @@ class Node:
             if self._failure is not None:
                 raise self._failure
             await self.membership.leave()
-            log.info("stopping: no new requests are taken")
+            log.info("stopping: no new requests are accepted")
             self.server.stop_accepting()
             await self._log_driver.drain()
             self.server.close_all()
@@ -668,7 +668,7 @@ class Node:
     def _on_access_asked(
         self, asker: Asker, action: str, target: str, error: SsGovernError | None
     ) -> None:
-        assert isinstance(asker, NativeConnection), "HTTP asks by itself and notes it itself"
+        assert isinstance(asker, NativeConnection), "HTTP audits its own requests"
         auditing.note(asker, action, target, error=error)
 
     async def decide_access(self, request: native_pb2.AccessRequest) -> str:

@@ -29,7 +29,7 @@ async def when_it_fits(write: Callable[[], Awaitable[T]], stop: asyncio.Event) -
             return await write()
         except DiskFullError as error:
             if not complained:
-                log.error("this node goes on as it was until there is space: %s", error)
+                log.error("a write is postponed until there is disk space: %s", error)
             complained = True
         if stop.is_set():
             return None

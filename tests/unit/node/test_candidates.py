@@ -98,7 +98,7 @@ def test_who_cannot_be_dismissed_yet_does_not_keep_all_others_waiting() -> None:
         ) -> int:
             raise OverloadedError("a majority does not hold what is committed")
 
-    with pytest.raises(InvalidArgumentError, match="not dismissed in time"):
+    with pytest.raises(InvalidArgumentError, match="not removed in time"):
         change(Busy(0), RemoveCandidate(NodeId(3)))
 
 

@@ -56,9 +56,9 @@ def test_a_secret_is_changed_without_a_restart(tmp_path: Path) -> None:
         (NEW, "no secret in common"),
         # The old one had no end of line.
         (f"{OLD}{NEW}", "no secret in common"),
-        (f"{OLD}\n{NEW}\n{OTHER}", "holds other than"),
-        ("", "holds other than"),
-        (b"\xff" * 40, "holds other than"),
+        (f"{OLD}\n{NEW}\n{OTHER}", "must contain"),
+        ("", "must contain"),
+        (b"\xff" * 40, "must contain"),
         (f"{OLD}\nsecret-secret-secret", "easily guessed"),
     ],
 )

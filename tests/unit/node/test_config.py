@@ -452,7 +452,7 @@ def test_two_secrets_are_one_too_many(tmp_path: Path) -> None:
         ({"cluster__secret": "short"}, "allowed: 16 to 256 letters"),
         ({"cluster__acks": "0"}, 'allowed: "all", "primary" or a number'),
         ({"cluster__copies": "8"}, "allowed: whole numbers from 0 to 7"),
-        ({"cluster__copies": "2", "cluster__min_in_sync": "3"}, "no write would ever be taken"),
+        ({"cluster__copies": "2", "cluster__min_in_sync": "3"}, "no write would ever be accepted"),
         ({"cluster__copies": "2", "cluster__acks": "3"}, "at most cluster.copies = 2"),
         (
             {"cluster__candidates": THREE, "cluster__join": "127.0.0.1:7420"},
@@ -463,7 +463,7 @@ def test_two_secrets_are_one_too_many(tmp_path: Path) -> None:
             "cluster.candidates has this node at 127.0.0.1:7420",
         ),
         ({"cluster__candidates": THREE, "listen__port": "0"}, "it needs a port of its own"),
-        ({"cluster__candidates": THREE, "durability": "interval(1ms)"}, '"sync" is what it must'),
+        ({"cluster__candidates": THREE, "durability": "interval(1ms)"}, 'must be "sync"'),
         (
             {"cluster__candidates": "1@0.0.0.0", "cluster__secret": SECRET},
             "nobody can dial 0.0.0.0:7420",
@@ -492,4 +492,4 @@ def test_a_fault_of_a_cluster_says_what_to_do(
 def test_a_node_of_a_cluster_says_its_id(tmp_path: Path) -> None:
     """The default would be the id of every node that forgot to say one."""
     (fault,) = faults_of(tmp_path, flags={"cluster.join": "127.0.0.1:7421"})
-    assert fault.startswith("default: node.id = 1: every node of a cluster has an id of its own")
+    assert fault.startswith("default: node.id = 1: every node of a cluster needs an id of its own")

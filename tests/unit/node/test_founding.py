@@ -42,7 +42,7 @@ def test_one_is_not_there(missing: int) -> None:
     waits = step(**claims)
     assert isinstance(waits, Waits)
     assert not waits.for_ever
-    assert f"candidate {missing} to be there" in waits.why
+    assert f"candidate {missing} to connect" in waits.why
 
 
 def test_one_brings_data() -> None:
@@ -57,7 +57,7 @@ def test_two_bring_data() -> None:
     waits = step(n1=Claim(b"", OLD), n2=Claim(b"", ALONE))
     assert isinstance(waits, Waits)
     assert waits.for_ever
-    assert "nodes 1, 2 each bring data" in waits.why
+    assert "nodes 1, 2 each have data" in waits.why
 
 
 def test_one_belongs_to_a_cluster_that_the_others_lost() -> None:

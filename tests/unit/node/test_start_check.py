@@ -60,7 +60,7 @@ def test_everything_that_a_start_would_refuse_is_told_together(tmp_path: Path) -
     assert "would not start" in first
     assert "no.pem: cannot be read" in tls
     assert "is no directory" in log
-    assert "nobody is set up who may use this node" in access
+    assert "no admin is set up for this node" in access
     assert f"http.port = {port}: cannot listen there" in http
 
 

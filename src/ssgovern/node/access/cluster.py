@@ -93,7 +93,7 @@ async def decide(
     """Forward an access change to the controller; return its description of the result."""
     if not config.cluster_secrets:
         raise InvalidArgumentError(
-            "nodes know each other by cluster.secret where access is controlled: set it on every "
+            "access control requires cluster.secret to authenticate nodes: set it on every "
             "node first (`ss-govern cluster secret` makes one)"
         )
     forwarded = peer_pb2.ForwardedCommandRequest(access=request)

@@ -63,7 +63,7 @@ class AccessCommands:
         """Queue a request; the response is sent later. Raises OverloadedError."""
         if len(self._waiting) >= limits.ACCESS_COMMANDS_MAX:
             raise OverloadedError(
-                "too many changes of access wait already", limit=limits.ACCESS_COMMANDS_MAX
+                "too many access changes are queued", limit=limits.ACCESS_COMMANDS_MAX
             )
         if request.revoke_token.startswith(f"{TOKEN_PREFIX}_"):
             # A whole token was given: keep its secret out of responses and the audit log.
@@ -105,7 +105,7 @@ class AccessCommands:
         text = ""
         kind = wanted.WhichOneof("command")
         if kind in (None, "question"):
-            raise InvalidArgumentError("a command this node does not know", field="command")
+            raise InvalidArgumentError("unknown command", field="command")
         if kind == "user":
             await self._hash(wanted.user)
         elif kind == "token":
@@ -120,7 +120,7 @@ class AccessCommands:
 
     async def _hash(self, user: native_pb2.AccessUserChange) -> None:
         if user.HasField("password_hash"):
-            raise InvalidArgumentError("say the password, not a hash", field="password_hash")
+            raise InvalidArgumentError("send the password, not a hash", field="password_hash")
         if user.HasField("password"):
             hashed = await self.passwords.hash(user.password) if user.password else ""
             user.ClearField("password")

@@ -69,7 +69,7 @@ class Passwords:
     async def _run(self, function: object, *args: str) -> object:
         if self._waiting >= limits.ACCESS_PASSWORDS_WAITING_MAX:
             raise OverloadedError(
-                "too many passwords are being looked at: try again in a moment",
+                "too many password checks are queued: try again in a moment",
                 limit=limits.ACCESS_PASSWORDS_WAITING_MAX,
             )
         if self._threads is None:

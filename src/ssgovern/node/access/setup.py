@@ -48,7 +48,7 @@ def check_set_up(config: ServerConfig, access: Access) -> None:
         else:
             how += f" --data-dir {config.data_dir}`, which makes an admin"
         raise ConfigError(
-            f"other machines can reach {reached_at(config)}, and nobody is set up who may use this "
+            f"other machines can reach {reached_at(config)}, and no admin is set up for this "
             f"node: run {how}, or listen on 127.0.0.1; listen.insecure = true would let everybody "
             "who reaches it do everything"
         )

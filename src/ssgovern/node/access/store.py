@@ -39,7 +39,7 @@ def load(disk: Disk) -> AccessState:
     content = disk.read(FILE)
     head, _, rest = content.partition(b"\n")
     if not head.startswith(_MAGIC):
-        raise _corrupt("not a file of access")
+        raise _corrupt("not an access file")
     if head != _MAGIC + _FORMAT:
         raise UnsupportedVersionError(
             f"the file {FILE} was written by a newer version: start that one"

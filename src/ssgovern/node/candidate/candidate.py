@@ -163,7 +163,7 @@ class Candidate:
     def on_request(self, source: NodeId, type_: int, body: bytes) -> Awaitable[bytes]:
         """Handle a request to the controller from any node, including this one."""
         if not MessageType.NODE_REGISTER <= type_ < MessageType.RAFT:
-            raise RemoteProtocolError(f"node {source} asks something of type {type_}")
+            raise RemoteProtocolError(f"node {source} sent a request of unknown type {type_}")
         return self.controller.on_request(source, type_, body)
 
     async def ask(self, type_: int, body: bytes) -> bytes:

@@ -183,7 +183,7 @@ class ControllerDriver:
         late_ms = now_ms - self._last_run_ms - limits.CONTROLLER_PASS_MS
         self._last_run_ms = now_ms
         if late_ms > limits.CONTROLLER_PASS_MS and self._controller is not None:
-            log.warning("this node stood still for %.0f ms: nobody is silent for that", late_ms)
+            log.warning("event loop stalled for %.0f ms: heartbeat deadlines extended", late_ms)
             self._controller.suspend(late_ms)
         return now_ms
 
@@ -290,7 +290,7 @@ class ControllerDriver:
         if isinstance(error, NotControllerError):
             return self._not_controller()
         return UnavailableError(
-            f"the controller lost its office; whether this was decided is not known: {error}"
+            f"the controller lost leadership; the outcome is not known: {error}"
         )
 
     async def _append(self, records: Sequence[Record]) -> int:
@@ -371,7 +371,7 @@ class ControllerDriver:
             await self._log.change_members(
                 [voter for voter in self._log.candidates if voter != node]
             )
-            log.info("Node %d votes no more, because it is leaving.", node)
+            log.info("Node %d is no longer a voter, because it is leaving.", node)
         except SsGovernError as error:
             log.debug("node %d still votes: %s", node, error)
 
@@ -459,7 +459,7 @@ class ControllerDriver:
         """Queue a request; return the decision's description and its log index."""
         self._in_office_or_refuse()
         if len(self._waiting) >= limits.CONTROLLER_REQUESTS_MAX:
-            raise OverloadedError(f"{len(self._waiting)} requests wait for the controller already")
+            raise OverloadedError(f"{len(self._waiting)} requests are queued at the controller")
         waiting = _Waiting(request, self._loop.create_future())
         self._waiting.append(waiting)
         self._woken.set()
@@ -557,7 +557,7 @@ def _fenced_by(records: Sequence[Record]) -> dict[NodeId, None]:
 def _check_own_name(source: NodeId, node: NodeId) -> None:
     if source != node:
         raise InvalidArgumentError(
-            f"node {source} asks in the name of node {node}", field="node_id"
+            f"node {source} sent a request on behalf of node {node}", field="node_id"
         )
 
 

@@ -70,7 +70,7 @@ class Founder:
                 self._say_trouble(step.why, loud=step.for_ever)
             case LetFound():
                 self._say_trouble(
-                    f"node {step.node} brings data of its own: it is to found the cluster",
+                    f"node {step.node} has single-node data, so it must found the cluster",
                     loud=False,
                 )
                 with suppress(SsGovernError):
@@ -85,7 +85,7 @@ class Founder:
             self._say_trouble(str(error), loud=True)
             return
         if step.inherits and inherited is None:
-            self._say_trouble("waiting for what this node brings to be read", loud=False)
+            self._say_trouble("waiting for this node's data to be loaded", loud=False)
             return
         decision = decide_founding(self._metadata.state, step.cluster_id, self._settings, inherited)
         brought = [each for each in decision.records if isinstance(each.change, AccessChanged)]

@@ -74,14 +74,14 @@ def decide_founding_step(
     alone = [node for node in candidates if node in claims and claims[node].single_node_cluster_id]
     if len(alone) > 1:
         return Waits(
-            f"nodes {', '.join(map(str, alone))} each bring data of a time when they were alone, "
-            "and two cannot be made one: keep one of these nodes, and start the others with an "
+            f"nodes {', '.join(map(str, alone))} each have data from running as a single node, "
+            "which cannot be merged: keep one of these nodes, and start the others with an "
             "empty data directory (set the old one aside; `ss-govern backup` reads it)",
             for_ever=True,
         )
     if missing:
         return Waits(
-            f"waiting for {_named(missing)} to be there: a cluster is founded by all its "
+            f"waiting for {_named(missing)} to connect: a cluster is founded by all its "
             "candidates together",
             for_ever=False,
         )

@@ -68,9 +68,9 @@ def config_from_wire(message: peer_pb2.RaftConfig) -> RaftConfig:
         if any(one >= other for one, other in pairwise(ids)):
             raise RemoteProtocolError(f"members that are not sorted: {config!r}")
     if any(node in config.voters for node in config.learners):
-        raise RemoteProtocolError(f"a member that votes and learns: {config!r}")
+        raise RemoteProtocolError(f"a member is both voter and learner: {config!r}")
     if config.outgoing and not config.voters:
-        raise RemoteProtocolError(f"members who go, and nobody who comes: {config!r}")
+        raise RemoteProtocolError(f"outgoing voters without incoming ones: {config!r}")
     return config
 
 
@@ -142,7 +142,7 @@ def _from_wire(wire: peer_pb2.RaftMessage) -> Message:
     if make is None:
         raise RemoteProtocolError(f"a Raft message of unknown kind {wire.kind}")
     if not wire.source or not wire.target:
-        raise RemoteProtocolError("a Raft message from or to nobody")
+        raise RemoteProtocolError("a Raft message without source or target")
     positions = (wire.index, wire.commit, wire.hint_index, wire.offset, wire.round, wire.tick)
     if max(positions) > limits.REVISION_MAX:
         raise RemoteProtocolError("a Raft message with a number out of range")

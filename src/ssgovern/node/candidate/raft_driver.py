@@ -197,7 +197,7 @@ class RaftDriver:
 
     async def append(self, body: bytes, *, after: int) -> int:
         """Commit an entry directly after the records up to `after`; see `MetadataLog.append`."""
-        assert body, "an empty body is an entry of the log's own"
+        assert body, "an empty body is reserved for Raft's internal entries"
         if len(body) > limits.METADATA_ENTRY_BYTES_MAX:
             raise LimitExceededError(
                 f"an entry of {len(body)} bytes for the metadata log, "
@@ -207,7 +207,7 @@ class RaftDriver:
         if not self.is_leader:
             raise FencedError("this node is not the controller")
         if self._has_records_after(after):
-            raise FencedError(f"there is another record behind {after} in the metadata log")
+            raise FencedError(f"there is another record after {after} in the metadata log")
         return await self._outcome(self._propose(body))
 
     async def change_members(
@@ -261,7 +261,7 @@ class RaftDriver:
         if self._closed:
             raise ShuttingDownError("this node is stopping")
         if self._reads >= limits.METADATA_WAITING_MAX:
-            raise OverloadedError(f"{self._reads} reads wait to be confirmed already")
+            raise OverloadedError(f"{self._reads} reads are already awaiting confirmation")
         confirmed: asyncio.Future[int] = self._loop.create_future()
         self._refuse(self._raft.read(confirmed))
         self._reads += 1
@@ -283,7 +283,7 @@ class RaftDriver:
         if self._closed:
             raise ShuttingDownError("this node is stopping")
         if len(self._waiters) >= limits.METADATA_WAITING_MAX:
-            raise OverloadedError(f"{len(self._waiters)} wait for the metadata log already")
+            raise OverloadedError(f"{len(self._waiters)} metadata appends are already pending")
 
     def _accepted(self, result: Accepted | Refusal) -> Accepted:
         if isinstance(result, Refusal):
@@ -440,7 +440,7 @@ class RaftDriver:
                 await self._storage.write(batch)
             except DiskFullError as error:
                 if not self.disk_full:
-                    log.error("this candidate promises nothing until there is space: %s", error)
+                    log.error("Raft writes are paused until there is disk space: %s", error)
                 self.disk_full = str(error)
                 self._maybe_hand_over()
                 await asyncio.sleep(limits.METADATA_RETRY_MS / 1000.0)
@@ -479,13 +479,13 @@ class RaftDriver:
             for entry in batch.committed:
                 self._resolve(entry.index, entry.term)
         for index, context in batch.reads:
-            assert isinstance(context, asyncio.Future), "what `confirm_read` gave"
+            assert isinstance(context, asyncio.Future), "`confirm_read` passes a future"
             assert index <= self.applied_index, f"a read of {index} comes early: {self!r}"
             self._reads -= 1
             if not context.done():
                 context.set_result(index)
         for context in batch.lost_reads:
-            assert isinstance(context, asyncio.Future), "what `confirm_read` gave"
+            assert isinstance(context, asyncio.Future), "`confirm_read` passes a future"
             self._reads -= 1
             _fail(context, NotControllerError("no longer the controller", controller=0))
 
@@ -570,7 +570,7 @@ def _describe(me: NodeId, leader_id: NodeId | None, is_leader: bool) -> str:
         return "this candidate is the controller"
     if leader_id == me:
         return "this candidate is elected"
-    return f"node {leader_id} leads" if leader_id else "nobody is known to lead"
+    return f"node {leader_id} leads" if leader_id else "no known leader"
 
 
 def _give_up(waiting: Sequence[_Waiter]) -> None:

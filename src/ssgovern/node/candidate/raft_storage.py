@@ -294,7 +294,7 @@ def _decode_members(body: bytes) -> RaftConfig:
     try:
         return config_from_wire(decode(peer_pb2.RaftConfig, body))
     except (InvalidArgumentError, RemoteProtocolError) as error:
-        raise _damaged(f"members that are none: {error.message}") from error
+        raise _damaged(f"invalid members: {error.message}") from error
 
 
 def _snapshot_chunks(snapshot: Snapshot) -> Iterator[bytes]:

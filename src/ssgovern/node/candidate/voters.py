@@ -98,7 +98,7 @@ async def _remove(members: Members, state: ClusterState, me: NodeId, node: NodeI
             await _agreed(members, [voter for voter in members.candidates if voter != node], ())
     except TimeoutError:
         raise InvalidArgumentError(
-            f"node {node} was not dismissed in time: too few of the other candidates keep up "
+            f"node {node} was not removed in time: too few of the other candidates keep up "
             "(`ss-govern cluster status`; is a disk full?)",
             field="node_id",
         ) from None

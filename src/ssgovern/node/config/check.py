@@ -115,7 +115,7 @@ def _copies(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
     if not (copies and isinstance(copies.value, int) and copies.value):
         return
     if least and isinstance(least.value, int) and least.value > copies.value:
-        problem = f"no write would ever be taken: at most cluster.copies = {copies.value}"
+        problem = f"no write would ever be accepted: at most cluster.copies = {copies.value}"
         yield fault_of("cluster.min_in_sync", least, problem)
     if acks and str(acks.value).isdigit() and int(str(acks.value)) > copies.value:
         problem = f'at most cluster.copies = {copies.value}; "all" waits for all that are in sync'
@@ -133,7 +133,7 @@ def _cluster(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
         yield from _candidate_list(said_candidates, candidates)
     node = effective.get("node.id")
     if node and node.is_default:
-        problem = "every node of a cluster has an id of its own: say which, also if it is 1"
+        problem = "every node of a cluster needs an id of its own: set it, even if it is 1"
         yield fault_of("node.id", node, problem)
     mine = next((c.address for c in candidates if node and c.node_id == node.value), None)
     yield from _self(effective, mine)
@@ -143,15 +143,15 @@ def _cluster(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
             "cluster.join",
             join,
             "this node is one of cluster.candidates, which found a cluster together: take it"
-            " from that list if the cluster is there already, else say nothing here",
+            " from that list if the cluster already exists, otherwise unset this key",
         )
     durability = effective.get("durability")
     if durability and durability.value != "sync":
         yield fault_of(
             "durability",
             durability,
-            'a node of a cluster answers for what it wrote: "sync" is what it must be, or a power'
-            " cut of several nodes would lose what was acknowledged",
+            'must be "sync" on a node of a cluster, or a power'
+            " cut of several nodes would lose acknowledged writes",
         )
     yield from _secret(effective, candidates)
 
@@ -179,7 +179,7 @@ def _self(effective: Mapping[str, Said], mine: Address | None) -> Iterator[Confi
     if advertise and advertise.value:
         address = parse_address(str(advertise.value))
         if mine is not None and address.folded != mine.folded:
-            problem = f"cluster.candidates has this node at {mine}: say the same in both"
+            problem = f"cluster.candidates has this node at {mine}: the two must match"
             yield fault_of("listen.advertise", advertise, problem)
         elif is_any(address.host):
             problem = "nobody can dial that: name the machine's address"
@@ -201,9 +201,7 @@ def _secret(
         return
     admin = effective.get("access.admin_token_hash")
     if admin and admin.value:
-        problem = (
-            "nodes know each other by cluster.secret where access is controlled: set that, too"
-        )
+        problem = "access control requires cluster.secret to authenticate nodes: set that, too"
         yield fault_of("access.admin_token_hash", admin, problem)
     hosts = [candidate.address.host for candidate in candidates]
     if join := effective.get("cluster.join"):

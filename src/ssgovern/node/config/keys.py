@@ -69,7 +69,7 @@ class NodeConfig(_Section):
         str,
         AfterValidator(values.printable),
         Allowed(f"1 to {limits.CLIENT_NAME_BYTES_MAX} printable characters"),
-        Field(max_length=limits.CLIENT_NAME_BYTES_MAX, description="name for people"),
+        Field(max_length=limits.CLIENT_NAME_BYTES_MAX, description="display name"),
     ] = Field(default_factory=_host_name)
     id: Annotated[int, Field(ge=1, le=2**31 - 1, description="number, unique in the cluster")] = 1
     zone: Annotated[
@@ -78,7 +78,7 @@ class NodeConfig(_Section):
         Allowed(f"up to {limits.ZONE_BYTES_MAX} printable characters"),
         Field(
             max_length=limits.ZONE_BYTES_MAX,
-            description="what fails together with it, a rack or a room: copies go to others",
+            description="failure domain, such as a rack; copies are spread across zones",
         ),
     ] = ""
 
@@ -101,14 +101,14 @@ class ListenConfig(_PortSection):
         str,
         AfterValidator(values.hosts_to_listen("listen.port")),
         Allowed("an address or host name of this machine; several with commas", several=True),
-        Field(description="address to listen on, several with commas; :: is all there are"),
+        Field(description="address to listen on, several with commas; :: means all"),
     ] = "127.0.0.1"
     port: Annotated[int, Field(ge=0, le=65535, description="port; 0 takes any free one")] = (
         LISTEN_PORT
     )
     insecure: Annotated[
         bool,
-        Field(description="let whoever reaches the node do everything, if nobody is set up"),
+        Field(description="allow unauthenticated full access while no admin is set up"),
     ] = False
     advertise: Annotated[
         str,
@@ -139,13 +139,13 @@ class HttpConfig(_PortSection):
         str,
         AfterValidator(values.public_url),
         Allowed("http:// or https://, a host and perhaps a port, and no path"),
-        Field(description="what browsers open for the console, if that is a proxy's address"),
+        Field(description="the console's external URL, if it is behind a proxy"),
     ] = ""
     trusted_proxies: Annotated[
         str,
         AfterValidator(values.networks),
         Allowed("addresses and networks (10.0.0.0/8), separated by commas", several=True),
-        Field(description="proxies whose X-Forwarded-For says who asks"),
+        Field(description="proxies whose X-Forwarded-For header is trusted"),
     ] = ""
 
 
@@ -204,7 +204,7 @@ class ClusterConfig(_Section):
         Field(
             exclude=True,
             repr=False,
-            description="what nodes prove to each other; two while it changes, the old one first;"
+            description="authenticates nodes; two during a rotation, the old one first;"
             " as a flag, every user of the machine can read it: better cluster.secret_file",
         ),
     ] = ""
@@ -257,14 +257,14 @@ class ConfigurationConfig(_Section):
     """`[config]`: the configuration centre."""
 
     versions_kept: Annotated[
-        int, Field(ge=1, le=1_000, description="so many versions of an item are kept")
+        int, Field(ge=1, le=1_000, description="number of versions kept per item")
     ] = 100
     days_kept: Annotated[
         int,
         Field(
             ge=0,
             le=3_650,
-            description="and those that were published in so many days, up to 1000; 0: no more",
+            description="also keep versions from the last N days, up to 1000 versions; 0: off",
         ),
     ] = 0
     # Excluded from dumps and reprs, like `cluster.secret`.
@@ -294,14 +294,14 @@ class SessionConfig(_Section):
     """`[session]`: client heartbeats and expiry."""
 
     ttl_ms: Annotated[
-        int, Field(ge=1000, le=3_600_000, description="a session silent for so long expires")
+        int, Field(ge=1000, le=3_600_000, description="session lifetime without a heartbeat")
     ] = 5000
     heartbeat_interval_ms: Annotated[
-        int, Field(ge=100, le=1_800_000, description="how often clients are to send a heartbeat")
+        int, Field(ge=100, le=1_800_000, description="interval between client heartbeats")
     ] = 1000
     close_grace_ms: Annotated[
         int,
-        Field(ge=0, le=3_600_000, description="time to come back after a connection was lost"),
+        Field(ge=0, le=3_600_000, description="time to reconnect after a lost connection"),
     ] = 1000
 
 
@@ -309,14 +309,14 @@ class ProtectionConfig(_Section):
     """`[protection]`: when too many sessions would expire at once."""
 
     share: Annotated[
-        float, Field(gt=0.0, le=1.0, description="hold back if more than this share would expire")
+        float, Field(gt=0.0, le=1.0, description="delay expiry if more than this share is due")
     ] = 0.5
     sessions_min: Annotated[
-        int, Field(ge=1, le=1_000_000, description="never hold back with fewer sessions than this")
+        int, Field(ge=1, le=1_000_000, description="never delay expiry below this many sessions")
     ] = 32
-    hold_ms: Annotated[
-        int, Field(ge=0, le=3_600_000, description="hold back for at most so long")
-    ] = 30_000
+    hold_ms: Annotated[int, Field(ge=0, le=3_600_000, description="longest delay of expiry")] = (
+        30_000
+    )
 
 
 class PersistentConfig(_Section):
@@ -326,7 +326,7 @@ class PersistentConfig(_Section):
         str,
         AfterValidator(values.keeping),
         Allowed('"namespace=7d" or "namespace/service=12h", several with commas', several=True),
-        Field(description="how long instances stay whose process is gone; the first fit counts"),
+        Field(description="retention of instances whose process is gone; first match wins"),
     ] = ""
 
 
@@ -361,7 +361,7 @@ class LogConfig(_Section):
     ] = "console"
     dir: Annotated[DirectoryPath, Field(description="where style files writes")] = "ss-govern-log"
     level: Annotated[
-        Literal["debug", "info", "warning", "error"], Field(description="least level to log")
+        Literal["debug", "info", "warning", "error"], Field(description="minimum level to log")
     ] = "info"
     file_bytes: Annotated[
         int, Field(ge=64 << 10, le=1 << 34, description="size at which a log file is rolled")

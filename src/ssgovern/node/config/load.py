@@ -47,9 +47,7 @@ _SERVICE_LINK = re.compile(
 )
 """Variables that Kubernetes injects for a Service named `ss-govern…`."""
 _LINKED_PORT = re.compile(r"(tcp|udp|sctp)://")
-"""The value of an injected `…_PORT`. For a Service `ss-govern-http` it collides with
-`http.port`.
-"""
+"""An injected `…_PORT` value. For a Service `ss-govern-http` it collides with `http.port`."""
 
 
 class ConfigFaultsError(ConfigError):
@@ -203,7 +201,7 @@ def _read_secret(
         return
     beside = said.get(key.name)
     if beside is not None and beside.value:
-        problem = f"{key.name} is said as well ({beside.source}): keep one of the two"
+        problem = f"{key.name} is set as well ({beside.source}): keep one of the two"
         faults.append(fault_of(file.name, item, problem))
         return
     try:
@@ -212,7 +210,7 @@ def _read_secret(
         reason = error.strerror or type(error).__name__
         faults.append(fault_of(file.name, item, f"cannot be read: {reason}"))
     except (UnicodeDecodeError, ValueError):
-        faults.append(fault_of(file.name, item, f"holds other than {key.allowed}"))
+        faults.append(fault_of(file.name, item, f"must contain {key.allowed}"))
     else:
         # An empty file counts as an invalid secret, not as an absent one.
         said[key.name] = Said(secret or " ", f"{item.source}: {item.value}")

@@ -215,7 +215,7 @@ class ClusterMembership:
 
     async def _ask_here(self, type_: int, body: bytes) -> bytes:
         if self.candidate is None:
-            raise UnavailableError("this node is no candidate")
+            raise UnavailableError("this node is not a candidate")
         return await self.candidate.ask(type_, body)
 
     async def _become(self, **changes: object) -> None:
@@ -355,14 +355,14 @@ class ClusterMembership:
         elif type_ == MessageType.RAFT and self.candidate is not None:
             self.candidate.receive(source, body)
         elif type_ != MessageType.RAFT:
-            raise RemoteProtocolError(f"a node tells something of type {type_}")
+            raise RemoteProtocolError(f"a peer sent a message of unknown type {type_}")
 
     async def on_peer_request(self, source: NodeId, type_: int, body: bytes) -> bytes:
         if self.candidate is None:
             controller = self.metadata.controller_id
             known = self.metadata.state.nodes.get(controller)
             raise NotControllerError(
-                "this node is no candidate",
+                "this node is not a candidate",
                 controller=controller,
                 address="" if known is None else known.address,
             )
@@ -402,7 +402,7 @@ class ClusterMembership:
         if self._joined.is_set() and self.metadata.map_version:
             return ""
         if self.member.refusal:
-            return f"the cluster to take this node: {self.member.refusal}"
+            return f"the cluster to accept this node: {self.member.refusal}"
         silent = [
             f"{node} ({self.links.failure(node) or f'{address}: dialling'})"
             for node, address in self._me.candidates
@@ -416,7 +416,7 @@ class ClusterMembership:
         if self.member.stands_back:
             return "slow: others do its work"
         if not self.member.session:
-            return f"no session in the cluster: {self.member.refusal or 'the controller is asked'}"
+            return f"no session in the cluster: {self.member.refusal or 'registering'}"
         return "" if self.member.controller_heard else "cut off from the controller"
 
     async def ask_controller(self, type_: int, body: bytes, deadline: float) -> bytes:

@@ -100,7 +100,7 @@ class ClusterSecrets:
         if not fault and text != self._taken:
             fault = self._take(text)
         if fault and fault != self.fault:
-            log.error("%s %s; what held before holds", self.file, fault)
+            log.error("%s %s; keeping the previous secrets", self.file, fault)
         self.fault = fault
 
     def _read(self) -> tuple[str, str]:
@@ -110,7 +110,7 @@ class ClusterSecrets:
         except OSError as error:
             return "", f"cannot be read: {error.strerror or type(error).__name__}"
         except ValueError:
-            return "", f"holds other than {SECRET_ALLOWED}"
+            return "", f"must contain {SECRET_ALLOWED}"
 
     def _take(self, text: str) -> str:
         """Apply the file's content, or return why it is rejected."""
@@ -132,7 +132,7 @@ def changed(before: Secrets, text: str) -> Secrets:
     except ValueError:
         secrets = ()
     if not secrets:
-        raise InvalidArgumentError(f"holds other than {SECRET_ALLOWED}")
+        raise InvalidArgumentError(f"must contain {SECRET_ALLOWED}")
     new = [secret for secret in secrets if secret not in before]
     if len(new) == len(secrets):
         raise InvalidArgumentError(

@@ -26,10 +26,12 @@ class Damages:
         self._turn = asyncio.Lock()
         self._now = read_damaged(root)
         if self._now.shards:
-            log.warning("%d shards were lost: they are fetched anew", len(self._now.shards))
+            log.warning(
+                "%d shards were lost: fetching them from other nodes", len(self._now.shards)
+            )
         if self._now.votes:
             log.warning(
-                "this node does not know its votes any more: it is no candidate until it was "
+                "this node lost its Raft state: it cannot vote as a candidate until it is "
                 "removed as one (`ss-govern cluster candidates remove`) and added again"
             )
 

@@ -59,7 +59,7 @@ class HandingOver:
             if self._is_alone():
                 log.info("no other node can be reached any more to take over")
             else:
-                log.warning("nobody took the shards over in time; others will notice")
+                log.warning("shard hand-over did not finish in time; relying on failover")
         finally:
             self._waiting = None
 

@@ -123,7 +123,7 @@ def read(disk: Disk) -> Identity:
 
 async def create(disk: Disk, identity: Identity) -> None:
     """Write a directory's first identity. Its initial data must already be in place."""
-    assert FILE not in disk.names(), "a directory stays that of one node"
+    assert FILE not in disk.names(), "a directory never changes its node"
     await _write(disk, identity)
 
 
@@ -132,7 +132,7 @@ async def change(disk: Disk, identity: Identity, changed: Identity) -> Identity:
 
     Raises DiskFullError (nothing was changed), StorageFailedError.
     """
-    assert changed[1:3] == identity[1:3], "a directory stays that of one node"
+    assert changed[1:3] == identity[1:3], "a directory never changes its node"
     if changed != identity:
         await _write(disk, changed)
     return changed

@@ -230,7 +230,7 @@ class MemberDriver:
 
     def _note_refusal(self, why: str) -> None:
         if why and why != self.refusal:
-            log.error("the cluster does not take this node: %s", why)
+            log.error("the cluster rejected this node: %s", why)
         self.refusal = why
 
     def _maybe_left(self, error: SsGovernError) -> None:
@@ -368,7 +368,7 @@ class MemberDriver:
                 )
             except SsGovernError as error:
                 if not complained:
-                    log.warning("cannot fetch the cluster's metadata behind %d: %s", after, error)
+                    log.warning("cannot fetch the cluster's metadata after %d: %s", after, error)
                 complained = True
                 await asyncio.sleep(_ROUND_PAUSE_MS / 1000.0)
                 self._behind.set()
@@ -478,7 +478,7 @@ class MemberDriver:
     async def _ask(self, target: _Target, type_: int, body: bytes, deadline: float) -> bytes:
         if target.node == self._me:
             if self._local is None:
-                raise UnavailableError("this node is no candidate")
+                raise UnavailableError("this node is not a candidate")
             try:
                 async with asyncio.timeout_at(deadline):
                     return await self._local(type_, body)

@@ -156,7 +156,7 @@ class Metadata:
         """Replay entries committed by the local Raft."""
         for entry in entries:
             in_order = self.apply(entry.index, entry.body)
-            assert in_order, f"consensus left out what is between {self.index} and {entry.index}"
+            assert in_order, f"Raft skipped entries between {self.index} and {entry.index}"
 
     def on_restored(self, snapshot: MetadataEntry) -> None:
         """Install a snapshot that the local Raft recovered or received."""
@@ -164,7 +164,7 @@ class Metadata:
             self.restore(snapshot.body)
         elif snapshot.index > self.index:
             # The snapshot predates the founding, so only the index advances.
-            assert not self.state.cluster_id, "a snapshot of nothing follows something"
+            assert not self.state.cluster_id, "an empty snapshot after the founding"
             self.index = snapshot.index
             self._entries.clear()
 

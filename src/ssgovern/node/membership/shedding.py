@@ -1,7 +1,7 @@
 """Sending clients elsewhere while this node knows less than others do.
 
 Knows when, and nothing of how clients are told. Invariant: who finds no other node comes back
-and is told what this one has, unless the cluster does not take this node at all.
+and is told what this one has, unless the cluster rejected this node at all.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ async def send_elsewhere(
     while True:
         await asyncio.sleep(LOOK_S)
         if member.refusal:
-            shed(UnavailableError(f"the cluster does not take this node: {member.refusal}"))
+            shed(UnavailableError(f"the cluster rejected this node: {member.refusal}"))
             continue
         silence_ms = loop.time() * 1000.0 - member.lease_until_ms
         if member.stands_back:
@@ -50,7 +50,7 @@ async def send_elsewhere(
             is_shed = False
             continue
         elif has_joined() and member.lease_until_ms:
-            why = "is cut off from its cluster and hears of no changes"
+            why = "is cut off from its cluster and receives no changes"
         else:
             continue
         if not is_shed:

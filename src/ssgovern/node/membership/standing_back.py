@@ -53,14 +53,14 @@ class StandingBack:
             state = self._metadata.state
             if member.stands_back:
                 if not pace.is_slow or misses(state, self._node):
-                    why = "it is missed" if pace.is_slow else "it keeps up"
+                    why = "the cluster needs it" if pace.is_slow else "it keeps up"
                     log.warning("this node takes part again: %s", why)
                     member.come_back()
             elif pace.is_slow and member.takes_part and can_spare(state, self._node):
                 await self._stand_back(candidate())
 
     async def _stand_back(self, candidate: Candidate | None) -> None:
-        log.warning("this node is slow: others are to do its work until it keeps up")
+        log.warning("this node is slow: handing its roles to other nodes until it recovers")
         await hand_over_controller(candidate)
         if not self._member.takes_part:
             # The node may be stopping by now, with a lease that other nodes would not wait out.
@@ -68,5 +68,5 @@ class StandingBack:
         try:
             await self._member.stand_back("it is slow")
         except SsGovernError as error:
-            log.warning("others do not do the work of this node: %s", error)
+            log.warning("could not hand over this node's roles: %s", error)
             await asyncio.sleep(_ASK_AGAIN_S)

@@ -71,17 +71,17 @@ class ClusterMetrics:
         )
         yield counter(
             "peer_pushes_dropped",
-            "Messages to peers that found no link, or too much waiting",
+            "Messages to peers dropped because the link was down or full",
             cluster.links.pushes_dropped,
         )
         sent, installed = node.host.snapshots()
-        yield counter("shard_snapshots_sent", "Shards sent whole to replicas", sent)
-        yield counter("shard_snapshots_installed", "Shards taken whole from primaries", installed)
+        yield counter("shard_snapshots_sent", "Shard snapshots sent to replicas", sent)
+        yield counter("shard_snapshots_installed", "Shard snapshots installed here", installed)
 
     def _membership(self, cluster: ClusterMembership) -> Families:
         member = cluster.member
         left_s = max(0.0, member.lease_until_ms / 1000.0 - self._loop.time())
-        yield gauge("lease_left_seconds", "How long this node may act without being heard", left_s)
+        yield gauge("lease_left_seconds", "Time until this node's lease expires", left_s)
         yield gauge("has_session", "1 if the controller granted a session", member.session > 0)
 
     def _deciding(self, cluster: ClusterMembership) -> Families:
@@ -94,7 +94,7 @@ class ClusterMetrics:
             candidate is not None and candidate.controller.is_controller,
         )
         term = node.metadata.term if candidate is None else candidate.raft.term
-        yield gauge("term", "The term, as far as this node has heard", term)
+        yield gauge("term", "The latest Raft term known to this node", term)
         won = 0 if candidate is None else candidate.elections_won
         yield counter("elections_won", "Elections this node has won", won)
         yield gauge("metadata_index", "Entries of the metadata log replayed", node.metadata.index)
@@ -111,7 +111,7 @@ class ClusterMetrics:
         )
         yield gauge(
             "cluster_shards_refusing_writes",
-            "Shards that take no writes because fewer than min_in_sync copies are in sync",
+            "Shards that reject writes because fewer than min_in_sync copies are in sync",
             len(refusing_writes(state)),
         )
         yield gauge(

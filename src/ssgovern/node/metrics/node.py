@@ -96,7 +96,7 @@ class NodeMetrics:
         status = node.status()
         yield InfoMetricFamily(
             "ssgovern_node",
-            "Who this is",
+            "Identity and version of this node",
             {
                 "version": __version__,
                 "node_id": str(status.node_id),
@@ -115,11 +115,11 @@ class NodeMetrics:
         services, instances = registry.totals()
         yield gauge("services", "Services that have instances here", services)
         yield gauge("instances", "Instances in shards that are held here", instances)
-        yield counter("registrations", "Registrations taken", registry.registrations)
-        yield counter("deregistrations", "Deregistrations taken", registry.deregistrations)
-        yield counter("updates", "Changes of instances taken", registry.updates)
+        yield counter("registrations", "Registrations accepted", registry.registrations)
+        yield counter("deregistrations", "Deregistrations accepted", registry.deregistrations)
+        yield counter("updates", "Instance updates accepted", registry.updates)
         yield gauge("sessions", "Sessions known here", len(sessions))
-        yield gauge("leases", "Of these, leases: kept by requests", len(registry.leases))
+        yield gauge("leases", "Sessions that are HTTP leases", len(registry.leases))
         yield counter("lease_renewals", "Leases renewed", registry.leases.renewals)
         yield counter("session_expirations", "Sessions that expired here", registry.expirations)
         yield gauge(
@@ -127,39 +127,37 @@ class NodeMetrics:
         )
         yield gauge(
             "session_ends_suspended",
-            "Ends of sessions that wait for a shard to take them",
+            "Session ends waiting for a shard to accept writes",
             registry.ends_due,
         )
 
     def _events(self) -> Families:
         events, observing = self._node.registry.events, self._node.server.observing
-        yield counter("events", "Changes of instances noted for people", events.last)
-        yield gauge("events_kept", "Of these, still remembered", len(events))
+        yield counter("events", "Instance events recorded", events.last)
+        yield gauge("events_kept", "Instance events still in memory", len(events))
         yield gauge("events_readers", "Requests that wait for an event", observing.waiting)
 
     def _clients(self) -> Families:
         node = self._node
         push = node.drivers.push
-        yield counter(
-            "audit_lost", "Entries of the audit that the disk did not take", node.audit.lost
-        )
+        yield counter("audit_lost", "Audit entries that could not be written", node.audit.lost)
         yield gauge("connections", "Native connections", len(node.server))
-        yield counter("heartbeats", "Heartbeats heard from clients", node.server.heartbeats)
+        yield counter("heartbeats", "Heartbeats received from clients", node.server.heartbeats)
         yield gauge("subscriptions", "Subscriptions", node.push.subscriptions.count)
         yield counter("pushes", "Snapshots and deltas sent to subscribers", node.push.pushes)
         yield histogram(
             "push_delay_seconds",
-            "From the commit of a change to the sockets of those who were up to date",
+            "Time from a commit until it is sent to up-to-date subscribers",
             push.delays,
         )
         yield histogram(
             "push_applied_delay_seconds",
-            "From the commit of a change until a subscriber had applied it, by what it says",
+            "Time from a commit until a subscriber applied it, as reported by the subscriber",
             push.applied_delays,
         )
         yield gauge(
             "push_applied_lag_max_seconds",
-            "For how long some subscriber has lacked a change; heartbeats bring news of it",
+            "Age of the oldest change that a subscriber has not reported as applied",
             node.push.applied.longest_lag_s(asyncio.get_running_loop().time()),
         )
         yield gauge(
@@ -169,12 +167,12 @@ class NodeMetrics:
         )
         yield gauge(
             "push_services_waiting",
-            "Services with a change that nobody was told of yet",
+            "Services with a change that has not been pushed yet",
             node.push.waiting,
         )
         yield gauge(
             "push_connections_behind",
-            "Connections that lack something they could take now",
+            "Writable connections with pending pushes",
             len(node.server.lacking),
         )
 
@@ -195,19 +193,19 @@ class NodeMetrics:
         yield gauge(
             "wal_last_write_seconds", "Writing the last batch, with its sync", log.last_write_s
         )
-        yield gauge("writes_refused", "1 while the disk takes no writes", bool(log.writes_refused))
+        yield gauge("writes_refused", "1 while the disk rejects writes", bool(log.writes_refused))
         yield counter("snapshots", "Snapshots of shards written", snapshots.taken)
 
     def _loop(self) -> Families:
         sessions = self._node.drivers.sessions
         yield gauge(
             "loop_stall_max_seconds",
-            "Longest time by which the event loop came late, since the start",
+            "Longest event loop stall since startup",
             sessions.stall_ms_max / 1000.0,
         )
         yield counter(
             "loop_stalled_seconds",
-            "Time by which the event loop came late, as sampled four times a second",
+            "Total event loop stall time, sampled four times a second",
             sessions.stalled_s,
         )
 
@@ -230,12 +228,12 @@ class ProcessMetrics:
         resident = self._resident_bytes()
         yield GaugeMetricFamily("process_resident_memory_bytes", "Resident memory", resident)
         yield GaugeMetricFamily(
-            "process_start_time_seconds", "When it started, since 1970", self._started_wall_s
+            "process_start_time_seconds", "Start time, in Unix time", self._started_wall_s
         )
         most, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-        yield GaugeMetricFamily("process_max_fds", "File descriptors it may have", most)
+        yield GaugeMetricFamily("process_max_fds", "File descriptor limit", most)
         if (count := _open_files()) > 0:
-            yield GaugeMetricFamily("process_open_fds", "File descriptors it has", count)
+            yield GaugeMetricFamily("process_open_fds", "Open file descriptors", count)
 
 
 def _open_files() -> int:

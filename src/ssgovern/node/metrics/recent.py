@@ -38,7 +38,7 @@ class RecentMetrics:
         self._stall_ms = 0.0
 
     def __repr__(self) -> str:
-        return f"<Lately {len(self._periods)} periods>"
+        return f"<RecentMetrics {len(self._periods)} periods>"
 
     def tick(self, now_s: float, late_ms: float) -> None:
         """Advance the time. `late_ms` is the event loop's delay for this tick."""

@@ -17,10 +17,10 @@ class TlsMetrics:
         tls = self._tls
         yield gauge(
             "tls_certificate_expiry_timestamp_seconds",
-            "When the certificate in use ends, since 1970",
+            "Expiry of the certificate in use, in Unix time",
             tls.material.facts.not_after.timestamp(),
         )
-        yield counter("tls_reloads", "Times that new certificates were taken up", tls.reloads)
+        yield counter("tls_reloads", "Certificate reloads", tls.reloads)
         yield counter(
             "tls_reloads_failed",
             "Times that changed files could not be used, and the old ones were kept",

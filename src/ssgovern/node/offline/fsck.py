@@ -26,7 +26,7 @@ from ssgovern.storage.salvage import Salvage, ShardSalvaged, salvage
 _SEGMENT_BYTES = 1 << 30
 _IN_CLUSTER = "`--repair` keeps the damaged bytes aside, and the node fetches these shards anew"
 _ALONE = (
-    "restore a backup if it has more; or `--repair --accept-loss` goes on with what stands before"
+    "restore a backup if it has more; or `--repair --accept-loss` continues with the entries before"
     " the damage"
 )
 
@@ -117,8 +117,8 @@ def _check_root(root: Disk, report: Report) -> bool:
                 identities.FILE,
                 str(error),
                 is_damage=True,
-                means="nobody can tell whose the data is; log and snapshots were not looked at",
-                todo="put the file back from a copy; its node_uuid stands in every segment's"
+                means="the data's owner is unknown; log and snapshots were not checked",
+                todo="put the file back from a copy; its node_uuid is in every segment's"
                 " header, and `ss-govern wal inspect` shows what the log holds",
             )
         )
@@ -146,7 +146,7 @@ def _check_access(root: Disk, report: Report) -> None:
                 access_store.FILE,
                 str(error),
                 is_damage=True,
-                means="nobody can tell who may do what, so the node refuses to start",
+                means="users, tokens and roles are unreadable, so the node refuses to start",
                 todo="put the file back from a copy; or set it aside, make an admin with"
                 " `ss-govern access init`, and then users, tokens and roles anew",
             )
@@ -201,7 +201,7 @@ def _meaning(left: Salvage, todo: str) -> Finding:
     if not doubted:
         return Finding(
             "shards",
-            "nothing is lost: what is damaged is held elsewhere in the directory",
+            "nothing is lost: the damaged data has a copy elsewhere in the directory",
             is_damage=True,
             todo="`--repair` puts it in order",
         )
@@ -211,7 +211,7 @@ def _meaning(left: Salvage, todo: str) -> Finding:
         "shards",
         f"{_named([shard.shard for shard in doubted])} may have lost entries",
         is_damage=True,
-        means=f"of {kept} of them what stands before the damage can be read; "
+        means=f"in {kept} of them the entries before the damage can be read; "
         f"{certain} other shards are whole",
         todo=todo,
     )
@@ -231,7 +231,7 @@ async def _check_metadata(log: Disk, snapshots: Disk, report: Report) -> None:
                 f"metadata/{error.segment}",
                 str(error),
                 is_damage=True,
-                means="this candidate does not know any more what it voted for: it must not vote",
+                means="this candidate has lost the record of its votes: it must not vote",
                 todo=f"`--repair`, start the node, then `ss-govern cluster candidates remove"
                 f" {identity.node_id}` and `… add {identity.node_id}`; if no majority of"
                 " candidates is left: `ss-govern cluster recover` on an intact one",

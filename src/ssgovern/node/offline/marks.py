@@ -90,7 +90,7 @@ def read_damaged(disk: Disk) -> Damaged:
     )
     if not sane:
         raise CorruptionError("not a mark of damage", segment=DAMAGED, offset=0, shard=None)
-    assert isinstance(shards, list), "just looked"
+    assert isinstance(shards, list), "checked above"
     return Damaged(tuple(map(ShardId, sorted(shards))), votes=votes is True)
 
 

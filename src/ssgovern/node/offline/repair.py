@@ -91,7 +91,7 @@ async def repair(
     if lost and not identity.clustered and not accept_loss:
         raise ConfigError(
             f"{len(lost)} shards may have lost entries, and a single node has nowhere to fetch "
-            "them from: --accept-loss goes on with what is left; a backup may have more"
+            "them from: --accept-loss continues with the remaining data; a backup may have more"
         )
     aside = f"set-aside-{runtime.wall_ms()}"
     removed: dict[str, list[str]] = {}
@@ -151,7 +151,7 @@ async def finish_repair(open_disk: OpenDisk, data_dir: str) -> str:
         votes = damaged["votes"] is True
     except (KeyError, TypeError, ValueError) as error:
         raise CorruptionError(
-            f"not a list of what to repair: {error}", segment=marks.REPAIRING, offset=0, shard=None
+            f"not a valid repair plan: {error}", segment=marks.REPAIRING, offset=0, shard=None
         ) from error
     before = marks.read_damaged(root)
     shards = tuple(sorted({*before.shards, *lost}))

@@ -130,7 +130,7 @@ class Applier:
         for shard in (*ended, *began):
             del self._changed[shard]
         log.info(
-            "primary of %d shards now: %d more, %d no longer",
+            "primary of %d shards now: %d gained, %d lost",
             len(self._shards.primaries),
             len(began),
             len(ended),

@@ -179,7 +179,7 @@ class LogDriver:
             or self._uncommitted_bytes + size_bytes > limits.UNCOMMITTED_BYTES_MAX
         ):
             raise OverloadedError(
-                f"{self._uncommitted} entries wait for the log already; try again in a moment"
+                f"{self._uncommitted} entries are already uncommitted; try again in a moment"
             )
 
     def propose(self, shard: ShardId, record: Record, waiter: Waiter) -> Proposal:

@@ -205,7 +205,7 @@ class ReplicaDriver:
         try:
             await self._snapshots.keep(shard, position, chunks)
         except DiskFullError as error:
-            log.warning("no space to take shard %d over, trying again: %s", shard, error)
+            log.warning("no space for the snapshot of shard %d, trying again: %s", shard, error)
             return False
         return True
 

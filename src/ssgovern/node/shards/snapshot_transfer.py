@@ -105,7 +105,7 @@ class SnapshotReceiver:
         if snapshot is None and assembler.dropped > dropped:
             log.warning(
                 "no room for a shard's state from node %d, which will send it again: no more than "
-                "%d MiB of them are taken at once. If this repeats, a shard is too large to be "
+                "%d MiB of snapshots are buffered. If this repeats, a shard is too large to be "
                 "copied: let its services have fewer instances",
                 source,
                 limits.REPLICATION_SNAPSHOT_BYTES_MAX >> 20,
