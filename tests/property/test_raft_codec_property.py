@@ -146,8 +146,8 @@ ENTRIES = [peer_pb2.RaftEntry(index=8, term=5)]
     [
         ({"kind": 0}, "unknown kind"),
         ({"kind": 99}, "unknown kind"),
-        ({"source": 0}, "nobody"),
-        ({"target": 0}, "nobody"),
+        ({"source": 0}, "without source or target"),
+        ({"target": 0}, "without source or target"),
         ({"term": EPOCH_MAX + 1}, "term"),
         ({"commit": REVISION_MAX + 1}, "range"),
         ({"index": 3, "entries": ENTRIES}, "follows"),

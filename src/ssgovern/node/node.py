@@ -11,9 +11,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit as auditing
@@ -36,12 +36,11 @@ from ssgovern.model import (
 )
 from ssgovern.node.access import cluster as access_cluster
 from ssgovern.node.access.audit_log import AuditLog
-from ssgovern.node.access.commands import AccessCommands, Asker
+from ssgovern.node.access.commands import AccessCommands, Requester
 from ssgovern.node.access.setup import open_access
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.topology import Address, is_any
 from ssgovern.node.config.values import parse_keeping
-from ssgovern.node.duties import run_duties
 from ssgovern.node.membership.cluster import ClusterMembership
 from ssgovern.node.membership.cluster_secrets import ClusterSecrets
 from ssgovern.node.membership.identity import Identity, load_or_create
@@ -56,12 +55,11 @@ from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
 from ssgovern.node.shards.placement import ShardPlacement
 from ssgovern.node.shards.recovery import RecoveredShards, StartProgress, recover
-from ssgovern.node.shards.replication_sender import Links
+from ssgovern.node.shards.replication_sender import ReplicationLinks
 from ssgovern.node.shards.snapshot_driver import SnapshotDriver
 from ssgovern.registry.protection import Protection, ProtectionPolicy
 from ssgovern.registry.sessions import SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.messages import ACKS_ALL
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.audit import Audit
@@ -80,7 +78,6 @@ log = logging.getLogger("ssgovern.node")
 
 SESSION_TICK_MS = 250.0
 _JOIN_POLL_S = 0.5
-_ACKS = {"all": ACKS_ALL, "primary": 1}
 _BRIEFLY = native_pb2.StatusRequest()
 
 
@@ -112,7 +109,7 @@ class Membership(Protocol):
     identity: Identity
 
     @property
-    def links(self) -> Links:
+    def links(self) -> ReplicationLinks:
         """The connections to other nodes."""
 
     @property
@@ -197,7 +194,9 @@ class Node:
         self._secrets = ClusterSecrets(config)
         self.access = open_access(config, runtime, self._secrets)
         """Authentication and authorization."""
-        self.access_commands = AccessCommands(self.decide_access, runtime, self._on_access_asked)
+        self.access_commands = AccessCommands(
+            self.decide_access, runtime, self._audit_access_change
+        )
         self.audit = Audit(runtime.wall_ms)
         self._audit_log = AuditLog(self.audit)
         self.gateway = Gateway(self._own_client)
@@ -392,7 +391,6 @@ class Node:
         return self.cluster
 
     def _assemble_host(self, shards: HostedShards) -> None:
-        acks = self._config.cluster.acks
         self.host = ShardHost(
             shards,
             self._log_driver,
@@ -402,7 +400,7 @@ class Node:
             ask_controller=self.membership.ask_controller,
             flush_replies=self.server.flush,
             wall_ms=self._runtime.wall_ms,
-            acks=_ACKS[acks] if acks in _ACKS else int(acks),
+            acks=self._config.acks,
         )
 
     def _assemble_services(self, shards: HostedShards) -> None:
@@ -423,8 +421,8 @@ class Node:
             self.registry, parse_keeping(config.persistent.remove_after), wall_ms()
         )
         self._session_driver.remove_lost = lambda: lost.remove(states, wall_ms())
-        self._lately = RecentMetrics(lambda: self._log_driver.entries, self._push_driver.delays)
-        self._session_driver.on_tick = self._lately.tick
+        self._recent = RecentMetrics(lambda: self._log_driver.entries, self._push_driver.delays)
+        self._session_driver.on_tick = self._recent.tick
         self.server = NativeServer(
             self.registry,
             self.push,
@@ -500,7 +498,9 @@ class Node:
                 group.create_task(self._push_driver.run(self.server), name="push"),
                 group.create_task(self._session_driver.run(self.server), name="sessions"),
                 group.create_task(self.run_access(), name="access"),
-                group.create_task(run_duties(self.server.services, self.gateway), name="duties"),
+                group.create_task(
+                    _run_capability_tasks(self.server.services, self.gateway), name="duties"
+                ),
             ]
             snapshots = group.create_task(self._snapshot_driver.run(), name="snapshots")
             # Let the tasks start before the first message can arrive.
@@ -509,7 +509,7 @@ class Node:
             address = Address(*await self._listen())
             self.membership.start(address)
             if await self._wait_until_joined():
-                self._say_ready(*address, entries_found)
+                self._report_ready(*address, entries_found)
 
             await self._stop.wait()
             if self._failure is not None:
@@ -564,7 +564,7 @@ class Node:
         self.listening = True
         return address
 
-    def _say_ready(self, host: str, port: int, entries_replayed: int) -> None:
+    def _report_ready(self, host: str, port: int, entries_replayed: int) -> None:
         services, instances = self.registry.totals()
         self._on_ready(
             NodeReady(
@@ -650,7 +650,7 @@ class Node:
         )
 
     def _details(self, now_s: float, lately_ms: int) -> native_pb2.NodeDetails:
-        details = self._lately.tell(now_s, lately_ms)
+        details = self._recent.tell(now_s, lately_ms)
         snapshots = self._snapshot_driver
         details.snapshots = snapshots.kept
         for node, entries in replica_lags(self.host.primaries.values()).items():
@@ -665,11 +665,11 @@ class Node:
             tasks.create_task(self._audit_log.run(), name="audit")
             await self.access_commands.run()
 
-    def _on_access_asked(
-        self, asker: Asker, action: str, target: str, error: SsGovernError | None
+    def _audit_access_change(
+        self, requester: Requester, action: str, target: str, error: SsGovernError | None
     ) -> None:
-        assert isinstance(asker, NativeConnection), "HTTP audits its own requests"
-        auditing.note(asker, action, target, error=error)
+        assert isinstance(requester, NativeConnection), "HTTP audits its own requests"
+        auditing.note(requester, action, target, error=error)
 
     async def decide_access(self, request: native_pb2.AccessRequest) -> str:
         """Change users, tokens or roles; return a description once the change is in effect."""
@@ -682,6 +682,14 @@ class Node:
         self.host.shards.validate()
         self.registry.sessions.validate()
         self.push.subscriptions.validate()
+
+
+async def _run_capability_tasks(services: Mapping[str, Any], gateway: Gateway) -> None:
+    """Run the background tasks of all capabilities until cancelled."""
+    async with TaskGroup() as tasks:
+        for capability, duty in with_piece("duty"):
+            running = duty(services[capability.name], gateway)
+            tasks.create_task(running, name=f"duty of {capability.name}")
 
 
 def _ignore(what: object) -> None:

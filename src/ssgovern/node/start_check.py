@@ -19,7 +19,7 @@ from ssgovern.node.access.setup import check_set_up, open_access
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.membership import identity
 from ssgovern.node.membership.cluster_secrets import ClusterSecrets, check_strength
-from ssgovern.node.offline.marks import check_finished
+from ssgovern.node.offline.markers import check_finished
 from ssgovern.runtime.real import RealDisk, RealRuntime
 from ssgovern.transport.listening import listen
 

@@ -31,9 +31,9 @@ def after(secrets: ClusterSecrets, text: str | bytes) -> tuple[str, ...]:
     file = Path(secrets.file)
     file.write_bytes(text if isinstance(text, bytes) else text.encode())
     before = secrets.accepted
-    secrets.look()
+    secrets.poll()
     assert secrets.accepted == before, "a file may be half written"
-    secrets.look()
+    secrets.poll()
     return tuple(map(bytes.decode, secrets.accepted))
 
 
@@ -69,7 +69,7 @@ def test_a_file_that_would_cut_the_node_off_changes_nothing(
     secrets = of_file(tmp_path / "secret", OLD)
     with caplog.at_level(logging.INFO, "ssgovern.node"):
         assert after(secrets, text) == (OLD,)
-        secrets.look()
+        secrets.poll()
         assert why in secrets.fault
         assert [why in record.getMessage() for record in caplog.records] == [True]
         assert OLD not in caplog.text
@@ -83,7 +83,7 @@ def test_a_file_that_is_gone_changes_nothing(tmp_path: Path) -> None:
     secrets = of_file(tmp_path / "secret", OLD)
     (tmp_path / "secret").unlink()
     for _ in range(2):
-        secrets.look()
+        secrets.poll()
     assert "cannot be read" in secrets.fault
     assert secrets.accepted == (OLD.encode(),)
 

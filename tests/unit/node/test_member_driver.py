@@ -22,9 +22,9 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.model import LogPosition, NodeId, ShardId
+from ssgovern.node.membership.degraded import SlowNodeMonitor
 from ssgovern.node.membership.member_driver import MemberDriver
 from ssgovern.node.membership.metadata import Metadata
-from ssgovern.node.membership.standing_back import StandingBack
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 from ssgovern.transport.handshake import PeerSaid
@@ -459,7 +459,7 @@ def test_who_is_slow_and_stops_does_not_stand_back_as_well(stage: Stage, leaves:
     stage.controller_is("a:1")
     stage.run(2.0)
     assert stage.process.loop is not None
-    slow = StandingBack(ME, Metadata(4), stage.member, lambda: 1.0)
+    slow = SlowNodeMonitor(ME, Metadata(4), stage.member, lambda: 1.0)
     stage.process.loop.create_task(slow.run(lambda: None))
     if leaves:
         stage.member.leave()

@@ -24,7 +24,7 @@ from nodes import run_world
 from ssgovern import limits
 from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ServiceKey, ShardId
-from ssgovern.node.shards.replication_sender import Asker, Outbox
+from ssgovern.node.shards.replication_sender import ControllerRequests, Outbox
 from ssgovern.replication.codec import SnapshotAssembler, decode_batch
 from ssgovern.replication.messages import Appended, AppendEntries, Message, Mismatch, ShardEntry
 from ssgovern.wire.frames import MessageType
@@ -164,14 +164,14 @@ def test_the_newest_question_is_asked_when_its_turn_comes() -> None:
             await gate.wait()
             return b""
 
-        asker = Asker(controller, 1.0)
+        requests = ControllerRequests(controller, 1.0)
         async with asyncio.TaskGroup() as group:
             for shard in range(limits.REPLICATION_ASKS_AT_ONCE + 1):
-                asker.ask(group, 1, ShardId(shard), b"old %d" % shard, refused=_unexpected)
+                requests.ask(group, 1, ShardId(shard), b"old %d" % shard, refused=_unexpected)
             await asyncio.sleep(0.1)
             assert len(asked) == limits.REPLICATION_ASKS_AT_ONCE
             for shard in range(limits.REPLICATION_ASKS_AT_ONCE + 1):
-                asker.ask(group, 1, ShardId(shard), b"new %d" % shard, refused=_unexpected)
+                requests.ask(group, 1, ShardId(shard), b"new %d" % shard, refused=_unexpected)
             gate.set()
         later = sorted(asked[limits.REPLICATION_ASKS_AT_ONCE :])
         assert later == [b"new %d" % n for n in range(limits.REPLICATION_ASKS_AT_ONCE + 1)]
@@ -188,10 +188,10 @@ def test_a_refusal_is_told_and_asked_again_later() -> None:
         async def controller(type_: int, question: bytes, deadline: float) -> bytes:
             raise FencedError("older")
 
-        asker = Asker(controller, 1.0)
+        requests = ControllerRequests(controller, 1.0)
         for _ in range(2):
             async with asyncio.TaskGroup() as group:
-                asker.ask(group, 1, SHARD, b"", refused=refused.append)
+                requests.ask(group, 1, SHARD, b"", refused=refused.append)
         assert len(refused) == 2
 
     asking(body)

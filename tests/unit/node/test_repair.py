@@ -23,9 +23,9 @@ from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.node.access import store as access_store
 from ssgovern.node.candidate.raft_storage import RaftStorage
 from ssgovern.node.membership import identity as identities
-from ssgovern.node.offline import marks
+from ssgovern.node.offline import markers
 from ssgovern.node.offline.fsck import Report, check
-from ssgovern.node.offline.marks import Damaged, read_damaged
+from ssgovern.node.offline.markers import Damaged, read_damaged
 from ssgovern.node.offline.repair import Repaired, finish_repair, forget_votes, repair
 from ssgovern.node.shards.recovery import RecoveredShards, recover
 from ssgovern.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
@@ -129,7 +129,7 @@ def test_a_damaged_file_of_access_is_told() -> None:
 def check_clustered(machine: StoppedMachine) -> None:
     """Either the damage is still there and the node refuses, or the repair is whole."""
     root = machine.open_disk(DATA)
-    if marks.REPAIRING in root.names():
+    if markers.REPAIRING in root.names():
         with pytest.raises(ConfigError, match="repair of the data directory was not finished"):
             run(identities.load_or_create(root, NodeId(1), machine, clustered=True))
     if look(machine).is_damaged:
@@ -299,7 +299,7 @@ def test_a_candidate_can_be_made_an_ordinary_node() -> None:
 
     def check_votes(machine: StoppedMachine) -> None:
         root = machine.open_disk(DATA)
-        if marks.REPAIRING in root.names():
+        if markers.REPAIRING in root.names():
             run(finish_repair(machine.open_disk, DATA))
         if identities.read(root).candidate:
             storage = RaftStorage.open(
@@ -339,4 +339,4 @@ def test_a_member_whose_log_is_gone_does_not_take_nothing_for_everything() -> No
     run(mend(machine))
     assert not look(machine).is_damaged
     assert run(start()).entries_found == 0
-    assert len(marks.read_damaged(machine.open_disk(DATA)).shards) == SHARDS
+    assert len(markers.read_damaged(machine.open_disk(DATA)).shards) == SHARDS

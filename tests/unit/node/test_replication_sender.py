@@ -9,7 +9,7 @@ from hosting import FakeLinks
 from ssgovern import limits
 from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.node.shards.replication_sender import Asker, Outbox
+from ssgovern.node.shards.replication_sender import ControllerRequests, Outbox
 from ssgovern.replication.codec import decode_batch
 from ssgovern.replication.messages import Appended, AppendEntries, Message, ShardEntry
 
@@ -76,13 +76,13 @@ def test_what_is_newer_is_asked_as_soon_as_the_older_question_is_answered() -> N
         return b""
 
     async def main() -> None:
-        asker = Asker(ask, 1.0)
+        requests = ControllerRequests(ask, 1.0)
         async with asyncio.TaskGroup() as group:
-            asker.ask(group, 1, SHARD, b"old", refused.append)
+            requests.ask(group, 1, SHARD, b"old", refused.append)
             await asyncio.sleep(0)
             assert asked == [b"old"]
-            asker.ask(group, 1, SHARD, b"old", refused.append)
-            asker.ask(group, 1, SHARD, b"new", refused.append)
+            requests.ask(group, 1, SHARD, b"old", refused.append)
+            requests.ask(group, 1, SHARD, b"new", refused.append)
 
     asyncio.run(main())
     assert asked == [b"old", b"new"]

@@ -28,7 +28,7 @@ from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition, NodeId
 from ssgovern.node.access import store as access_store
 from ssgovern.node.membership import identity as identities
-from ssgovern.node.offline import marks
+from ssgovern.node.offline import markers
 from ssgovern.node.offline.backup import Longest, longest_of, read_directory, write_states
 from ssgovern.node.offline.backup_access import latest_of, read_access
 from ssgovern.node.offline.restore import restore_backup
@@ -147,7 +147,7 @@ def test_nobody_of_a_restore_that_was_cut_short_is_let_in_by_the_next() -> None:
     machine = backed_up()
     image = machine.image(BACKUPS)
     image.append("old.ssgb", [bytes.fromhex((GOLDEN / "backup_v1.hex").read_text())])
-    run(marks.write_mark(machine.open_disk(NEW), marks.RESTORING, {}))
+    run(markers.write_marker(machine.open_disk(NEW), markers.RESTORING, {}))
     run(access_store.save(machine.open_disk(NEW), ACCESS))
     with pytest.raises(CorruptionError, match="not the state of a shard"):
         run(restore(machine, "old.ssgb"))
@@ -171,7 +171,7 @@ def test_a_crash_in_a_restore_leaves_nobody_s_directory_or_the_new_one() -> None
     def check(machine: StoppedMachine) -> None:
         root = machine.open_disk(NEW)
         if identities.FILE not in root.names():
-            if marks.RESTORING in root.names():
+            if markers.RESTORING in root.names():
                 with pytest.raises(ConfigError, match="restore into the data directory was not"):
                     run(identities.load_or_create(root, NodeId(3), machine))
             run(restore(machine))

@@ -8,7 +8,7 @@ import pytest
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
-from ssgovern.node.membership.shedding import send_elsewhere
+from ssgovern.node.membership.degraded import shed_subscribers
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 
@@ -29,7 +29,7 @@ class Stage:
         self._process.start()
 
     async def _main(self, runtime: SimRuntime) -> None:
-        await send_elsewhere(self, self._shed, has_joined=lambda: self.has_joined)
+        await shed_subscribers(self, self._shed, has_joined=lambda: self.has_joined)
 
     def _shed(self, error: SsGovernError) -> int:
         self.told.append(error.message)

@@ -37,7 +37,7 @@ def test_a_state_arrives_over_the_link_of_who_sends_it(lost: str) -> None:
     async def body(node: Hosting) -> None:
         membership: Any = ClusterMembership.__new__(ClusterMembership)
         membership._host = node.host
-        membership._handing_over = SimpleNamespace(on_link_lost=lambda: None)
+        membership._hand_over = SimpleNamespace(on_link_lost=lambda: None)
         chunks = [bytes(100), bytes(100), bytes(100)]
         position = LogPosition(5, 9)
         first, *others = encode_snapshot_pieces(SHARD, 5, position, None, chunks, transfer=1)

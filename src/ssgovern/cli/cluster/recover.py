@@ -17,7 +17,7 @@ from ssgovern.cli.output import counted, print_json
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model import NodeId
 from ssgovern.node.config.topology import parse_address
-from ssgovern.node.offline.raft_recovery import Known, Recovery, look_at, recover_alone
+from ssgovern.node.offline.raft_recovery import CandidateState, Recovery, look_at, recover_alone
 from ssgovern.node.offline.repair import Repaired, forget_votes
 
 _ANSWER_S = 2.0
@@ -106,7 +106,7 @@ def _ids(text: str) -> list[NodeId]:
     return [NodeId(int(part)) for part in parts]
 
 
-async def _refuse_if_any_answers(known: Known) -> None:
+async def _refuse_if_any_answers(known: CandidateState) -> None:
     """Refuse to recover while another candidate runs: it may be part of a working majority."""
     for other in known.voters:
         if other.node == known.me or not other.address:
@@ -124,7 +124,7 @@ async def _refuse_if_any_answers(known: Known) -> None:
         )
 
 
-def _warning(known: Known) -> str:
+def _warning(known: CandidateState) -> str:
     others = [candidate.node for candidate in known.voters if candidate.node != known.me]
     names = ", ".join(map(str, others)) or "none"
     return (
@@ -135,7 +135,7 @@ def _warning(known: Known) -> str:
     )
 
 
-def _result_lines(done: Recovery, known: Known) -> list[str]:
+def _result_lines(done: Recovery, known: CandidateState) -> list[str]:
     voters = ", ".join(map(str, done.voters))
     lines = [
         f"Candidates are now: {voters}. The log resumes at entry {done.index} of term {done.term}.",

@@ -59,10 +59,10 @@ def follow(access: Access, metadata: Metadata) -> None:
 def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> None:
     """Authenticate other nodes with the same secrets on peer links and client connections."""
 
-    def take(accepted: Secrets) -> None:
+    def on_change(accepted: Secrets) -> None:
         me.secrets = accepted
 
-    def tell() -> native_pb2.AcceptedSecrets:
+    def describe() -> native_pb2.AcceptedSecrets:
         return native_pb2.AcceptedSecrets(
             node_id=me.node_id,
             marks=secrets.marks,
@@ -71,8 +71,8 @@ def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> Non
             accepts_older=me.accepts_older,
         )
 
-    secrets.on_change = take
-    access.secrets_told = tell
+    secrets.on_change = on_change
+    access.secrets_told = describe
     assert access.nodes is not None, "`open_access` gives them to every node"
     access.nodes.accepts_older = lambda: me.accepts_older
 

@@ -25,7 +25,7 @@ Decide = Callable[[native_pb2.AccessRequest], Awaitable[str]]
 """Validates and commits a change; returns a description of it."""
 
 
-class Asker(Protocol):
+class Requester(Protocol):
     """The connection that receives the response."""
 
     in_flight: int
@@ -37,12 +37,12 @@ class Asker(Protocol):
     def flush(self) -> None: ...
 
 
-OnDone = Callable[[Asker, str, str, SsGovernError | None], None]
+OnDone = Callable[[Requester, str, str, SsGovernError | None], None]
 """Called after each request with its connection, action, target and error, if any."""
 
 
 class _Waiting(NamedTuple):
-    asker: Asker
+    requester: Requester
     request_id: int
     request: native_pb2.AccessRequest
 
@@ -57,9 +57,11 @@ class AccessCommands:
         self.passwords = Passwords()
         self._waiting: deque[_Waiting] = deque()
         self._woken = asyncio.Event()
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
-    def administer(self, asker: Asker, request_id: int, request: native_pb2.AccessRequest) -> None:
+    def administer(
+        self, requester: Requester, request_id: int, request: native_pb2.AccessRequest
+    ) -> None:
         """Queue a request; the response is sent later. Raises OverloadedError."""
         if len(self._waiting) >= limits.ACCESS_COMMANDS_MAX:
             raise OverloadedError(
@@ -68,7 +70,7 @@ class AccessCommands:
         if request.revoke_token.startswith(f"{TOKEN_PREFIX}_"):
             # A whole token was given: keep its secret out of responses and the audit log.
             request.revoke_token = request.revoke_token.split("_")[1]
-        self._waiting.append(_Waiting(asker, request_id, request))
+        self._waiting.append(_Waiting(requester, request_id, request))
         self._woken.set()
 
     async def run(self) -> None:
@@ -80,19 +82,19 @@ class AccessCommands:
                 await self._answer(self._waiting.popleft())
 
     async def _answer(self, waiting: _Waiting) -> None:
-        asker, request_id, request = waiting
+        requester, request_id, request = waiting
         try:
             response = await self.ask(request)
         except SsGovernError as error:
-            self._on_done(asker, *_named(request), error)
-            asker.reply_error(MessageType.ACCESS, request_id, error_to_wire(error))
+            self._on_done(requester, *_named(request), error)
+            requester.reply_error(MessageType.ACCESS, request_id, error_to_wire(error))
         else:
             action, target = _named(request)
-            self._on_done(asker, action, target or response.sentence, None)
-            asker.reply(MessageType.ACCESS, request_id, response.SerializeToString())
+            self._on_done(requester, action, target or response.sentence, None)
+            requester.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         finally:
-            asker.in_flight -= 1
-        asker.flush()
+            requester.in_flight -= 1
+        requester.flush()
 
     async def ask(self, request: native_pb2.AccessRequest) -> native_pb2.AccessResponse:
         """Commit a change. A new token's text is returned only in this response.
@@ -114,7 +116,7 @@ class AccessCommands:
             wanted.token.id, wanted.token.hash = made.id, made.hash
             wanted.token.created_at_ms = wanted.time_ms
             wanted.token.revoked = False
-        async with self._turn:
+        async with self._lock:
             sentence = await self._decide(wanted)
         return native_pb2.AccessResponse(sentence=sentence, token=text)
 

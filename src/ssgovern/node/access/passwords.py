@@ -31,21 +31,21 @@ def _verify(hashed: str, password: str) -> bool:
     hasher = PasswordHasher()
     try:
         # Verify a dummy hash for an unknown user, so that timing reveals nothing.
-        hasher.verify(hashed or _nobodys_hash(), password)
+        hasher.verify(hashed or _dummy_hash(), password)
         return bool(hashed)
     except (VerificationError, InvalidHashError):
         return False
 
 
-_NOBODY: list[str] = []
+_DUMMY_HASH: list[str] = []
 
 
-def _nobodys_hash() -> str:
-    if not _NOBODY:
+def _dummy_hash() -> str:
+    if not _DUMMY_HASH:
         from argon2 import PasswordHasher
 
-        _NOBODY.append(PasswordHasher().hash("nobody has this password"))
-    return _NOBODY[0]
+        _DUMMY_HASH.append(PasswordHasher().hash("nobody has this password"))
+    return _DUMMY_HASH[0]
 
 
 class Passwords:

@@ -15,7 +15,7 @@ from ssgovern.controller.state import FORMAT_VERSION_MAX, ClusterSettings
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import NodeId, ShardMap
 from ssgovern.node.candidate.controller_driver import ControllerDriver
-from ssgovern.node.candidate.founding import Claim
+from ssgovern.node.candidate.founding import Claim, claims_of
 from ssgovern.node.candidate.raft_driver import SETTINGS, RaftDriver
 from ssgovern.node.candidate.raft_storage import RaftStorage
 from ssgovern.node.config.keys import ServerConfig
@@ -147,7 +147,7 @@ class Candidate:
         return self.raft.leader_id or NOBODY
 
     @property
-    def told_by(self) -> NodeId:
+    def replicating_leader(self) -> NodeId:
         """The leader that replicates metadata to this node; 0: the node must fetch it."""
         # Raft applies no entries while the disk is full.
         return NOBODY if self.raft.disk_full else self.leader
@@ -184,9 +184,5 @@ class Candidate:
 
     def _claims(self) -> Mapping[NodeId, Claim]:
         me = self._me
-        claims = {me.node_id: Claim(me.cluster_id, me.single_node_cluster_id)}
-        for node, _ in me.candidates:
-            said = self._links.said(node)
-            if said is not None:
-                claims[node] = Claim(said.cluster_id, said.single_node_cluster_id)
-        return claims
+        hellos = {node: self._links.said(node) for node, _ in me.candidates}
+        return claims_of(me, {node: hello for node, hello in hellos.items() if hello is not None})

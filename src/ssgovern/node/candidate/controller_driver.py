@@ -56,9 +56,9 @@ from ssgovern.node.candidate.commands import (
     TransferController,
     command_of,
 )
-from ssgovern.node.candidate.controller_seams import AgreedLog, PushLinks
 from ssgovern.node.candidate.founder import Founder
 from ssgovern.node.candidate.founding import Claim
+from ssgovern.node.candidate.interfaces import ConsensusLog, PushLinks
 from ssgovern.node.candidate.metadata_feed import MetadataFeed
 from ssgovern.node.candidate.voters import change_candidates, demote_leaving
 from ssgovern.node.membership.metadata import Metadata
@@ -71,7 +71,6 @@ from ssgovern.wire.pb import native_pb2, peer_pb2
 
 log = logging.getLogger("ssgovern.controller")
 
-_CLUSTER_ID_BYTES = 16
 _PASSES_IN_A_ROW_MAX = 16
 _RETRY_PAUSE_S = 0.05
 
@@ -92,7 +91,7 @@ class ControllerDriver:
     def __init__(
         self,
         me: NodeId,
-        agreed: AgreedLog,
+        consensus: ConsensusLog,
         metadata: Metadata,
         links: PushLinks,
         runtime: Runtime,
@@ -106,7 +105,7 @@ class ControllerDriver:
         candidates' configured addresses, used for redirects.
         """
         self._me = me
-        self._log = agreed
+        self._log = consensus
         self._metadata = metadata
         self._links = links
         self._addresses = dict(addresses or {})
@@ -122,19 +121,19 @@ class ControllerDriver:
         self._ending: dict[NodeId, None] = {}
         self._feed = MetadataFeed(metadata, links, self._members)
         self._founder = Founder(
-            me, agreed, metadata, runtime, settings=settings, claims=claims, inherited=inherited
+            me, consensus, metadata, runtime, settings=settings, claims=claims, inherited=inherited
         )
         metadata.record_listeners.append(self._on_records)
         metadata.listeners.append(lambda _change: self._woken.set())
 
     def __repr__(self) -> str:
-        duty = repr(self._controller) if self._controller else "idle"
-        return f"<ControllerDriver node={self._me} term={self._term} {duty}>"
+        role = repr(self._controller) if self._controller else "idle"
+        return f"<ControllerDriver node={self._me} term={self._term} {role}>"
 
     @property
     def is_controller(self) -> bool:
         """Whether this node is the active controller."""
-        return self._in_office() is not None
+        return self._active() is not None
 
     @property
     def trouble(self) -> str:
@@ -152,7 +151,7 @@ class ControllerDriver:
                 tasks.create_task(self._watch_stalls(), name="controller-stalls")
                 while True:
                     self._woken.clear()
-                    self._look_at_duty()
+                    self._update_role()
                     if self._controller is not None:
                         await self._decide_what_is_due()
                     elif self._log.is_leader and not self._metadata.state.cluster_id:
@@ -189,21 +188,21 @@ class ControllerDriver:
 
     # --- becoming controller and stepping down ---------------------------------------------
 
-    def _in_office(self) -> Controller | None:
+    def _active(self) -> Controller | None:
         """Return the controller if this node still believes that it leads."""
         controller = self._controller
         if controller is None or not self._log.is_leader or self._log.term != self._term:
             return None
         return controller if controller.state is self._metadata.state else None
 
-    def _look_at_duty(self) -> None:
+    def _update_role(self) -> None:
         self._metadata.note_controller(self._log.leader_id or NOBODY, self._log.term)
-        if self._controller is not None and self._in_office() is None:
+        if self._controller is not None and self._active() is None:
             self._step_down("another candidate may lead")
         if self._controller is None and self._log.is_leader and self._metadata.state.cluster_id:
-            self._take_office()
+            self._activate()
 
-    def _take_office(self) -> None:
+    def _activate(self) -> None:
         self._term = self._log.term
         self._last_run_ms = self._now_ms()
         self._controller = Controller(
@@ -256,7 +255,7 @@ class ControllerDriver:
     async def _serve_waiting(self) -> bool:
         """Process queued requests; return False if this node is no longer the controller."""
         while self._waiting:
-            controller = self._in_office()
+            controller = self._active()
             if controller is None:
                 return False
             batch: list[_Waiting] = []
@@ -274,7 +273,7 @@ class ControllerDriver:
                 # Nothing was appended, so retry. A loss of leadership is detected separately.
                 self._waiting.extendleft(reversed(batch))
                 await asyncio.sleep(_RETRY_PAUSE_S)
-                return self._in_office() is not None
+                return self._active() is not None
             except LimitExceededError as error:
                 _answer_all(batch, [error] * len(batch), 0)
             except SsGovernError as error:
@@ -309,7 +308,7 @@ class ControllerDriver:
 
     async def _pass(self) -> bool:
         """Run one controller pass; return whether it committed anything."""
-        controller = self._in_office()
+        controller = self._active()
         if controller is None:
             return False
         now_ms = self._note_running()
@@ -317,9 +316,9 @@ class ControllerDriver:
             if node.live and node.id != self._me:
                 controller.note_gone(node.id, gone=self._links.is_refused(node.id))
         decision = controller.decide_pass(now_ms)
-        return await self._carry_out(decision)
+        return await self._commit_decision(decision)
 
-    async def _carry_out(self, decision: Decision) -> bool:
+    async def _commit_decision(self, decision: Decision) -> bool:
         """Append the decision of a pass; return whether any records were committed."""
         if not decision.records:
             if decision.sentence:
@@ -349,14 +348,14 @@ class ControllerDriver:
 
     async def _follow_candidates(self) -> None:
         """Record the Raft members in the metadata, and remove those that are leaving."""
-        controller = self._in_office()
+        controller = self._active()
         if controller is None or self._changing_candidates:
             return
         request = Candidates(self._members())
         decided = controller.decide([request], self._now_ms())
         if decided.records:
             sentence = "; ".join(record.reason for record in decided.records)
-            await self._carry_out(Decision(decided.records, f"{sentence}."))
+            await self._commit_decision(Decision(decided.records, f"{sentence}."))
         elif (going := demote_leaving(controller.state, self._log)) is not None:
             await self._drop_candidate(going)
 
@@ -394,7 +393,7 @@ class ControllerDriver:
                 sentence = await self.command(forwarded.command)
             return encode(native_pb2.ClusterCommandResponse(sentence=sentence))
         request = _request_of(type_, body)
-        _check_own_name(source, request.node)
+        _check_source(source, request.node)
         if isinstance(request, NodeRegistration):
             # Raft membership overrides the node's configuration.
             request = replace(request, candidate=request.node in self._members())
@@ -414,25 +413,25 @@ class ControllerDriver:
 
     def on_heartbeat(self, source: NodeId, body: bytes) -> bytes:
         """Answer a heartbeat synchronously."""
-        said = decode(peer_pb2.NodeHeartbeatRequest, body)
-        node = NodeId(said.node_id)
-        _check_own_name(source, node)
-        controller = self._in_office_or_refuse()
+        heartbeat = decode(peer_pb2.NodeHeartbeatRequest, body)
+        node = NodeId(heartbeat.node_id)
+        _check_source(source, node)
+        controller = self._require_active()
         known = controller.state.nodes.get(node)
         if node in controller.state.retired:
             raise FencedError(f"node {node} has left the cluster", node=node, left=1)
-        if known is None or known.session < said.session:
+        if known is None or known.session < heartbeat.session:
             # A newer controller must have granted that session.
             raise self._not_controller()
         now_ms = self._note_running()
         positions = {
-            ShardId(told.shard): LogPosition(told.epoch, told.revision)
-            for told in said.positions[: limits.NODE_POSITIONS_MAX]
-            if told.shard < len(controller.state.rows)
+            ShardId(tail.shard): LogPosition(tail.epoch, tail.revision)
+            for tail in heartbeat.positions[: limits.NODE_POSITIONS_MAX]
+            if tail.shard < len(controller.state.rows)
         }
-        controller.hear(node, said.session, now_ms, positions)
-        controller.note_full(node, full=said.disk_full)
-        controller.note_known(node, said.format_max, said.capabilities)
+        controller.hear(node, heartbeat.session, now_ms, positions)
+        controller.note_full(node, full=heartbeat.disk_full)
+        controller.note_known(node, heartbeat.format_max, heartbeat.capabilities)
         lease_ms = limits.NODE_LEASE_MS if self._may_grant(node, now_ms) else 0
         return encode(peer_pb2.NodeHeartbeatResponse(lease_ms=lease_ms, index=self._metadata.index))
 
@@ -441,12 +440,12 @@ class ControllerDriver:
         unconfirmed_ms = now_ms - self._log.confirmed_at * 1000.0
         return unconfirmed_ms <= limits.CONTROLLER_CONFIRMED_MS and node not in self._ending
 
-    def _in_office_or_refuse(self) -> Controller:
-        controller = self._in_office()
+    def _require_active(self) -> Controller:
+        controller = self._active()
         if controller is None and self._log.is_leader:
             # Elected a moment ago; or there is no cluster yet.
-            self._look_at_duty()
-            controller = self._in_office()
+            self._update_role()
+            controller = self._active()
             if controller is None and self._founder.is_stuck and self.trouble:
                 raise ConfigError(self.trouble)
             if controller is None:
@@ -457,7 +456,7 @@ class ControllerDriver:
 
     async def _decide(self, request: Request) -> tuple[str, int]:
         """Queue a request; return the decision's description and its log index."""
-        self._in_office_or_refuse()
+        self._require_active()
         if len(self._waiting) >= limits.CONTROLLER_REQUESTS_MAX:
             raise OverloadedError(f"{len(self._waiting)} requests are queued at the controller")
         waiting = _Waiting(request, self._loop.create_future())
@@ -479,7 +478,7 @@ class ControllerDriver:
         return sentence
 
     async def _transfer_controller(self, to: NodeId) -> str:
-        self._in_office_or_refuse()
+        self._require_active()
         if to == self._me:
             return f"Node {to} is the controller already."
         if not await self._log.transfer(to):
@@ -510,13 +509,13 @@ class ControllerDriver:
                 log.debug("node %d does not take over as the controller: %s", node, error)
 
     async def _change_candidates(self, wanted: AddCandidate | RemoveCandidate) -> str:
-        controller = self._in_office_or_refuse()
+        controller = self._require_active()
         if self._changing_candidates:
             raise OverloadedError("another change of the candidates is under way: one at a time")
         self._changing_candidates = True
         try:
             sentence = await change_candidates(
-                self._log, controller.state, self._me, wanted, self._tell_candidates
+                self._log, controller.state, self._me, wanted, self._record_candidates
             )
         finally:
             self._changing_candidates = False
@@ -524,7 +523,7 @@ class ControllerDriver:
         log.info(sentence)
         return sentence
 
-    async def _tell_candidates(self, members: tuple[NodeId, ...]) -> None:
+    async def _record_candidates(self, members: tuple[NodeId, ...]) -> None:
         await self._decide(Candidates(members))
 
 
@@ -554,7 +553,7 @@ def _fenced_by(records: Sequence[Record]) -> dict[NodeId, None]:
     }
 
 
-def _check_own_name(source: NodeId, node: NodeId) -> None:
+def _check_source(source: NodeId, node: NodeId) -> None:
     if source != node:
         raise InvalidArgumentError(
             f"node {source} sent a request on behalf of node {node}", field="node_id"

@@ -13,8 +13,8 @@ from ssgovern.controller.settings import check_settings
 from ssgovern.controller.state import AccessChanged, ClusterSettings
 from ssgovern.errors import ConfigError, SsGovernError
 from ssgovern.model import NodeId, ShardMap
-from ssgovern.node.candidate.controller_seams import AgreedLog
 from ssgovern.node.candidate.founding import Claim, FoundAs, LetFound, Waits, decide_founding_step
+from ssgovern.node.candidate.interfaces import ConsensusLog
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.runtime import Runtime
 
@@ -29,7 +29,7 @@ class Founder:
     def __init__(
         self,
         me: NodeId,
-        agreed: AgreedLog,
+        consensus: ConsensusLog,
         metadata: Metadata,
         runtime: Runtime,
         *,
@@ -50,7 +50,7 @@ class Founder:
         self.is_stuck = False
         """Founding cannot proceed without an operator."""
         self._me = me
-        self._log = agreed
+        self._log = consensus
         self._metadata = metadata
         self._runtime = runtime
         self._settings = settings
@@ -67,9 +67,9 @@ class Founder:
         )
         match step:
             case Waits():
-                self._say_trouble(step.why, loud=step.for_ever)
+                self._report_trouble(step.why, loud=step.for_ever)
             case LetFound():
-                self._say_trouble(
+                self._report_trouble(
                     f"node {step.node} has single-node data, so it must found the cluster",
                     loud=False,
                 )
@@ -82,10 +82,10 @@ class Founder:
         try:
             inherited = self._inherited()
         except ConfigError as error:
-            self._say_trouble(str(error), loud=True)
+            self._report_trouble(str(error), loud=True)
             return
         if step.inherits and inherited is None:
-            self._say_trouble("waiting for this node's data to be loaded", loud=False)
+            self._report_trouble("waiting for this node's data to be loaded", loud=False)
             return
         decision = decide_founding(self._metadata.state, step.cluster_id, self._settings, inherited)
         brought = [each for each in decision.records if isinstance(each.change, AccessChanged)]
@@ -94,12 +94,12 @@ class Founder:
                 body = encode_entry(records, self._runtime.wall_ms())
                 await self._log.append(body, after=self._metadata.index)
         except SsGovernError as error:
-            self._say_trouble(f"the cluster is not founded yet: {error}", loud=False)
+            self._report_trouble(f"the cluster is not founded yet: {error}", loud=False)
         else:
             self.trouble, self.is_stuck = "", False
             log.info(decision.sentence)
 
-    def _say_trouble(self, why: str, *, loud: bool) -> None:
+    def _report_trouble(self, why: str, *, loud: bool) -> None:
         if why != self.trouble:
             log.log(logging.ERROR if loud else logging.INFO, "no cluster yet: %s", why)
         self.trouble, self.is_stuck = why, loud

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 
 from ssgovern.model import NodeId
-from ssgovern.node.candidate.controller_seams import PushLinks
+from ssgovern.node.candidate.interfaces import PushLinks
 from ssgovern.node.membership.metadata import Metadata, MetadataChange
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import peer_pb2
@@ -39,7 +39,7 @@ class MetadataFeed:
         """Start pushing, and announce the new controller immediately."""
         self._active = True
         self._pushed = self._metadata.index
-        self._tell(self._metadata.message(self._pushed))
+        self._broadcast(self._metadata.message(self._pushed))
 
     def end(self) -> None:
         """Stop pushing."""
@@ -55,11 +55,11 @@ class MetadataFeed:
         self._is_due = False
         while self._active and self._pushed < self._metadata.index:
             body = self._metadata.message(self._pushed)
-            self._tell(body)
+            self._broadcast(body)
             message = peer_pb2.Metadata.FromString(body)
             self._pushed = message.entries[-1].index if message.entries else message.after
 
-    def _tell(self, body: bytes) -> None:
+    def _broadcast(self, body: bytes) -> None:
         members = self._members()
         for node in self._metadata.state.sorted_nodes():
             # Include fenced nodes: a stopping node redirects its clients to the new primaries.

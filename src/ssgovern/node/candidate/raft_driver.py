@@ -237,7 +237,7 @@ class RaftDriver:
         """Report that a node's process is gone; if it was the leader, stop waiting for it."""
         if self._raft.leader_id == node:
             self._raft.leader_gone(node)
-            self._stir()
+            self._after_input()
 
     async def transfer(self, target: NodeId) -> bool:
         """Hand leadership to another voter; return whether this node no longer leads.
@@ -246,7 +246,7 @@ class RaftDriver:
         """
         term = self.term
         self._refuse(self._raft.transfer(target))
-        self._stir()
+        self._after_input()
         while (leader := self._raft.leader) is not None and self.term == term:
             if leader.transferee is None:
                 return False
@@ -265,7 +265,7 @@ class RaftDriver:
         confirmed: asyncio.Future[int] = self._loop.create_future()
         self._refuse(self._raft.read(confirmed))
         self._reads += 1
-        self._stir()
+        self._after_input()
         return await confirmed
 
     def _has_records_after(self, after: int) -> bool:
@@ -289,7 +289,7 @@ class RaftDriver:
         if isinstance(result, Refusal):
             self._refuse(result)
             raise AssertionError("a refusal is an error")
-        self._stir()
+        self._after_input()
         return result
 
     def _refuse(self, refusal: Refusal | None) -> None:
@@ -332,9 +332,9 @@ class RaftDriver:
             self._failure = failure
             self._wake_up()
             return
-        self._stir()
+        self._after_input()
 
-    def _stir(self) -> None:
+    def _after_input(self) -> None:
         """After an input to the core, send urgent messages and wake the log task."""
         if self._failure is not None or self._closed:
             return
@@ -377,16 +377,16 @@ class RaftDriver:
             self._restore(snapshot)
         try:
             async with TaskGroup() as group:
-                group.create_task(self._keep_time(), name="raft-time")
-                group.create_task(self._keep_log(), name="raft-log")
-                group.create_task(self._keep_snapshots(), name="raft-snapshots")
+                group.create_task(self._run_ticks(), name="raft-time")
+                group.create_task(self._run_log(), name="raft-log")
+                group.create_task(self._run_snapshots(), name="raft-snapshots")
         finally:
             self._closed = True
             for waiter in self._waiters.values():
                 _fail(waiter.future, UnavailableError("this node is stopping"))
             self._waiters.clear()
 
-    async def _keep_time(self) -> None:
+    async def _run_ticks(self) -> None:
         while True:
             await asyncio.sleep(self._tick_s)
             self._raft.tick()
@@ -394,9 +394,9 @@ class RaftDriver:
             self._tick_times.append(now)
             if now - (self._busy_since or now) > limits.DISK_STUCK_MS / 1000.0:
                 self._maybe_hand_over()
-            self._stir()
+            self._after_input()
 
-    async def _keep_log(self) -> None:
+    async def _run_log(self) -> None:
         while True:
             if self._failure is not None:
                 raise self._failure
@@ -409,7 +409,7 @@ class RaftDriver:
             self._raft.persisted(batch)
             self._send(batch.messages)
             self._apply(batch)
-            self._stir()
+            self._after_input()
             self._maybe_compact()
 
     async def _wait(self) -> None:
@@ -464,7 +464,7 @@ class RaftDriver:
         ]
         if heard:
             self._raft.transfer(heard[self._runtime.rng.randrange(len(heard))])
-            self._stir()
+            self._after_input()
 
     # --- applying --------------------------------------------------------------------------
 
@@ -522,7 +522,7 @@ class RaftDriver:
         self._uncompacted_entries = self._uncompacted_bytes = 0
         self._compact_wanted.set()
 
-    async def _keep_snapshots(self) -> None:
+    async def _run_snapshots(self) -> None:
         complained = False
         while True:
             await self._compact_wanted.wait()

@@ -67,9 +67,9 @@ class RaftStorage:
 
     def __init__(self, wal: Wal, snapshots: Disk, identity: bytes, found: _Replay) -> None:
         self._wal = wal
-        self._wal_turn = asyncio.Lock()
+        self._wal_lock = asyncio.Lock()
         self._snapshots = snapshots
-        self._snapshots_turn = asyncio.Lock()
+        self._snapshots_lock = asyncio.Lock()
         self._identity = identity
         self._hard = found.hard
         self._promises = found.promises
@@ -133,14 +133,14 @@ class RaftStorage:
         if batch.snapshot is not None:
             # Persist the term first: a snapshot on disk must never be of a higher term.
             await self._append([], batch.hard_state)
-            async with self._snapshots_turn:
+            async with self._snapshots_lock:
                 await self._write_snapshot(batch.snapshot)
             records.append(_begins_anew(batch.snapshot))
         records += map(_entry_record, batch.entries)
         await self._append(records, batch.hard_state)
 
     async def _append(self, records: list[LogEntry], hard: HardState | None) -> None:
-        async with self._wal_turn:
+        async with self._wal_lock:
             if hard is None or hard == self._hard:
                 await self._wal.append(records)
                 return
@@ -153,12 +153,12 @@ class RaftStorage:
 
         Raises DiskFullError (durable state is intact), StorageFailedError.
         """
-        async with self._snapshots_turn:
+        async with self._snapshots_lock:
             if snapshot.index > self._snapshot_index:
                 await self._write_snapshot(snapshot)
         if len(self._wal.segments) == 1:
             return 0
-        async with self._wal_turn:
+        async with self._wal_lock:
             await self._repeat_promise()
             last = LogPosition(0, self._promises - 1)
         position = LogPosition(snapshot.term, snapshot.index)
@@ -173,7 +173,7 @@ class RaftStorage:
 
         Raises DiskFullError (nothing is lost), StorageFailedError.
         """
-        async with self._wal_turn:
+        async with self._wal_lock:
             await self._wal.mark()
 
     def _promise(self, hard: HardState) -> LogEntry:

@@ -39,15 +39,15 @@ async def change_candidates(
     state: ClusterState,
     me: NodeId,
     wanted: AddCandidate | RemoveCandidate,
-    tell: Callable[[tuple[NodeId, ...]], Awaitable[None]],
+    record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
     """Add or remove one candidate; return a description of the result.
 
-    `tell` records the candidates in the metadata. Raises InvalidArgumentError or NotFoundError if
+    `record` records the candidates in the metadata. Raises InvalidArgumentError or NotFoundError if
     the change is invalid or times out.
     """
     if isinstance(wanted, AddCandidate):
-        return await _add(members, state, wanted.node, tell)
+        return await _add(members, state, wanted.node, record)
     return await _remove(members, state, me, wanted.node)
 
 
@@ -55,7 +55,7 @@ async def _add(
     members: Members,
     state: ClusterState,
     node: NodeId,
-    tell: Callable[[tuple[NodeId, ...]], Awaitable[None]],
+    record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
     known = _known(state, node)
     if node in members.candidates:
@@ -66,13 +66,13 @@ async def _add(
             "candidate",
             field="node_id",
         )
-    await tell((*members.candidates, node))
+    await record((*members.candidates, node))
     try:
         async with asyncio.timeout(limits.CANDIDATE_CATCH_UP_MS / 1000.0):
-            await _agreed(members, members.candidates, (node,))
-            await _agreed(members, (*members.candidates, node), ())
+            await _change_members(members, members.candidates, (node,))
+            await _change_members(members, (*members.candidates, node), ())
     except TimeoutError:
-        await _agreed(members, [voter for voter in members.candidates if voter != node], ())
+        await _change_members(members, [voter for voter in members.candidates if voter != node], ())
         # Not UnavailableError, which the forwarding node would keep retrying.
         raise InvalidArgumentError(
             f"node {node} did not catch up with the metadata log in time: it is no candidate",
@@ -95,7 +95,9 @@ async def _remove(members: Members, state: ClusterState, me: NodeId, node: NodeI
         )
     try:
         async with asyncio.timeout(limits.CANDIDATE_CATCH_UP_MS / 1000.0):
-            await _agreed(members, [voter for voter in members.candidates if voter != node], ())
+            await _change_members(
+                members, [voter for voter in members.candidates if voter != node], ()
+            )
     except TimeoutError:
         raise InvalidArgumentError(
             f"node {node} was not removed in time: too few of the other candidates keep up "
@@ -112,7 +114,9 @@ def _known(state: ClusterState, node: NodeId) -> NodeRow:
     return known
 
 
-async def _agreed(members: Members, voters: Iterable[NodeId], learners: Iterable[NodeId]) -> None:
+async def _change_members(
+    members: Members, voters: Iterable[NodeId], learners: Iterable[NodeId]
+) -> None:
     """Change the members, retrying while another change is pending or a learner lags."""
     voters, learners = tuple(sorted(voters)), tuple(sorted(learners))
     while (members.candidates, members.learners) != (voters, learners):

@@ -31,12 +31,12 @@ class ConfigFault:
     problem: str
 
     def __str__(self) -> str:
-        said = f"{self.key} = {_shown(self.key, self.value)}: " if self.key else ""
-        return f"{self.source}: {said}{self.problem}"
+        given = f"{self.key} = {_shown(self.key, self.value)}: " if self.key else ""
+        return f"{self.source}: {given}{self.problem}"
 
 
 @dataclass(frozen=True, slots=True)
-class Said:
+class SourcedValue:
     """A configuration value and its source."""
 
     value: object
@@ -48,13 +48,13 @@ class Said:
         return self.source == "default"
 
 
-def fault_of(name: str, said: Said, problem: str) -> ConfigFault:
+def fault_of(name: str, given: SourcedValue, problem: str) -> ConfigFault:
     """Return the fault of one key."""
-    value = "…" if _is_secret(name) else said.value
-    return ConfigFault(said.source, name, value, problem)
+    value = "…" if _is_secret(name) else given.value
+    return ConfigFault(given.source, name, value, problem)
 
 
-def contradictions(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
+def contradictions(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
     """Yield conflicts between keys. `effective` omits keys that are invalid on their own."""
     yield from _http(effective)
     yield from _tls(effective)
@@ -65,7 +65,7 @@ def contradictions(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
     yield from _copies(effective)
 
 
-def _http(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
+def _http(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
     host, port = effective.get("http.host"), effective.get("http.port")
     if not (host and port and port.value):
         return
@@ -75,7 +75,7 @@ def _http(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
         yield fault_of("http.port", port, problem)
 
 
-def _tls(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
+def _tls(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
     cert, key, ca = (effective.get(f"tls.{name}") for name in ("cert", "key", "ca"))
     auth = effective.get("tls.client_auth")
     if not (cert and key and ca and auth):
@@ -92,7 +92,7 @@ def _tls(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
         yield fault_of("tls.client_auth", auth, problem)
 
 
-def _heartbeats(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
+def _heartbeats(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
     ttl, beat = effective.get("session.ttl_ms"), effective.get("session.heartbeat_interval_ms")
     if ttl and beat and isinstance(ttl.value, int) and isinstance(beat.value, int):
         high = ttl.value // 2
@@ -109,7 +109,7 @@ def _heartbeats(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
             yield fault_of(name, blamed, problem)
 
 
-def _copies(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
+def _copies(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
     copies, least = effective.get("cluster.copies"), effective.get("cluster.min_in_sync")
     acks = effective.get("cluster.acks")
     if not (copies and isinstance(copies.value, int) and copies.value):
@@ -125,12 +125,12 @@ def _copies(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
 # --- clusters --------------------------------------------------------------------------------
 
 
-def _cluster(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
+def _cluster(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
     """Yield faults in the configuration of a cluster node."""
-    said_candidates = effective.get("cluster.candidates")
-    candidates = parse_candidates(str(said_candidates.value)) if said_candidates else ()
-    if said_candidates and candidates:
-        yield from _candidate_list(said_candidates, candidates)
+    given_candidates = effective.get("cluster.candidates")
+    candidates = parse_candidates(str(given_candidates.value)) if given_candidates else ()
+    if given_candidates and candidates:
+        yield from _candidate_list(given_candidates, candidates)
     node = effective.get("node.id")
     if node and node.is_default:
         problem = "every node of a cluster needs an id of its own: set it, even if it is 1"
@@ -156,23 +156,25 @@ def _cluster(effective: Mapping[str, Said]) -> Iterator[ConfigFault]:
     yield from _secret(effective, candidates)
 
 
-def _candidate_list(said: Said, candidates: tuple[CandidateAddress, ...]) -> Iterator[ConfigFault]:
+def _candidate_list(
+    given: SourcedValue, candidates: tuple[CandidateAddress, ...]
+) -> Iterator[ConfigFault]:
     name = "cluster.candidates"
     if len(candidates) not in CANDIDATE_COUNTS:
         counts = "1, 3 or 5"
         problem = f"{len(candidates)} candidates: name {counts}; all other nodes use cluster.join"
-        yield fault_of(name, said, problem)
+        yield fault_of(name, given, problem)
     ids = [candidate.node_id for candidate in candidates]
     if twice := [node for node in dict.fromkeys(ids) if ids.count(node) > 1]:
-        yield fault_of(name, said, f"id {twice[0]} is named twice")
+        yield fault_of(name, given, f"id {twice[0]} is named twice")
     addresses = [candidate.address.folded for candidate in candidates]
     if again := [a for a in dict.fromkeys(addresses) if addresses.count(a) > 1]:
-        yield fault_of(name, said, f"address {again[0]} is named twice")
+        yield fault_of(name, given, f"address {again[0]} is named twice")
     if nowhere := [a for a in addresses if is_any(a.host)]:
-        yield fault_of(name, said, f"nobody can dial {nowhere[0]}: name the machine's address")
+        yield fault_of(name, given, f"nobody can dial {nowhere[0]}: name the machine's address")
 
 
-def _self(effective: Mapping[str, Said], mine: Address | None) -> Iterator[ConfigFault]:
+def _self(effective: Mapping[str, SourcedValue], mine: Address | None) -> Iterator[ConfigFault]:
     """Yield faults in this node's advertised address."""
     host, port = effective.get("listen.host"), effective.get("listen.port")
     advertise = effective.get("listen.advertise")
@@ -194,7 +196,7 @@ def _self(effective: Mapping[str, Said], mine: Address | None) -> Iterator[Confi
 
 
 def _secret(
-    effective: Mapping[str, Said], candidates: tuple[CandidateAddress, ...]
+    effective: Mapping[str, SourcedValue], candidates: tuple[CandidateAddress, ...]
 ) -> Iterator[ConfigFault]:
     secret, file = effective.get("cluster.secret"), effective.get("cluster.secret_file")
     if secret is None or secret.value or (file and file.value):

@@ -441,8 +441,8 @@ class ServerConfig(_Section):
     @property
     def admin_tokens(self) -> dict[str, bytes]:
         """Hashes, by id, of the tokens that are admin on this node."""
-        said = self.access.admin_token_hash
-        pairs = [each.partition(":") for each in said.split(",")] if said else []
+        configured = self.access.admin_token_hash
+        pairs = [each.partition(":") for each in configured.split(",")] if configured else []
         return {id_: bytes.fromhex(hashed) for id_, _, hashed in pairs}
 
     @property

@@ -16,7 +16,7 @@ from pathlib import Path
 from pydantic import ValidationError
 
 from ssgovern.errors import ConfigError
-from ssgovern.node.config.check import ConfigFault, Said, contradictions, fault_of
+from ssgovern.node.config.check import ConfigFault, SourcedValue, contradictions, fault_of
 from ssgovern.node.config.keys import (
     ENV_PREFIX,
     HTTP_PORT,
@@ -71,41 +71,41 @@ def load_config(
     """
     keys = {key.name: key for key in config_keys()}
     faults: list[ConfigFault] = []
-    said: dict[str, Said] = {}
+    given: dict[str, SourcedValue] = {}
     if file is not None:
-        said.update(_from_file(file, keys, faults))
-    said.update(_from_environment(environ, keys, faults))
+        given.update(_from_file(file, keys, faults))
+    given.update(_from_environment(environ, keys, faults))
     for name, value in flags.items():
         if value is not None:
-            said[name] = Said(value, f"flag {keys[name].flag}")
+            given[name] = SourcedValue(value, f"flag {keys[name].flag}")
 
-    said = {name: _meant(item, keys[name]) for name, item in said.items()}
+    given = {name: _coerced(item, keys[name]) for name, item in given.items()}
     for key in keys.values():
         if key.is_secret:
-            _read_secret(key, keys[f"{key.name}_file"], said, faults)
-    _open_http(said)
-    config, wrong = _validated(said)
+            _read_secret(key, keys[f"{key.name}_file"], given, faults)
+    _open_http(given)
+    config, wrong = _validated(given)
     faults.extend(
-        fault_of(name, said[name], why or f"allowed: {keys[name].allowed}")
+        fault_of(name, given[name], why or f"allowed: {keys[name].allowed}")
         for name, why in wrong.items()
     )
     effective = {
-        name: said.get(name, Said(key.default, "default"))
+        name: given.get(name, SourcedValue(key.default, "default"))
         for name, key in keys.items()
         if name not in wrong
     }
     faults.extend(contradictions(effective))
     if faults or config is None:
         raise ConfigFaultsError(tuple(faults))
-    if "node.name" not in said and _shares_machine(config):
+    if "node.name" not in given and _shares_machine(config):
         named = config.node.model_copy(update={"name": numbered_name(config.node.id)})
         config = config.model_copy(update={"node": named})
     return config
 
 
-def _meant(item: Said, key: ConfigKey) -> Said:
+def _coerced(item: SourcedValue, key: ConfigKey) -> SourcedValue:
     """Convert a value from any source to its key's type, if possible."""
-    return Said(
+    return SourcedValue(
         as_meant(item.value, key.kind, key.choices, several=key.several, secret=key.is_secret),
         item.source,
     )
@@ -120,7 +120,7 @@ def _shares_machine(config: ServerConfig) -> bool:
 
 def _from_file(
     file: Path, keys: Mapping[str, ConfigKey], faults: list[ConfigFault]
-) -> dict[str, Said]:
+) -> dict[str, SourcedValue]:
     try:
         text = decode_text(file.read_bytes())
     except OSError as error:
@@ -140,17 +140,17 @@ def _from_file(
 
     lines = _lines_of(text)
     sections = {name.partition(".")[0] for name in keys if "." in name}
-    said: dict[str, Said] = {}
+    given: dict[str, SourcedValue] = {}
     for name, value in _leaves(tables, ""):
         source = f"{file}:{line}" if (line := _line(name, lines)) else str(file)
         if name in keys:
-            said[name] = Said(value, source)
+            given[name] = SourcedValue(value, source)
         elif name in sections:
             if value != {}:
                 faults.append(ConfigFault(source, name, value, f"is a table: write [{name}]"))
         else:
             faults.append(ConfigFault(source, name, value, _unknown(name, list(keys))))
-    return said
+    return given
 
 
 _ERROR_LINE = re.compile(r"at line (\d+)")
@@ -171,9 +171,9 @@ def _cause(text: str, error: str) -> str:
 
 def _from_environment(
     environ: Mapping[str, str], keys: Mapping[str, ConfigKey], faults: list[ConfigFault]
-) -> dict[str, Said]:
+) -> dict[str, SourcedValue]:
     variables = {key.variable: key for key in keys.values()}
-    said: dict[str, Said] = {}
+    given: dict[str, SourcedValue] = {}
     for variable in sorted(environ):
         text = environ[variable]
         if not variable.startswith(ENV_PREFIX) or not text:
@@ -181,7 +181,7 @@ def _from_environment(
         key = variables.get(variable)
         if key is not None:
             if not (variable.endswith("_PORT") and _LINKED_PORT.match(text)):
-                said[key.name] = Said(text, f"environment {variable}")
+                given[key.name] = SourcedValue(text, f"environment {variable}")
         elif not (
             variable in _CLIENT_VARIABLES
             or _SERVICE_LINK.match(variable)
@@ -189,17 +189,17 @@ def _from_environment(
         ):
             problem = _unknown(variable, list(variables))
             faults.append(ConfigFault("environment", variable, text, problem))
-    return said
+    return given
 
 
 def _read_secret(
-    key: ConfigKey, file: ConfigKey, said: dict[str, Said], faults: list[ConfigFault]
+    key: ConfigKey, file: ConfigKey, given: dict[str, SourcedValue], faults: list[ConfigFault]
 ) -> None:
     """Set a secret from the content of its file."""
-    item = said.get(file.name)
+    item = given.get(file.name)
     if item is None or not isinstance(item.value, str) or not item.value:
         return
-    beside = said.get(key.name)
+    beside = given.get(key.name)
     if beside is not None and beside.value:
         problem = f"{key.name} is set as well ({beside.source}): keep one of the two"
         faults.append(fault_of(file.name, item, problem))
@@ -213,24 +213,24 @@ def _read_secret(
         faults.append(fault_of(file.name, item, f"must contain {key.allowed}"))
     else:
         # An empty file counts as an invalid secret, not as an absent one.
-        said[key.name] = Said(secret or " ", f"{item.source}: {item.value}")
+        given[key.name] = SourcedValue(secret or " ", f"{item.source}: {item.value}")
 
 
-def _open_http(said: dict[str, Said]) -> None:
+def _open_http(given: dict[str, SourcedValue]) -> None:
     """Enable HTTP on its default port if the native port is the default too.
 
     With another native port, several nodes may share the machine, and the adjacent port may belong
     to the next node.
     """
-    native = said.get("listen.port")
-    if "http.port" not in said and (native is None or native.value == LISTEN_PORT):
-        said["http.port"] = Said(HTTP_PORT, "default")
+    native = given.get("listen.port")
+    if "http.port" not in given and (native is None or native.value == LISTEN_PORT):
+        given["http.port"] = SourcedValue(HTTP_PORT, "default")
 
 
-def _validated(said: Mapping[str, Said]) -> tuple[ServerConfig | None, dict[str, str]]:
+def _validated(given: Mapping[str, SourcedValue]) -> tuple[ServerConfig | None, dict[str, str]]:
     """Return the configuration, or the invalid keys, each with an explanation if available."""
     nested: dict[str, object] = {}
-    for name, item in said.items():
+    for name, item in given.items():
         section, dot, leaf = name.rpartition(".")
         if dot:
             table = nested.setdefault(section, {})
@@ -247,7 +247,7 @@ def _validated(said: Mapping[str, Said]) -> tuple[ServerConfig | None, dict[str,
         }
         return None, {
             name: why_typographic(item.value) or wrong[name]
-            for name, item in said.items()
+            for name, item in given.items()
             if name in wrong
         }
 

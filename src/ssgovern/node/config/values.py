@@ -147,13 +147,13 @@ def parse_keeping(text: str) -> tuple[Keeping, ...]:
     """Parse the retention rules for lost instances, keeping their order."""
     found = []
     for item in filter(None, map(str.strip, text.split(","))):
-        said = _KEEPING.fullmatch(item)
-        parts = said[1].split("/") if said else []
-        if said is None or len(parts) > 3 or not all(parts):
+        matched = _KEEPING.fullmatch(item)
+        parts = matched[1].split("/") if matched else []
+        if matched is None or len(parts) > 3 or not all(parts):
             raise ValueError(f'"{item}" is not like staging=1d or prod/orders=12h')
         namespace, *rest = parts
         *group, service = rest or ["*"]
-        ms = int(said[2]) * _UNIT_MS[said[3]]
+        ms = int(matched[2]) * _UNIT_MS[matched[3]]
         services = Reach([ServiceKey(namespace, group[0] if group else "*", service)])
         found.append(Keeping(services, ms))
     return tuple(found)

@@ -35,13 +35,12 @@ from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.topology import Address
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.cluster_secrets import ClusterSecrets
-from ssgovern.node.membership.damages import Damages
-from ssgovern.node.membership.hand_over import HandingOver
+from ssgovern.node.membership.data_loss import DataLoss
+from ssgovern.node.membership.degraded import SlowNodeMonitor, shed_subscribers
+from ssgovern.node.membership.hand_over import ShutdownHandOver
 from ssgovern.node.membership.identity import Identity
 from ssgovern.node.membership.member_driver import MemberDriver
 from ssgovern.node.membership.metadata import MetadataChange
-from ssgovern.node.membership.shedding import send_elsewhere
-from ssgovern.node.membership.standing_back import StandingBack
 from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShards
 from ssgovern.node.shards.log_driver import LogDriver
@@ -92,9 +91,9 @@ class ClusterMembership:
         self._open_disk = open_disk
         self._stop = stop
         self._root = open_disk(config.data_dir)
-        self._damages = Damages(self._root)
+        self._data_loss = DataLoss(self._root)
         self._tasks: list[asyncio.Task[None]] = []
-        self._identity_turn = asyncio.Lock()
+        self._identity_lock = asyncio.Lock()
         self._joined = asyncio.Event()
         self._joining = False
         # Raft is open or being opened; it must never be opened twice on one disk.
@@ -106,7 +105,7 @@ class ClusterMembership:
         self._group: TaskGroup
         self._host: ShardHost
         self._server: NativeServer
-        self._handing_over: HandingOver
+        self._hand_over: ShutdownHandOver
 
         self.metadata.remembered_directories = dict(identity.directories)
         self.metadata.listeners.append(self._on_metadata)
@@ -124,7 +123,7 @@ class ClusterMembership:
         )
         self.acceptor = PeerAcceptor(self._me, self._runtime, self)
         self.member = self._member_driver()
-        access.is_behind = lambda: not self.member.knows_all
+        access.is_behind = lambda: not self.member.is_caught_up
 
     def _peer_identity(self) -> PeerIdentity:
         config, node_id = self._config, self.identity.node_id
@@ -158,14 +157,14 @@ class ClusterMembership:
             candidates=self._me.candidates,
             seeds=[str(address) for address in config.seeds],
             leader=self._leader,
-            local=self._ask_here,
+            local=self._request_locally,
         )
 
     async def open(self) -> None:
         """Recover the Raft log, if this node votes."""
         # The configuration defines the voters only until the cluster is founded.
         founds = self._config.is_candidate and not self._me.cluster_id
-        if (founds or self.identity.candidate) and not self._damages.votes:
+        if (founds or self.identity.candidate) and not self._data_loss.votes:
             self._voting = True
             self.candidate = await self._open_candidate()
 
@@ -181,7 +180,7 @@ class ClusterMembership:
             inherited=self._inherited,
             on_role=self._on_role,
         )
-        await self._become(candidate=True)
+        await self._update_identity(candidate=True)
         return candidate
 
     def _inherited(self) -> tuple[NodeRegistration, ShardMap] | None:
@@ -204,22 +203,22 @@ class ClusterMembership:
             identity.node_uuid,
             self._me.boot_id,
             directory_cluster_id=identity.cluster_id,
-            damaged=self._damages.shards,
+            damaged=self._data_loss.shards,
             capabilities=with_entries(),
             candidate=self.candidate is not None,
             access=self._brought,
         )
 
     def _leader(self) -> NodeId | None:
-        return None if self.candidate is None else self.candidate.told_by
+        return None if self.candidate is None else self.candidate.replicating_leader
 
-    async def _ask_here(self, type_: int, body: bytes) -> bytes:
+    async def _request_locally(self, type_: int, body: bytes) -> bytes:
         if self.candidate is None:
             raise UnavailableError("this node is not a candidate")
         return await self.candidate.ask(type_, body)
 
-    async def _become(self, **changes: object) -> None:
-        async with self._identity_turn:
+    async def _update_identity(self, **changes: object) -> None:
+        async with self._identity_lock:
             before = self.identity
             changed = Identity(**{**before._asdict(), **changes})
             change = partial(identities.change, self._root, before, changed)
@@ -229,7 +228,7 @@ class ClusterMembership:
 
     async def attach(self, group: TaskGroup, host: ShardHost, server: NativeServer) -> None:
         self._group, self._host, self._server = group, host, server
-        self._handing_over = HandingOver(
+        self._hand_over = ShutdownHandOver(
             self.identity.node_id, self.metadata, self.links, self.member, host
         )
         self._tasks.append(group.create_task(self.acceptor.run(), name="acceptor"))
@@ -244,19 +243,19 @@ class ClusterMembership:
         if self.candidate is not None:
             tasks += self.candidate.start(group)
         tasks.append(group.create_task(self.member.run(), name="member"))
-        standing_back = StandingBack(
+        monitor = SlowNodeMonitor(
             self.identity.node_id, self.metadata, self.member, lambda: self._log_driver.busy_since
         )
-        looking = standing_back.run(lambda: self.candidate)
-        tasks.append(group.create_task(looking, name="pace"))
-        shedding = send_elsewhere(
+        monitoring = monitor.run(lambda: self.candidate)
+        tasks.append(group.create_task(monitoring, name="pace"))
+        shedding = shed_subscribers(
             self.member, self._server.send_away, has_joined=self._joined.is_set
         )
         tasks.append(group.create_task(shedding, name="lease"))
 
     async def leave(self) -> None:
         self._shards.stopping = True
-        await self._handing_over.run(self.candidate)
+        await self._hand_over.run(self.candidate)
         self.member.leave()
         self._host.receiving = False
 
@@ -276,17 +275,19 @@ class ClusterMembership:
             self._dial()
             if self._me.accepts_older and not self.metadata.state.settings.accepts_older:
                 self._me.accepts_older = False
-                self._group.create_task(self._become(refuses_older=True), name="refuses-older")
+                self._group.create_task(
+                    self._update_identity(refuses_older=True), name="refuses-older"
+                )
         self._host.on_rows_changed(change.shards)
         self._server.push_map()
         mine = self.metadata.state.nodes.get(self.identity.node_id)
-        self._look_whether_voted_out()
-        if mine is not None and mine.candidate and not (self._voting or self._damages.votes):
+        self._check_voted_out()
+        if mine is not None and mine.candidate and not (self._voting or self._data_loss.votes):
             self._voting = True
             self._group.create_task(self._begin_candidate(), name="begin-candidate")
 
     async def _join(self, cluster_id: bytes) -> None:
-        await self._become(cluster_id=cluster_id, clustered=True)
+        await self._update_identity(cluster_id=cluster_id, clustered=True)
         self._server.set_cluster_id(cluster_id)
         self._joined.set()
 
@@ -308,7 +309,7 @@ class ClusterMembership:
         if mine.candidate and self.member.session:
             peers = identities.known_candidates(nodes, mine.node_id, named)
             if mine._replace(**peers) != mine:
-                self._group.create_task(self._become(**peers), name="peers")
+                self._group.create_task(self._update_identity(**peers), name="peers")
 
     def _on_left(self) -> None:
         log.warning("this node has left the cluster for good: it stops")
@@ -317,24 +318,24 @@ class ClusterMembership:
     def _on_session(self, session: int) -> None:
         self._host.on_session(session)
         self._dial()
-        if session and self._damages.shards:
-            told = when_it_fits(self._damages.told, self._stop)
-            self._group.create_task(told, name="damage-told")
-        self._look_whether_voted_out()
+        if session and self._data_loss.shards:
+            clearing = when_it_fits(self._data_loss.clear_shards, self._stop)
+            self._group.create_task(clearing, name="damage-told")
+        self._check_voted_out()
 
-    def _look_whether_voted_out(self) -> None:
+    def _check_voted_out(self) -> None:
         mine = self.metadata.state.nodes.get(self.identity.node_id)
         # The metadata may be stale until it contains this node's current session.
-        is_news = mine is not None and 0 < self.member.session == mine.session
-        if self._voted_out or not self._damages.votes:
+        is_current = mine is not None and 0 < self.member.session == mine.session
+        if self._voted_out or not self._data_loss.votes:
             return
-        if is_news and mine is not None and not mine.candidate:
+        if is_current and mine is not None and not mine.candidate:
             self._voted_out = True
-            told = when_it_fits(self._damages.not_voting, self._stop)
-            self._group.create_task(told, name="damage-told")
+            clearing = when_it_fits(self._data_loss.clear_votes, self._stop)
+            self._group.create_task(clearing, name="damage-told")
 
     def _on_link_lost(self, _node: NodeId) -> None:
-        self._handing_over.on_link_lost()
+        self._hand_over.on_link_lost()
 
     def _on_refused(self, node: NodeId) -> None:
         if self.candidate is not None:

@@ -73,8 +73,8 @@ class ClusterSecrets:
         self.fault = ""
         """Why the file's current content was rejected; empty if it is in use."""
         self.on_change: Callable[[Secrets], None] = lambda _: None
-        self._taken = " ".join(map(bytes.decode, self.accepted))
-        self._seen = (self._taken, "")
+        self._applied = " ".join(map(bytes.decode, self.accepted))
+        self._seen = (self._applied, "")
 
     def __repr__(self) -> str:
         return f"<ClusterSecrets {self.marks}>"
@@ -88,17 +88,17 @@ class ClusterSecrets:
         """Poll the file until cancelled."""
         while True:
             await asyncio.sleep(limits.TLS_LOOK_MS / 1000.0)
-            self.look()
+            self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Poll once. A change is applied when two consecutive polls agree."""
         seen = self._read()
         if seen != self._seen:
             self._seen = seen
             return
         text, fault = seen
-        if not fault and text != self._taken:
-            fault = self._take(text)
+        if not fault and text != self._applied:
+            fault = self._apply(text)
         if fault and fault != self.fault:
             log.error("%s %s; keeping the previous secrets", self.file, fault)
         self.fault = fault
@@ -112,13 +112,13 @@ class ClusterSecrets:
         except ValueError:
             return "", f"must contain {SECRET_ALLOWED}"
 
-    def _take(self, text: str) -> str:
+    def _apply(self, text: str) -> str:
         """Apply the file's content, or return why it is rejected."""
         try:
             secrets = changed(self.accepted, text)
         except InvalidArgumentError as error:
             return error.message
-        self._taken = text
+        self._applied = text
         self.accepted = secrets
         self.on_change(secrets)
         log.info("cluster secrets accepted from now on: %s", ", ".join(self.marks))

@@ -26,7 +26,7 @@ _TIMEOUT_S = 5.0
 _CONTROLLER_TIMEOUT_S = 2.0
 
 
-class HandingOver:
+class ShutdownHandOver:
     """Created with the node, and run once at shutdown."""
 
     def __init__(

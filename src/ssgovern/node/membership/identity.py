@@ -14,7 +14,7 @@ from ssgovern.controller.rows import first_epoch
 from ssgovern.controller.state import NodeRow
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import NodeId
-from ssgovern.node.offline.marks import check_finished
+from ssgovern.node.offline.markers import check_finished
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.storage.files import create_durably, pin_names
 

@@ -41,11 +41,11 @@ from ssgovern.wire.pb import peer_pb2
 
 log = logging.getLogger("ssgovern.member")
 
-_BEATS_AT_ONCE = 4
+_BEATS_IN_FLIGHT_MAX = 4
 _ROUND_PAUSE_MS = 100.0
 
 
-class Links(Protocol):
+class RequestLinks(Protocol):
     """The subset of `PeerLinks` used here."""
 
     def is_open(self, node: NodeId) -> bool: ...
@@ -75,7 +75,7 @@ class MemberDriver:
         self,
         me: NodeId,
         metadata: Metadata,
-        links: Links,
+        links: RequestLinks,
         runtime: Runtime,
         *,
         registration: Callable[[], NodeRegistration],
@@ -125,7 +125,7 @@ class MemberDriver:
         self._last_good = _Target(NOBODY, "")
         self._rotation = 0
         # Targets that timed out, and until when they are tried last.
-        self._silent: dict[_Target, float] = {}
+        self._timed_out: dict[_Target, float] = {}
         self._leaving = False
         self.stands_back = False
         """This node has given up its roles because it is slow, and does not register."""
@@ -135,8 +135,8 @@ class MemberDriver:
         self._known_index = 0
         self._known: dict[ShardId, LogPosition] = {}
         # Positions reported in this term and session; a new controller needs them all again.
-        self._told: dict[ShardId, LogPosition] = {}
-        self._told_in = 0
+        self._reported: dict[ShardId, LogPosition] = {}
+        self._reported_term = 0
 
     def __repr__(self) -> str:
         return f"<MemberDriver node={self._me} session={self.session} asks={self._last_good.node}>"
@@ -152,7 +152,7 @@ class MemberDriver:
         return self._now_ms() < self.lease_until_ms
 
     @property
-    def knows_all(self) -> bool:
+    def is_caught_up(self) -> bool:
         """Whether this node has a lease and has replayed up to the reported commit index."""
         return self.controller_heard and self._metadata.index >= self._known_index
 
@@ -212,9 +212,9 @@ class MemberDriver:
 
     async def _register(self) -> None:
         while self.session == 0 and not self._leaving:
-            asked = self._registration()
-            self._my_address = asked.address
-            body = encode(registration_to_wire(asked))
+            registration = self._registration()
+            self._my_address = registration.address
+            body = encode(registration_to_wire(registration))
             deadline = self._loop.time() + limits.NODE_REFUSED_PAUSE_MS / 1000.0
             try:
                 answer = await self.ask_controller(MessageType.NODE_REGISTER, body, deadline)
@@ -244,7 +244,7 @@ class MemberDriver:
 
     def _begin_session(self, granted: peer_pb2.NodeRegisterResponse) -> None:
         self._note_refusal("")
-        self._told = {}
+        self._reported = {}
         self.session = granted.session
         self._had_session = True
         log.info("session %d in cluster %s", self.session, granted.cluster_id.hex())
@@ -262,21 +262,21 @@ class MemberDriver:
     # --- heartbeats ------------------------------------------------------------------------
 
     def _begin_beat(self) -> None:
-        if self._beats < _BEATS_AT_ONCE and not self._leaving and self._is_able():
+        if self._beats < _BEATS_IN_FLIGHT_MAX and not self._leaving and self._is_able():
             self._beats += 1
             self._tasks.create_task(self._beat(), name="node-heartbeat")
 
     async def _beat(self) -> None:
         session = self.session
-        untold = self._untold()
-        told = self._told
+        unreported = self._unreported()
+        reported = self._reported
         sent_ms = self._now_ms()
         deadline = (sent_ms + limits.NODE_HEARTBEAT_TIMEOUT_MS) / 1000.0
         try:
-            answer = await self._ask_around(
-                MessageType.NODE_HEARTBEAT, self._heartbeat(session, untold), deadline
+            answer = await self._try_targets(
+                MessageType.NODE_HEARTBEAT, self._heartbeat(session, unreported), deadline
             )
-            told.update(untold)
+            reported.update(unreported)
             self._on_beat(session, sent_ms, decode(peer_pb2.NodeHeartbeatResponse, answer))
         except FencedError as error:
             self._lose_session(session, str(error))
@@ -287,7 +287,7 @@ class MemberDriver:
         finally:
             self._beats -= 1
 
-    def _heartbeat(self, session: int, untold: Mapping[ShardId, LogPosition]) -> bytes:
+    def _heartbeat(self, session: int, unreported: Mapping[ShardId, LogPosition]) -> bytes:
         request = peer_pb2.NodeHeartbeatRequest(
             node_id=self._me,
             session=session,
@@ -296,22 +296,22 @@ class MemberDriver:
             format_max=FORMAT_VERSION_MAX,
             capabilities=with_entries(),
         )
-        for shard, position in untold.items():
+        for shard, position in unreported.items():
             request.positions.add(shard=shard, epoch=position.epoch, revision=position.revision)
         return encode(request)
 
-    def _untold(self) -> dict[ShardId, LogPosition]:
+    def _unreported(self) -> dict[ShardId, LogPosition]:
         """Return the log tails that the controller has not acknowledged, as many as fit."""
-        if self._told_in != self._metadata.term:
-            self._told_in, self._told = self._metadata.term, {}
+        if self._reported_term != self._metadata.term:
+            self._reported_term, self._reported = self._metadata.term, {}
         self._known.update(self._positions())
-        untold: dict[ShardId, LogPosition] = {}
+        unreported: dict[ShardId, LogPosition] = {}
         for shard, position in self._known.items():
-            if self._told.get(shard) != position:
-                untold[shard] = position
-                if len(untold) >= limits.NODE_POSITIONS_MAX:
+            if self._reported.get(shard) != position:
+                unreported[shard] = position
+                if len(unreported) >= limits.NODE_POSITIONS_MAX:
                     break
-        return untold
+        return unreported
 
     def _on_beat(
         self, session: int, sent_ms: float, answer: peer_pb2.NodeHeartbeatResponse
@@ -364,7 +364,7 @@ class MemberDriver:
             deadline = (self._now_ms() + limits.NODE_HEARTBEAT_TIMEOUT_MS) / 1000.0
             try:
                 self._metadata.take(
-                    await self._ask_around(MessageType.METADATA_FETCH, body, deadline)
+                    await self._try_targets(MessageType.METADATA_FETCH, body, deadline)
                 )
             except SsGovernError as error:
                 if not complained:
@@ -394,14 +394,14 @@ class MemberDriver:
                 a_while = limits.NODE_REQUEST_TIMEOUT_MS / 1000.0
                 try_until = min(deadline, self._loop.time() + a_while)
             try:
-                return await self._ask_around(type_, body, try_until)
+                return await self._try_targets(type_, body, try_until)
             except (NotControllerError, UnavailableError, DeadlineExceededError) as error:
                 pause_s = _ROUND_PAUSE_MS * (0.5 + self._runtime.rng.random()) / 1000.0
                 if self._loop.time() + pause_s >= deadline:
                     raise UnavailableError(f"no controller was found: {error}") from error
                 await asyncio.sleep(pause_s)
 
-    async def _ask_around(self, type_: int, body: bytes, deadline: float) -> bytes:
+    async def _try_targets(self, type_: int, body: bytes, deadline: float) -> bytes:
         """Try each possible controller once, the likeliest first."""
         found: SsGovernError = UnavailableError("no candidate is known")
         tried: dict[_Target, None] = {}
@@ -419,10 +419,10 @@ class MemberDriver:
                     found = error
                 if self._loop.time() >= deadline:
                     # Stop here, or the remaining targets would be blamed for this timeout.
-                    self._let_wait(target)
+                    self._deprioritize(target)
                     raise found from None
             except DeadlineExceededError:
-                self._let_wait(target)
+                self._deprioritize(target)
                 raise
             else:
                 self._last_good = target
@@ -431,9 +431,9 @@ class MemberDriver:
         self._rotation += 1
         raise found
 
-    def _let_wait(self, target: _Target) -> None:
+    def _deprioritize(self, target: _Target) -> None:
         """Try a target last for a while, because it timed out."""
-        self._silent[target] = self._loop.time() + limits.NODE_LEASE_MS / 1000.0
+        self._timed_out[target] = self._loop.time() + limits.NODE_LEASE_MS / 1000.0
         self._last_good = _Target(NOBODY, "")
 
     def _next_target(self, tried: Mapping[_Target, None], hint: _Target | None) -> _Target | None:
@@ -466,14 +466,16 @@ class MemberDriver:
         turn = self._rotation % len(others) if others else 0
         addresses = dict(self._candidates) | {node.id: node.address for node in nodes.values()}
         now = self._loop.time()
-        self._silent = {target: until for target, until in self._silent.items() if until > now}
+        self._timed_out = {
+            target: until for target, until in self._timed_out.items() if until > now
+        }
         targets = [
             *(_Target(node, addresses.get(node, "")) for node in likely if node != NOBODY),
             *([self._last_good] if self._last_good.address else []),
             *others[turn:],
             *others[:turn],
         ]
-        return sorted(targets, key=lambda target: target in self._silent)
+        return sorted(targets, key=lambda target: target in self._timed_out)
 
     async def _ask(self, target: _Target, type_: int, body: bytes, deadline: float) -> bytes:
         if target.node == self._me:

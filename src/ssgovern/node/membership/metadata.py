@@ -117,7 +117,7 @@ class Metadata:
         for on_entry in self.entry_listeners:
             on_entry(index, time_ms, records, before)
         if records:
-            self._tell(MetadataChange(tuple(before), self.state.nodes_version != nodes_version))
+            self._notify(MetadataChange(tuple(before), self.state.nodes_version != nodes_version))
         return True
 
     def restore(self, snapshot: bytes) -> bool:
@@ -142,9 +142,9 @@ class Metadata:
             for shard, (old, new) in enumerate(zip(before.rows, state.rows, strict=True))
             if old != new
         )
-        self._tell(MetadataChange(tuple(changed), nodes_changed=True))
+        self._notify(MetadataChange(tuple(changed), nodes_changed=True))
 
-    def _tell(self, change: MetadataChange) -> None:
+    def _notify(self, change: MetadataChange) -> None:
         for shard in change.shards:
             self._rows_changed_at[shard] = self.map_version
         if change.nodes_changed:

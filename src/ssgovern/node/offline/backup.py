@@ -14,7 +14,7 @@ from ssgovern.errors import ConfigError
 from ssgovern.model import ORIGIN, ShardId
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.identity import Identity
-from ssgovern.node.offline import marks
+from ssgovern.node.offline import markers
 from ssgovern.node.offline.backup_access import AccessFound, write_access
 from ssgovern.node.shards.recovery import OnRecovered, recover
 from ssgovern.registry.snapshot import capture, encode_chunks
@@ -47,8 +47,8 @@ async def read_directory(
     it is damaged.
     """
     identity = identities.read(root)
-    marks.check_finished(root, has_identity=True)
-    lost = marks.read_damaged(root).shards
+    markers.check_finished(root, has_identity=True)
+    lost = markers.read_damaged(root).shards
     found = await recover(
         OverlayDisk(wal),
         OverlayDisk(snapshots),

@@ -15,7 +15,7 @@ from ssgovern.node.access import store as access_store
 from ssgovern.node.candidate.raft_storage import RaftStorage
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.identity import Identity
-from ssgovern.node.offline import marks
+from ssgovern.node.offline import markers
 from ssgovern.node.offline.repair import METADATA
 from ssgovern.node.shards.recovery import OnRecovered, recover
 from ssgovern.runtime import Disk
@@ -67,29 +67,29 @@ class Report:
         return [] if self.left is None else self.left.in_doubt()
 
 
-async def check(look_into: Callable[[str], Disk], on_progress: OnRecovered) -> Report:
-    """Check a data directory. `look_into` opens a subdirectory, or the root for "".
+async def check(open_directory: Callable[[str], Disk], on_progress: OnRecovered) -> Report:
+    """Check a data directory. `open_directory` opens a subdirectory, or the root for "".
 
     Raises ConfigError for data written by a newer version.
     """
     report = Report()
-    root = look_into("")
+    root = open_directory("")
     if not _check_root(root, report):
         return report
     assert report.identity is not None, "just read"
-    await _check_shards(look_into("wal"), look_into("snapshots"), report, on_progress)
+    await _check_shards(open_directory("wal"), open_directory("snapshots"), report, on_progress)
     if report.identity.candidate:
-        await _check_metadata(look_into(METADATA[0]), look_into(METADATA[1]), report)
+        await _check_metadata(open_directory(METADATA[0]), open_directory(METADATA[1]), report)
     return report
 
 
 def _check_root(root: Disk, report: Report) -> bool:
     names = root.names()
-    if marks.REPAIRING in names:
+    if markers.REPAIRING in names:
         report.unfinished = True
         report.findings.append(
             Finding(
-                marks.REPAIRING,
+                markers.REPAIRING,
                 "a repair was begun and not finished",
                 is_damage=True,
                 means="the node refuses to start until it is",
@@ -97,10 +97,10 @@ def _check_root(root: Disk, report: Report) -> bool:
             )
         )
         return False
-    if marks.RESTORING in names and identities.FILE not in names:
+    if markers.RESTORING in names and identities.FILE not in names:
         report.findings.append(
             Finding(
-                marks.RESTORING,
+                markers.RESTORING,
                 "a restore was begun and not finished",
                 is_damage=True,
                 means="there is no node here yet",
@@ -110,7 +110,7 @@ def _check_root(root: Disk, report: Report) -> bool:
         return False
     try:
         report.identity = identity = identities.read(root)
-        damaged = marks.read_damaged(root)
+        damaged = markers.read_damaged(root)
     except (CorruptionError, ConfigError) as error:
         report.findings.append(
             Finding(
@@ -130,9 +130,9 @@ def _check_root(root: Disk, report: Report) -> bool:
     if not identity.clustered:
         _check_access(root, report)
     if damaged:
-        told = _named(list(damaged.shards)) if damaged.shards else "its votes"
+        lost = _named(list(damaged.shards)) if damaged.shards else "its votes"
         report.findings.append(
-            Finding(marks.DAMAGED, f"{told} lost; the cluster is told when the node starts")
+            Finding(markers.DAMAGED, f"{lost} lost; the cluster is told when the node starts")
         )
     return True
 

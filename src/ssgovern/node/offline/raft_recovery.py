@@ -36,7 +36,7 @@ from ssgovern.runtime import Runtime
 _RAISED = limits.EPOCHS_PER_LIFE
 
 
-class Candidate(NamedTuple):
+class KnownVoter(NamedTuple):
     """A candidate as this directory knows it; the address is empty if it is not known."""
 
     node: NodeId
@@ -44,11 +44,11 @@ class Candidate(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class CandidateState:
     """A stopped candidate's view of its cluster."""
 
     me: NodeId
-    voters: tuple[Candidate, ...]
+    voters: tuple[KnownVoter, ...]
     state: ClusterState
     index: int
     term: int
@@ -67,7 +67,7 @@ class Recovery:
     """Shards with no copy known to be complete; they need `cluster unclean`."""
 
 
-async def look_at(open_disk: OpenDisk, data_dir: str) -> Known:
+async def look_at(open_disk: OpenDisk, data_dir: str) -> CandidateState:
     """Read a stopped candidate's state. Raises ConfigError (no candidate), CorruptionError."""
     _, known = await _open(open_disk, data_dir)
     return known
@@ -124,7 +124,7 @@ def raised(state: ClusterState, voters: Sequence[NodeId]) -> ClusterState:
     return new
 
 
-async def _open(open_disk: OpenDisk, data_dir: str) -> tuple[RaftStorage, Known]:
+async def _open(open_disk: OpenDisk, data_dir: str) -> tuple[RaftStorage, CandidateState]:
     identity = identities.read(open_disk(data_dir))
     if not identity.candidate:
         raise ConfigError("this is not the data directory of a candidate")
@@ -145,10 +145,10 @@ async def _open(open_disk: OpenDisk, data_dir: str) -> tuple[RaftStorage, Known]
         raise ConfigError("this candidate has not seen its cluster founded: there is nothing yet")
     nodes = metadata.state.nodes
     voters = tuple(
-        Candidate(node, nodes[node].address if node in nodes else "")
+        KnownVoter(node, nodes[node].address if node in nodes else "")
         for node in config.all_voters()
     )
-    known = Known(
+    known = CandidateState(
         identity.node_id, voters, metadata.state, metadata.index, found.hard_state.term, found
     )
     return storage, known

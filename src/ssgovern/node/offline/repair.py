@@ -28,8 +28,8 @@ from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
 from ssgovern.model import SHARDS, ShardId
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.identity import Identity
-from ssgovern.node.offline import marks
-from ssgovern.node.offline.marks import Damaged
+from ssgovern.node.offline import markers
+from ssgovern.node.offline.markers import Damaged
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.storage.files import (
     TEMPORARY_SUFFIX,
@@ -122,7 +122,7 @@ async def repair(
         "cluster_id": changed.cluster_id.hex(),
         "candidate": changed.candidate,
     }
-    await marks.write_mark(root, marks.REPAIRING, journal)
+    await markers.write_marker(root, markers.REPAIRING, journal)
     await finish_repair(open_disk, data_dir)
     return Repaired(aside, lost, metadata_damaged, refetched)
 
@@ -133,7 +133,7 @@ async def finish_repair(open_disk: OpenDisk, data_dir: str) -> str:
     Raises CorruptionError if it cannot be understood, StorageFailedError.
     """
     root = open_disk(data_dir)
-    journal = marks.read_mark(root, marks.REPAIRING)
+    journal = markers.read_marker(root, markers.REPAIRING)
     identity = identities.read(root)
     try:
         damaged = journal["damaged"]
@@ -151,11 +151,11 @@ async def finish_repair(open_disk: OpenDisk, data_dir: str) -> str:
         votes = damaged["votes"] is True
     except (KeyError, TypeError, ValueError) as error:
         raise CorruptionError(
-            f"not a valid repair plan: {error}", segment=marks.REPAIRING, offset=0, shard=None
+            f"not a valid repair plan: {error}", segment=markers.REPAIRING, offset=0, shard=None
         ) from error
-    before = marks.read_damaged(root)
+    before = markers.read_damaged(root)
     shards = tuple(sorted({*before.shards, *lost}))
-    await marks.write_damaged(root, Damaged(shards, votes=votes or before.votes))
+    await markers.write_damaged(root, Damaged(shards, votes=votes or before.votes))
     await identities.change(root, identity, changed)
     for directory in sorted({*removed, *renamed}):
         disk = open_disk(f"{data_dir}/{directory}")
@@ -163,7 +163,7 @@ async def finish_repair(open_disk: OpenDisk, data_dir: str) -> str:
     if "snapshots" in removed:
         # Without a snapshot list, recovery rejects a log whose first segments are gone.
         await list_shards(open_disk(f"{data_dir}/snapshots"), identity.node_uuid, ())
-    await marks.remove_mark(root, marks.REPAIRING)
+    await markers.remove_marker(root, markers.REPAIRING)
     return str(journal["set_aside"])
 
 

@@ -28,7 +28,7 @@ from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 from ssgovern.node.access import store as access_store
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.identity import Identity
-from ssgovern.node.offline import marks
+from ssgovern.node.offline import markers
 from ssgovern.node.offline.backup import OnShard
 from ssgovern.node.offline.backup_access import access_in
 from ssgovern.registry.snapshot import capture, encode_chunks, restore
@@ -94,9 +94,9 @@ async def restore_backup(
         on_shard(number + 1, len(manifest.shards))
     wal = await Wal.recover(wal_disk, identity=identity.node_uuid, on_record=lambda _record: None)
     await wal.append([epoch_promise(shard, epoch) for shard in range(SHARDS)])
-    await marks.write_mark(
+    await markers.write_marker(
         root,
-        marks.RESTORED,
+        markers.RESTORED,
         {
             "backup_id": manifest.backup_id.hex(),
             "of_cluster": manifest.cluster_id.hex(),
@@ -109,7 +109,7 @@ async def restore_backup(
     if access:
         await access_store.save(root, access)
     await identities.create(root, identity)
-    await marks.remove_mark(root, marks.RESTORING)
+    await markers.remove_marker(root, markers.RESTORING)
     there = {saved.shard for saved in manifest.shards}
     missing = tuple(ShardId(shard) for shard in range(SHARDS) if shard not in there)
     return Restored(identity, epoch, instances, missing, access)
@@ -135,13 +135,13 @@ def _state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:
 
 async def _begin(root: Disk, wal: Disk, snapshots: Disk, backup_id: bytes) -> None:
     # A partly written marker file means that the restore never started.
-    names = [name for name in root.names() if name != marks.RESTORING + TEMPORARY_SUFFIX]
-    is_ours = marks.RESTORING in names and identities.FILE not in names
+    names = [name for name in root.names() if name != markers.RESTORING + TEMPORARY_SUFFIX]
+    is_ours = markers.RESTORING in names and identities.FILE not in names
     if not is_ours and (names or wal.names() or snapshots.names()):
         raise ConfigError(
             "the data directory is not empty: a restore makes a new one and replaces nothing"
         )
-    await marks.write_mark(root, marks.RESTORING, {"backup_id": backup_id.hex()})
+    await markers.write_marker(root, markers.RESTORING, {"backup_id": backup_id.hex()})
     # Remove the leftovers of an interrupted attempt, possibly from another backup: the access file,
     # and data written under a discarded identity.
     of_access = [access_store.FILE, access_store.FILE + TEMPORARY_SUFFIX]

@@ -32,7 +32,12 @@ from ssgovern.node.shards.applier import Applier
 from ssgovern.node.shards.hosted import HostedShard, HostedShards
 from ssgovern.node.shards.log_driver import LogDriver, Write
 from ssgovern.node.shards.replica_driver import ReplicaDriver, Snapshots
-from ssgovern.node.shards.replication_sender import AskController, Asker, Links, Outbox
+from ssgovern.node.shards.replication_sender import (
+    AskController,
+    ControllerRequests,
+    Outbox,
+    ReplicationLinks,
+)
 from ssgovern.node.shards.snapshot_transfer import SnapshotReceiver, SnapshotSender
 from ssgovern.replication.codec import (
     decode_batch,
@@ -67,7 +72,7 @@ from ssgovern.wire.records import decode_record
 log = logging.getLogger("ssgovern.shards")
 
 _ASK_TIMEOUT_S = 2.0
-_INSTALL_LOOK_S = 0.1
+_INSTALL_POLL_S = 0.1
 _TICK_S = limits.NODE_HEARTBEAT_MS / 1000.0
 
 
@@ -81,7 +86,7 @@ class ShardHost:
         applier: Applier,
         snapshots: Snapshots,
         *,
-        links: Links,
+        links: ReplicationLinks,
         ask_controller: AskController,
         flush_replies: Callable[[], None],
         wall_ms: Callable[[], int],
@@ -102,7 +107,7 @@ class ShardHost:
         self._driver = driver
         self._applier = applier
         self._outbox = Outbox(links, lambda: shards.session)
-        self._asker = Asker(ask_controller, _ASK_TIMEOUT_S)
+        self._requests = ControllerRequests(ask_controller, _ASK_TIMEOUT_S)
         self._replicas = ReplicaDriver(driver, self._outbox, applier, snapshots)
         self._outgoing = SnapshotSender(links, shards.states)
         self._incoming = SnapshotReceiver()
@@ -114,7 +119,7 @@ class ShardHost:
         self.lease_given_up = False
         self.receiving = True
         """False while the log drains: messages from peers would keep it busy for ever."""
-        self._is_shown = False
+        self._rows_revisited = False
         """All rows were revisited after the metadata caught up with this node's session."""
         self.promotions = 0
 
@@ -250,7 +255,7 @@ class ShardHost:
     def on_session(self, session: int) -> None:
         """The controller granted this node a session, or (0) its session has ended."""
         self.shards.session = session
-        self._is_shown = False
+        self._rows_revisited = False
         if not session:
             # Other nodes may already be promoted; the map will name the new primaries.
             self._end_lease()
@@ -303,9 +308,9 @@ class ShardHost:
         self._follow_settings()
         if not self.shards.session:
             return
-        if not self._is_shown and self.shards.metadata_is_current:
+        if not self._rows_revisited and self.shards.metadata_is_current:
             # Revisit all rows: until now they could have been stale.
-            self._is_shown = True
+            self._rows_revisited = True
             shards = [hosted.shard for hosted in self.hosted]
         for shard in shards:
             self._follow(self.hosted[shard])
@@ -368,7 +373,7 @@ class ShardHost:
     def _end_switch(self, hosted: HostedShard, finish: Callable[[HostedShard], None]) -> None:
         if hosted.installing:
             # The replica's remaining effects wait for the snapshot to be installed.
-            self._loop.call_later(_INSTALL_LOOK_S, self._begin_switch, hosted, finish)
+            self._loop.call_later(_INSTALL_POLL_S, self._begin_switch, hosted, finish)
             return
         hosted.switching = False
         finish(hosted)
@@ -464,7 +469,7 @@ class ShardHost:
         if self._node in self.shards.row(hosted.shard).holders:
             return
         shard = hosted.shard
-        hosted.promised = hosted.obeys
+        hosted.promised = hosted.promised_now
         hosted.replica = None
         hosted.settled = False
         hosted.log.reset(ORIGIN)
@@ -524,7 +529,7 @@ class ShardHost:
                 self._maybe_resign(hosted, row)
 
     def _ask_in_sync(self, hosted: HostedShard, effect: ProposeInSync) -> None:
-        asked = InSyncRequest(
+        request = InSyncRequest(
             effect.shard,
             self._node,
             self.shards.session,
@@ -539,11 +544,11 @@ class ShardHost:
                     InSyncRefused(effect.shard, effect.epoch, effect.version)
                 )
 
-        self._asker.ask(
+        self._requests.ask(
             self._group,
             MessageType.IN_SYNC_CHANGE,
             effect.shard,
-            encode(in_sync_to_wire(asked)),
+            encode(in_sync_to_wire(request)),
             refused,
         )
 
@@ -564,13 +569,13 @@ class ShardHost:
             hosted.resigned = primary.version
         elif hosted.switching or hosted.may_lead(row.epoch):
             return
-        said = Resigned(hosted.shard, self._node, self.shards.session, row.epoch, row.version)
-        self._asker.ask(
+        request = Resigned(hosted.shard, self._node, self.shards.session, row.epoch, row.version)
+        self._requests.ask(
             self._group,
             MessageType.SHARD_RESIGNED,
             hosted.shard,
-            encode(resigned_to_wire(said)),
-            lambda error: log.debug("shard %d is not handed over: %s", said.shard, error),
+            encode(resigned_to_wire(request)),
+            lambda error: log.debug("shard %d is not handed over: %s", request.shard, error),
         )
 
     # --- time ------------------------------------------------------------------------------

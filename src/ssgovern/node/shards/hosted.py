@@ -34,13 +34,13 @@ class HostedShard:
         "backlog",
         "held",
         "installing",
+        "last_sent",
         "led",
         "log",
         "primary",
         "promised",
         "replica",
         "resigned",
-        "said",
         "serving",
         "settled",
         "shard",
@@ -61,7 +61,7 @@ class HostedShard:
         """Messages received during a role change. Any that overflow are resent by the peer."""
         self.writes = 0
         """Effects of the replica that wait for the disk."""
-        self.said: tuple[ReplicaLog | None, Send] | None = None
+        self.last_sent: tuple[ReplicaLog | None, Send] | None = None
         """The replica's last message to a primary."""
         self.installing = False
         """The core has accepted a snapshot that is not installed yet."""
@@ -81,7 +81,7 @@ class HostedShard:
         """
 
     @property
-    def obeys(self) -> int:
+    def promised_now(self) -> int:
         """The highest epoch that this node promised to obey."""
         return self.promised if self.replica is None else self.replica.promised
 
@@ -96,7 +96,7 @@ class HostedShard:
 
         The row that grants it may be late, and another primary may have begun a later one.
         """
-        return epoch > self.led and epoch >= self.obeys and epoch > self.log.tail.epoch
+        return epoch > self.led and epoch >= self.promised_now and epoch > self.log.tail.epoch
 
     def may_read(self, now_ms: int) -> bool:
         """Return whether reads are current: this node is primary and cannot have a successor."""

@@ -116,14 +116,14 @@ class LogDriver:
         """The disk rejected some of them: they must be queued again before any proposal."""
         self._writes: deque[Write] = deque()
         self._after: deque[tuple[int, int, Callable[[], None]]] = deque()
-        self._in_hand = 0
+        self._proposals_writing = 0
         """Proposals in the batch that is being written."""
         self._proposals_done = 0
-        self._writes_asked = self._writes_done = 0
+        self._writes_queued = self._writes_done = 0
         self._noted: dict[ShardId, LogPosition] = {}
         """The last commit point queued for the WAL, by shard."""
         self._wal = wal
-        self._wal_turn = asyncio.Lock()
+        self._wal_lock = asyncio.Lock()
         self._failpoint = failpoint
         self._sync_interval_s = sync_interval_s
         self._loop = asyncio.get_running_loop()
@@ -213,7 +213,7 @@ class LogDriver:
     def write(self, write: Write) -> None:
         """Queue records; `completions` later yields one of the write's two continuations."""
         self._writes.append(write)
-        self._writes_asked += 1
+        self._writes_queued += 1
         self._wake()
 
     def is_last(self, write: Write) -> bool:
@@ -223,7 +223,11 @@ class LogDriver:
     def after_all(self, done: Callable[[], None]) -> None:
         """Let `completions` yield `done` once everything queued so far is written or rejected."""
         self._after.append(
-            (self._proposals_done + len(self._queue) + self._in_hand, self._writes_asked, done)
+            (
+                self._proposals_done + len(self._queue) + self._proposals_writing,
+                self._writes_queued,
+                done,
+            )
         )
         self._wake()
 
@@ -287,7 +291,7 @@ class LogDriver:
     def next_batch(self) -> LogBatch:
         """Remove the next batch from the queue. The caller must `persist` it."""
         batch = LogBatch(self._next_proposals(), self._next_writes() if self._writes else [])
-        self._in_hand = len(batch.proposals)
+        self._proposals_writing = len(batch.proposals)
         return batch
 
     async def persist(self, batch: LogBatch) -> None:
@@ -352,7 +356,7 @@ class LogDriver:
         self._failpoint("log.before_write")
         self.busy_since = self._loop.time()
         try:
-            async with self._wal_turn:
+            async with self._wal_lock:
                 await self._wal.append(entries, sync=sync)
         finally:
             self.busy_since = None
@@ -371,7 +375,7 @@ class LogDriver:
         self.writes_refused = ""
 
     def _count_done(self, batch: LogBatch) -> None:
-        self._in_hand = 0
+        self._proposals_writing = 0
         self._proposals_done += len(batch.proposals)
         self._writes_done += len(batch.writes)
 
@@ -442,7 +446,7 @@ class LogDriver:
             self._unmarked_since = None
             self.busy_since = now
             try:
-                async with self._wal_turn:
+                async with self._wal_lock:
                     await self._wal.mark()
             except DiskFullError:
                 # Harmless: the next batch gives recovery the same proof as the mark.
@@ -456,7 +460,7 @@ class LogDriver:
         """Sync pending writes. Does nothing if every batch is synced anyway."""
         if self._sync_interval_s is None:
             return
-        async with self._wal_turn:
+        async with self._wal_lock:
             # Checked under the lock, in order to wait for a sync in progress.
             if self._unsynced_since is not None:
                 self._unsynced_since = None
@@ -467,7 +471,7 @@ class LogDriver:
 
         Raises DiskFullError.
         """
-        async with self._wal_turn:
+        async with self._wal_lock:
             await self._wal.roll()
 
     def holding(self, snapshotted: Mapping[int, LogPosition]) -> set[int]:
@@ -480,7 +484,7 @@ class LogDriver:
         `entries` is called while no write is in progress. For each shard it includes, it must
         return every entry after the snapshot. Raises DiskFullError, StorageFailedError.
         """
-        async with self._wal_turn:
+        async with self._wal_lock:
             return await self._wal.write_again(entries())
 
     async def release(

@@ -95,7 +95,7 @@ class ReplicaDriver:
             elif isinstance(effect, Install):
                 hosted.installing = True
         if not waits:
-            self._carry_out(group, hosted, effects)
+            self._perform(group, hosted, effects)
             return
         replica = hosted.replica
         assert replica is not None, f"{hosted!r} has effects of a replica"
@@ -104,9 +104,9 @@ class ReplicaDriver:
     def on_link(self, node: NodeId, shards: Iterable[HostedShard]) -> None:
         """Resend each replica's last message to a reconnected node, which may have missed it."""
         for hosted in shards:
-            replica, said = hosted.said or (None, None)
-            if said is not None and said.target == node and replica is hosted.replica:
-                self._outbox.add(node, said.message)
+            replica, last_sent = hosted.last_sent or (None, None)
+            if last_sent is not None and last_sent.target == node and replica is hosted.replica:
+                self._outbox.add(node, last_sent.message)
 
     def _queue(self, work: _Work) -> None:
         write, works = self._collecting
@@ -130,7 +130,7 @@ class ReplicaDriver:
             hosted.writes -= 1
             if hosted.replica is replica:
                 replica.on_persisted(mark)
-                self._carry_out(group, hosted, effects)
+                self._perform(group, hosted, effects)
 
     def _on_refused(self, works: list[_Work]) -> None:
         for work in works:
@@ -144,17 +144,17 @@ class ReplicaDriver:
                 )
             elif mark <= replica.persisted:
                 # Queued only to preserve order: the writes it depends on are on disk.
-                self._carry_out(group, hosted, effects)
+                self._perform(group, hosted, effects)
             else:
                 replica.on_append_failed()
 
-    def _carry_out(self, group: TaskGroup, hosted: HostedShard, effects: Sequence[Effect]) -> None:
+    def _perform(self, group: TaskGroup, hosted: HostedShard, effects: Sequence[Effect]) -> None:
         for number, effect in enumerate(effects):
             match effect:
                 case Persist():
                     pass
                 case Send():
-                    hosted.said = hosted.replica, effect
+                    hosted.last_sent = hosted.replica, effect
                     self._outbox.add(effect.target, effect.message)
                 case Apply():
                     self._applier.apply_entries(effect.shard, effect.entries)

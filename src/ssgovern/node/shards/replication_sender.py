@@ -23,7 +23,7 @@ _MESSAGE_BYTES = 48
 """Approximate size of a message, excluding entry bodies."""
 
 
-class Links(Protocol):
+class ReplicationLinks(Protocol):
     """The part of `transport.links.PeerLinks` that is needed here."""
 
     def send(self, node: NodeId, type_: int, body: bytes) -> bool: ...
@@ -36,13 +36,13 @@ AskController = Callable[[int, bytes, float], Awaitable[bytes]]
 
 
 _Key = tuple[int, ShardId]
-_Question = tuple[bytes, Callable[[SsGovernError], None]]
+_Request = tuple[bytes, Callable[[SsGovernError], None]]
 
 
 class Outbox:
     """Messages that wait for the end of this turn of the loop."""
 
-    def __init__(self, links: Links, session: Callable[[], int]) -> None:
+    def __init__(self, links: ReplicationLinks, session: Callable[[], int]) -> None:
         self._links = links
         self._session = session
         self._waiting: dict[NodeId, list[Message]] = {}
@@ -87,15 +87,15 @@ def size_of(message: Message) -> int:
     return size_bytes
 
 
-class Asker:
+class ControllerRequests:
     """Sends primaries' requests to the controller, one at a time per type and shard."""
 
     def __init__(self, ask: AskController, timeout_s: float) -> None:
         self._ask = ask
         self._timeout_s = timeout_s
-        self._waiting: dict[_Key, _Question] = {}
-        self._asking: dict[_Key, bytes] = {}
-        self._turns = asyncio.Semaphore(limits.REPLICATION_ASKS_AT_ONCE)
+        self._waiting: dict[_Key, _Request] = {}
+        self._in_flight: dict[_Key, bytes] = {}
+        self._slots = asyncio.Semaphore(limits.REPLICATION_ASKS_AT_ONCE)
         self._loop = asyncio.get_running_loop()
 
     def ask(
@@ -112,21 +112,21 @@ class Asker:
         may be rejected as stale. Callers repeat their requests, so a lost response is harmless.
         """
         key = (type_, shard)
-        if self._asking.get(key) == body:
+        if self._in_flight.get(key) == body:
             return
-        is_seen_to = key in self._waiting or key in self._asking
+        has_task = key in self._waiting or key in self._in_flight
         self._waiting[key] = body, refused
-        if not is_seen_to:
+        if not has_task:
             group.create_task(self._run(key), name=f"ask-{type_}-{shard}")
 
     async def _run(self, key: _Key) -> None:
         while key in self._waiting:
-            async with self._turns:
+            async with self._slots:
                 body, refused = self._waiting.pop(key)
-                self._asking[key] = body
+                self._in_flight[key] = body
                 try:
                     await self._ask(key[0], body, self._loop.time() + self._timeout_s)
                 except SsGovernError as error:
                     refused(error)
                 finally:
-                    del self._asking[key]
+                    del self._in_flight[key]

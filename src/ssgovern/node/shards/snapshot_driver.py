@@ -27,7 +27,7 @@ from ssgovern.storage.snapshot import list_shards, remove_snapshots, write_snaps
 
 log = logging.getLogger("ssgovern.snapshots")
 
-_LOOK_EVERY_S = 1.0
+_CHECK_INTERVAL_S = 1.0
 _AFTER_FULL_S = 10.0
 _EVERYTHING = LogPosition(1 << 32, 1 << 64)
 """A position after every possible entry."""
@@ -58,7 +58,7 @@ class SnapshotDriver:
         self._snapshotted = snapshotted
         self._listed: list[int] | None = None
         """The shards in the snapshot list on disk; None if unknown."""
-        self._coming: dict[int, LogPosition] = {}
+        self._incoming: dict[int, LogPosition] = {}
         """Received snapshots that have not replaced the local state yet."""
         self._sizes: dict[int, int] = {}
         self._log = log_driver
@@ -67,9 +67,9 @@ class SnapshotDriver:
         self._uncommitted = uncommitted
         self._left_bytes = 0
         """Log bytes that the last pass could not release: the newest segment."""
-        self._pass = asyncio.Lock()
+        self._pass_lock = asyncio.Lock()
         """Held for a whole pass over the shards."""
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         """Held per snapshot or log release, so a received shard need not wait for a whole pass."""
         self.taken = 0
         self.last_s: float | None = None
@@ -83,7 +83,7 @@ class SnapshotDriver:
     async def run(self) -> None:
         """Take snapshots whenever the log has grown enough. Runs until cancelled."""
         while True:
-            await asyncio.sleep(_LOOK_EVERY_S)
+            await asyncio.sleep(_CHECK_INTERVAL_S)
             size_bytes, _ = self._log.wal_size
             grown_bytes = size_bytes - self._left_bytes
             state_bytes = sum(self._sizes.values())
@@ -110,19 +110,19 @@ class SnapshotDriver:
         Empty shards pin old segments, but replay quickly. If a snapshot does not fit, raises
         DiskFullError after finishing the others.
         """
-        async with self._pass:
+        async with self._pass_lock:
             before_bytes, _ = self._log.wal_size
             taken = 0
             refused: DiskFullError | None = None
             for shard in range(len(self._states)):
-                async with self._turn:
+                async with self._lock:
                     # Look the state up under the lock: it may have been replaced.
                     try:
                         taken += await self._snapshot(self._states[shard], empty_too=empty_too)
                     except DiskFullError as error:
                         # Continue: smaller snapshots may release enough log to make room.
                         refused = error
-            async with self._turn:
+            async with self._lock:
                 await self._list()
                 freed_bytes = await self._log.release(self._covered())
                 freed_bytes += await self._release_held()
@@ -156,7 +156,7 @@ class SnapshotDriver:
 
     async def _snapshot(self, state: ShardState, *, empty_too: bool) -> bool:
         """Bring the snapshot of a shard up to date; return whether one was taken."""
-        if state.position > self._coming.get(state.shard, _EVERYTHING):
+        if state.position > self._incoming.get(state.shard, _EVERYTHING):
             # A snapshot now would supersede the received one that is being installed.
             return False
         if self._is_gone(state.shard):
@@ -184,12 +184,12 @@ class SnapshotDriver:
         It releases no segments until the log records its installation. Raises DiskFullError
         (nothing changed), StorageFailedError.
         """
-        async with self._turn:
+        async with self._lock:
             self._sizes[shard] = await write_snapshot(
                 self._disk, self._identity, shard, position, chunks
             )
             self._snapshotted.pop(shard, None)
-            self._coming[shard] = position
+            self._incoming[shard] = position
 
     async def settle(self, shard: ShardId, position: LogPosition) -> None:
         """Remove a shard's other snapshots, once the log has recorded the received one.
@@ -197,9 +197,9 @@ class SnapshotDriver:
         That includes any at a higher position, from a discarded history. The caller must adopt the
         state before its next await. Raises StorageFailedError.
         """
-        async with self._turn:
+        async with self._lock:
             await remove_snapshots(self._disk, shard, but=position)
-            del self._coming[shard]
+            del self._incoming[shard]
 
     def _is_gone(self, shard: int) -> bool:
         return self._gone is not None and self._gone(shard)

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from ssgovern import limits
 from ssgovern.model import NodeId, ShardId
 from ssgovern.node.shards.hosted import HostedShard
-from ssgovern.node.shards.replication_sender import Links
+from ssgovern.node.shards.replication_sender import ReplicationLinks
 from ssgovern.registry.snapshot import Captured, capture, encode_chunks
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.codec import (
@@ -31,7 +31,7 @@ log = logging.getLogger("ssgovern.shards")
 class SnapshotSender:
     """Sends shard states to replicas that the log cannot bring up to date."""
 
-    def __init__(self, links: Links, states: Sequence[ShardState]) -> None:
+    def __init__(self, links: ReplicationLinks, states: Sequence[ShardState]) -> None:
         self._links = links
         self._states = states
         self._sending = asyncio.Semaphore(limits.SHARD_SNAPSHOTS_AT_ONCE)

@@ -303,7 +303,7 @@ def blames_the_next(taps: Taps) -> None:
 
         return blaming
 
-    taps.replace(MemberDriver, "_let_wait", make)
+    taps.replace(MemberDriver, "_deprioritize", make)
 
 
 CLUSTER_MUTANTS: dict[str, ClusterMutant] = {

@@ -6,9 +6,9 @@ import pytest
 from stopped import DATA, OTHER, SHARD, StoppedMachine, run
 
 from ssgovern.errors import CorruptionError
-from ssgovern.node.membership.damages import Damages
-from ssgovern.node.offline import marks
-from ssgovern.node.offline.marks import Damaged, read_damaged, write_damaged
+from ssgovern.node.membership.data_loss import DataLoss
+from ssgovern.node.offline import markers
+from ssgovern.node.offline.markers import Damaged, read_damaged, write_damaged
 
 
 def test_each_part_goes_when_it_is_settled() -> None:
@@ -16,21 +16,21 @@ def test_each_part_goes_when_it_is_settled() -> None:
     machine = StoppedMachine()
     root = machine.open_disk(DATA)
     run(write_damaged(root, Damaged((SHARD, OTHER), votes=True)))
-    damages = Damages(root)
-    assert (damages.shards, damages.votes) == ((SHARD, OTHER), True)
-    run(damages.told())
+    loss = DataLoss(root)
+    assert (loss.shards, loss.votes) == ((SHARD, OTHER), True)
+    run(loss.clear_shards())
     assert read_damaged(root) == Damaged(votes=True)
-    again = Damages(root)
+    again = DataLoss(root)
     assert (again.shards, again.votes) == ((), True)
-    run(again.not_voting())
-    assert marks.DAMAGED not in root.names()
-    assert not Damages(root).votes
+    run(again.clear_votes())
+    assert markers.DAMAGED not in root.names()
+    assert not DataLoss(root).votes
 
 
 @pytest.mark.parametrize("content", [b"", b"[]", b'{"shards": [256]}', b'{"votes": 1}'])
 def test_a_mark_that_makes_no_sense_is_not_ignored(content: bytes) -> None:
     """The node does not start as if nothing had been lost."""
     machine = StoppedMachine()
-    machine.image(DATA).append(marks.DAMAGED, [content])
+    machine.image(DATA).append(markers.DAMAGED, [content])
     with pytest.raises(CorruptionError):
-        Damages(machine.open_disk(DATA))
+        DataLoss(machine.open_disk(DATA))

@@ -38,12 +38,12 @@ class Damaged:
         return bool(self.shards) or self.votes
 
 
-async def write_mark(disk: Disk, name: str, fields: Mapping[str, object]) -> None:
+async def write_marker(disk: Disk, name: str, fields: Mapping[str, object]) -> None:
     """Write a marker file durably. Raises DiskFullError, StorageFailedError."""
     await create_durably(disk, name, [json.dumps(fields, indent=2).encode()])
 
 
-def read_mark(disk: Disk, name: str) -> dict[str, object]:
+def read_marker(disk: Disk, name: str) -> dict[str, object]:
     """Return a marker file's fields. Raises CorruptionError if it is malformed."""
     try:
         fields = json.loads(disk.read(name))
@@ -54,7 +54,7 @@ def read_mark(disk: Disk, name: str) -> dict[str, object]:
     return fields
 
 
-async def remove_mark(disk: Disk, name: str) -> None:
+async def remove_marker(disk: Disk, name: str) -> None:
     """Remove a marker file durably, if it exists. Raises StorageFailedError."""
     try:
         await remove_if_there(disk, name)
@@ -80,7 +80,7 @@ def read_damaged(disk: Disk) -> Damaged:
     """Return the unreported data loss. Raises CorruptionError."""
     if DAMAGED not in disk.names():
         return Damaged()
-    fields = read_mark(disk, DAMAGED)
+    fields = read_marker(disk, DAMAGED)
     shards = fields.get("shards", [])
     votes = fields.get("votes", False)
     sane = (
@@ -98,6 +98,6 @@ async def write_damaged(disk: Disk, damaged: Damaged) -> None:
     """Record the data loss durably, or remove the file if there is none."""
     if damaged:
         fields = {"shards": list(damaged.shards), "votes": damaged.votes}
-        await write_mark(disk, DAMAGED, fields)
+        await write_marker(disk, DAMAGED, fields)
     else:
-        await remove_mark(disk, DAMAGED)
+        await remove_marker(disk, DAMAGED)

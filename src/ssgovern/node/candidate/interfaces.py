@@ -8,7 +8,7 @@ from typing import Protocol
 from ssgovern.model import NodeId
 
 
-class AgreedLog(Protocol):
+class ConsensusLog(Protocol):
     """The subset of `RaftDriver` used here. For `append`, see `controller.log.MetadataLog`."""
 
     @property

@@ -12,53 +12,53 @@ import logging
 from dataclasses import replace
 
 from ssgovern.model import ShardId
-from ssgovern.node.offline.marks import read_damaged, write_damaged
+from ssgovern.node.offline.markers import read_damaged, write_damaged
 from ssgovern.runtime import Disk
 
 log = logging.getLogger("ssgovern.node")
 
 
-class Damages:
+class DataLoss:
     """Loaded at startup. Raises CorruptionError if the file is malformed."""
 
     def __init__(self, root: Disk) -> None:
         self._root = root
-        self._turn = asyncio.Lock()
-        self._now = read_damaged(root)
-        if self._now.shards:
+        self._lock = asyncio.Lock()
+        self._damaged = read_damaged(root)
+        if self._damaged.shards:
             log.warning(
-                "%d shards were lost: fetching them from other nodes", len(self._now.shards)
+                "%d shards were lost: fetching them from other nodes", len(self._damaged.shards)
             )
-        if self._now.votes:
+        if self._damaged.votes:
             log.warning(
                 "this node lost its Raft state: it cannot vote as a candidate until it is "
                 "removed as one (`ss-govern cluster candidates remove`) and added again"
             )
 
     def __repr__(self) -> str:
-        return f"<Damages {self._now!r}>"
+        return f"<DataLoss {self._damaged!r}>"
 
     @property
     def shards(self) -> tuple[ShardId, ...]:
         """Shards whose local copy is incomplete and must not be promoted."""
-        return self._now.shards
+        return self._damaged.shards
 
     @property
     def votes(self) -> bool:
         """Whether this node lost its Raft state and must not vote."""
-        return self._now.votes
+        return self._damaged.votes
 
-    async def told(self) -> None:
+    async def clear_shards(self) -> None:
         """Clear the damaged shards: the controller has accepted a registration with them."""
-        async with self._turn:
-            if self._now.shards:
-                await write_damaged(self._root, replace(self._now, shards=()))
-                self._now = replace(self._now, shards=())
+        async with self._lock:
+            if self._damaged.shards:
+                await write_damaged(self._root, replace(self._damaged, shards=()))
+                self._damaged = replace(self._damaged, shards=())
 
-    async def not_voting(self) -> None:
+    async def clear_votes(self) -> None:
         """Clear the lost votes: this node has been removed from the voters."""
-        async with self._turn:
-            if self._now.votes:
-                await write_damaged(self._root, replace(self._now, votes=False))
-                self._now = replace(self._now, votes=False)
+        async with self._lock:
+            if self._damaged.votes:
+                await write_damaged(self._root, replace(self._damaged, votes=False))
+                self._damaged = replace(self._damaged, votes=False)
                 log.info("this node may become a candidate again")

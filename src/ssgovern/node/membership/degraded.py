@@ -1,0 +1,153 @@
+"""Moves roles and subscribers away from a node that is slow or partitioned.
+
+A write waits for all in-sync copies. A disk that takes seconds per write, or a machine that stalls
+every few seconds, would slow the whole cluster without ever being fenced. Such a node ends its
+session as if it were stopping, and keeps replicating outside the in-sync sets, which lets it
+measure its speed. It registers again when it has recovered or the cluster needs it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from typing import Final, Protocol
+
+from ssgovern import limits
+from ssgovern.controller.rules import can_spare, misses
+from ssgovern.errors import SsGovernError, UnavailableError
+from ssgovern.model import NodeId
+from ssgovern.node.candidate.candidate import Candidate
+from ssgovern.node.membership.hand_over import hand_over_controller
+from ssgovern.node.membership.member_driver import MemberDriver
+from ssgovern.node.membership.metadata import Metadata
+
+log = logging.getLogger("ssgovern.node")
+
+_RETRY_S = 10.0
+CHECK_INTERVAL_S: Final = 0.5
+"""Interval between checks."""
+
+_SLOW_CHECKS: Final = 8
+"""The node is slow once failed checks outnumber passed ones by this many."""
+_MISSED_MAX: Final = 4
+"""At most this many consecutive missed checks count."""
+_RECOVERY_CHECKS: Final = 60
+"""A slow node has recovered after this many passed checks in a row."""
+
+
+class SlownessDetector:
+    """Detects a slow node from periodic checks of its disk and event loop. Pure.
+
+    One long event loop stall is not enough; repeated stalls are.
+    """
+
+    __slots__ = ("_behind", "_checks_to_recover", "_last_busy_since")
+
+    def __init__(self) -> None:
+        self._last_busy_since: float | None = None
+        self._behind = 0
+        self._checks_to_recover = 0
+
+    @property
+    def is_slow(self) -> bool:
+        return self._checks_to_recover > 0
+
+    def check(self, busy_since: float | None, missed: int = 0) -> None:
+        """Record a check. `busy_since`: start of the disk write in progress, if any."""
+        behind = min(missed, _MISSED_MAX)
+        if busy_since is not None and busy_since == self._last_busy_since:
+            behind += 1
+        self._last_busy_since = busy_since
+        self._behind = self._behind + behind if behind else max(0, self._behind - 1)
+        if self._behind >= _SLOW_CHECKS or (behind and self.is_slow):
+            self._behind = 0
+            self._checks_to_recover = _RECOVERY_CHECKS
+        elif self.is_slow:
+            self._checks_to_recover -= 1
+
+
+class SlowNodeMonitor:
+    """Gives up a slow node's roles. `busy_since` returns the start of the current write."""
+
+    def __init__(
+        self,
+        node: NodeId,
+        metadata: Metadata,
+        member: MemberDriver,
+        busy_since: Callable[[], float | None],
+    ) -> None:
+        self._node = node
+        self._metadata = metadata
+        self._member = member
+        self._busy_since = busy_since
+        self._detector = SlownessDetector()
+
+    async def run(self, candidate: Callable[[], Candidate | None]) -> None:
+        """Check this node's speed periodically until cancelled."""
+        member, detector = self._member, self._detector
+        loop = asyncio.get_running_loop()
+        while True:
+            due = loop.time() + CHECK_INTERVAL_S
+            await asyncio.sleep(CHECK_INTERVAL_S)
+            detector.check(self._busy_since(), missed=int((loop.time() - due) / CHECK_INTERVAL_S))
+            state = self._metadata.state
+            if member.stands_back:
+                if not detector.is_slow or misses(state, self._node):
+                    why = "the cluster needs it" if detector.is_slow else "it keeps up"
+                    log.warning("this node takes part again: %s", why)
+                    member.come_back()
+            elif detector.is_slow and member.takes_part and can_spare(state, self._node):
+                await self._stand_back(candidate())
+
+    async def _stand_back(self, candidate: Candidate | None) -> None:
+        log.warning("this node is slow: handing its roles to other nodes until it recovers")
+        await hand_over_controller(candidate)
+        if not self._member.takes_part:
+            # The node may be stopping by now, with a lease that other nodes would not wait out.
+            return
+        try:
+            await self._member.stand_back("it is slow")
+        except SsGovernError as error:
+            log.warning("could not hand over this node's roles: %s", error)
+            await asyncio.sleep(_RETRY_S)
+
+
+class MemberStatus(Protocol):
+    """The subset of `MemberDriver` that decides when to disconnect subscribers."""
+
+    lease_until_ms: float
+    refusal: str
+    stands_back: bool
+
+
+async def shed_subscribers(
+    member: MemberStatus, shed: Callable[[SsGovernError], int], *, has_joined: Callable[[], bool]
+) -> None:
+    """Disconnect subscribers when this node is partitioned, slow or rejected by the cluster.
+
+    Its data is then stale or absent. A client that finds no other node may reconnect and is served,
+    unless the cluster rejects this node. `shed` closes the connections and returns their number.
+    Runs until cancelled.
+    """
+    loop = asyncio.get_running_loop()
+    is_shed = False
+    while True:
+        await asyncio.sleep(CHECK_INTERVAL_S)
+        if member.refusal:
+            shed(UnavailableError(f"the cluster rejected this node: {member.refusal}"))
+            continue
+        silence_ms = loop.time() * 1000.0 - member.lease_until_ms
+        if member.stands_back:
+            why = "is slow"
+        elif silence_ms < limits.NODE_CUT_OFF_AFTER_MS:
+            is_shed = False
+            continue
+        elif has_joined() and member.lease_until_ms:
+            why = "is cut off from its cluster and receives no changes"
+        else:
+            continue
+        if not is_shed:
+            is_shed = True
+            count = shed(UnavailableError(f"this node {why}: ask another"))
+            log.warning("this node %s: %d clients sent elsewhere", why, count)
