@@ -64,6 +64,8 @@ async def serving(bounds: Bounds, proxies: str = "") -> AsyncIterator[Port]:
     try:
         yield clients
     finally:
+        # As a node does: otherwise the server waits out its time limit for open streams.
+        site.front.stop()
         await server.stop()
         assert len(server) == 0
         for writer in clients.clients:
