@@ -13,12 +13,15 @@ from waiting import wait_until
 
 
 def browser_path() -> str | None:
-    """Return the browser of this machine; None: there is none."""
+    """Return the path of an installed browser, or None.
+
+    The headless shell is preferred: it has the same engine but does not render a browser window.
+    """
     named = os.environ.get("CHROMIUM")
     return named or next(
         (
             found
-            for name in ("chromium", "chromium-browser", "google-chrome")
+            for name in ("chromium-headless-shell", "chromium", "chromium-browser", "google-chrome")
             if (found := shutil.which(name))
         ),
         None,
