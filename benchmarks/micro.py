@@ -13,10 +13,10 @@ from typing import cast
 from benchmarks.load import Tally
 from benchmarks.ours import Registering
 from ssgovern.api.native.connection import NativeConnection
-from ssgovern.api.native.elsewhere import Elsewhere
+from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
 from ssgovern.cli.bench.load import hello
-from ssgovern.controller.access import NOBODY_YET
+from ssgovern.controller.access import EMPTY_ACCESS
 from ssgovern.model import ORIGIN, SHARDS, NodeId, ShardId
 from ssgovern.node.membership.identity import Identity
 from ssgovern.node.membership.metadata import Metadata
@@ -89,7 +89,7 @@ class Path:
         logs = [ShardLog(ShardId(shard), ORIGIN) for shard in range(SHARDS)]
         shards = HostedShards(node, Metadata(), states, logs, {}, exclusive=True)
         identity = Identity(bytes(16), node, bytes(16))
-        membership = SoleMembership("", identity, cast("Disk", None), shards, NOBODY_YET)
+        membership = SoleMembership("", identity, cast("Disk", None), shards, EMPTY_ACCESS)
         self.log = LogDriver(cast("Wal", NoDiskWal()), shards.primaries, node, failpoint=_pass)
         table = SessionTable(SessionTiming(), Protection(ProtectionPolicy()))
         self.registry = RegistryService(states, table, self.log, lambda: 0, ShardPlacement(shards))
@@ -102,7 +102,7 @@ class Path:
             status=lambda _request: native_pb2.StatusResponse(),
             end_refused=SessionDriver(self.registry, 250.0),
             wake_push=driver.wake,
-            elsewhere=Elsewhere(RealRuntime()),
+            offloader=Offloader(RealRuntime()),
         )
         self.host = ShardHost(
             shards,

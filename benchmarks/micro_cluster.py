@@ -14,7 +14,7 @@ from typing import cast
 
 from benchmarks.micro import NoDiskWal, reference_us
 from ssgovern.controller.codec import encode_entry
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import (
     Change,
     ClusterSettings,
@@ -119,7 +119,7 @@ class Member:
             self.host.flush()
 
 
-def agree(members: Iterable[Member], change: Change, rows: dict[ShardId, ShardRow]) -> None:
+def agree(members: Iterable[Member], change: Change, rows: dict[ShardId, PlacementRow]) -> None:
     """Let all nodes replay a decision of the controller."""
     body = encode_entry([Decision("benchmark", change, tuple(rows.items()))])
     for member in members:
@@ -138,7 +138,7 @@ def found(members: "dict[NodeId, Member]") -> None:
         node_.host.on_session(1)
         node_.host.on_lease(LEASE_MS)
     rows = {
-        ShardId(shard): ShardRow(1, 1, NODES[shard % len(NODES)], NODES, NODES)
+        ShardId(shard): PlacementRow(1, 1, NODES[shard % len(NODES)], NODES, NODES)
         for shard in range(SHARDS)
     }
     agree(nodes, RowsChanged(), rows)

@@ -17,7 +17,7 @@ from nodes import Raw, run_world
 from rig import Rig
 
 from ssgovern.api.gateway import Gateway
-from ssgovern.api.native.elsewhere import Elsewhere
+from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import ClusterCommand, ClusterStatus, NativeServer
 from ssgovern.capability import with_entries
 from ssgovern.client.registry import Registry, connect
@@ -151,7 +151,7 @@ class Lite:
             status=lambda _request: native_pb2.StatusResponse(),
             end_refused=_Ends(),
             wake_push=self._push_driver.wake,
-            elsewhere=Elsewhere(lites.runtime, self._gateway),
+            offloader=Offloader(lites.runtime, self._gateway),
             cluster_status=status,
             cluster_command=command,
         )

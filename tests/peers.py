@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 
 from rig import Rig
 
-from ssgovern.api.native.elsewhere import Elsewhere
+from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.peer import PeerAcceptor
 from ssgovern.api.native.server import NativeServer
 from ssgovern.errors import SsGovernError
@@ -18,7 +18,7 @@ from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
-from ssgovern.transport.handshake import Candidates, PeerIdentity, PeerSaid
+from ssgovern.transport.handshake import Candidates, PeerHello, PeerIdentity
 from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import Frame, Kind, MessageType, encode_checked_frame, encode_frame
@@ -88,7 +88,7 @@ class Post:
         runtime: Runtime,
         *,
         answer: Answer = echo,
-        check: Callable[[PeerSaid], None] = lambda _: None,
+        check: Callable[[PeerHello], None] = lambda _: None,
         connections_max: int = 100,
         peers_max: int = 100,
     ) -> None:
@@ -99,7 +99,7 @@ class Post:
         self.reads = 0
         self.unheard: list[NodeId] = []
         """Whose link to this one was lost."""
-        self.hellos: list[tuple[PeerSaid, str]] = []
+        self.hellos: list[tuple[PeerHello, str]] = []
         self.refuses: SsGovernError | None = None
         """What it says to whatever it is told."""
         self.story: list[str] = []
@@ -109,7 +109,7 @@ class Post:
             on_link=self._on_link,
             on_lost=self._on_lost,
             check=check,
-            hears=lambda node: self.acceptor.hears(node),
+            has_link_from=lambda node: self.acceptor.has_link_from(node),
         )
         self.acceptor = PeerAcceptor(me, runtime, self, connections_max=peers_max)
         rig = Rig()
@@ -120,7 +120,7 @@ class Post:
             status=lambda _request: native_pb2.StatusResponse(),
             end_refused=_Nobody(),
             wake_push=lambda: None,
-            elsewhere=Elsewhere(runtime),
+            offloader=Offloader(runtime),
             connections_max=connections_max,
             peers=self.acceptor,
         )
@@ -163,8 +163,8 @@ class Post:
     def on_peer_lost(self, source: NodeId) -> None:
         self.unheard.append(source)
 
-    def said_hello(self, said: PeerSaid, address: str) -> None:
-        self.hellos.append((said, address))
+    def on_peer_hello(self, hello: PeerHello, address: str) -> None:
+        self.hellos.append((hello, address))
 
 
 class _Nobody:

@@ -28,7 +28,7 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
+from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import Target
 from ssgovern.replication.primary import Proposal, Waiter
@@ -79,7 +79,7 @@ class Wire:
     def flush(self) -> None:
         """Nothing is collected here."""
 
-    def take(self, frame: bytes) -> None:
+    def send_push(self, frame: bytes) -> None:
         self.told.append(frame)
 
 
@@ -186,7 +186,7 @@ class Rig:
     # --- requests --------------------------------------------------------------------------
 
     def register(
-        self, session: Session, request: native_pb2.RegisterRequest, waiter: Waiter
+        self, session: ServerSession, request: native_pb2.RegisterRequest, waiter: Waiter
     ) -> list[Proposal]:
         """Ask for a registration as a connection does."""
         return self.registry.register(session, request, waiter)
@@ -229,7 +229,7 @@ class Rig:
             return False
         change, frames, audience = telling
         for subscriber in audience:
-            self.push.tell(subscriber, change, frames)
+            self.push.deliver(subscriber, change, frames)
         return True
 
     def restart(self) -> None:
@@ -253,7 +253,7 @@ class Rig:
 
     # --- sessions --------------------------------------------------------------------------
 
-    def hello(self, name: str, wire: Wire) -> tuple[Session, Wire | None, bool]:
+    def hello(self, name: str, wire: Wire) -> tuple[ServerSession, Wire | None, bool]:
         session, before, resumed = self.registry.hello(
             session_of(name), wire, self.now_ms, RetryEnds(self)
         )
@@ -315,10 +315,10 @@ class Follower:
         self.story: list[str] = []
 
     @property
-    def can_take(self) -> bool:
+    def can_push(self) -> bool:
         return self.takes and self.credit != 0
 
-    def take(self, frame: bytes) -> None:
+    def send_push(self, frame: bytes) -> None:
         if self.credit:
             self.credit -= 1
         self._reader.receive_data(frame)
@@ -327,7 +327,7 @@ class Follower:
             if message is not None:
                 self._told(message[2], message[4])
 
-    def lacks(self) -> None:
+    def schedule_catch_up(self) -> None:
         """Tests say themselves when it catches up; see `behind`."""
 
     def subscribe(self, target: Target, known: dict[ServiceKey, LogPosition] | None = None) -> None:

@@ -32,7 +32,7 @@ CONFIG_INLINE_BYTES_MAX = 2 << 10
 """Larger content is validated in the worker process: 512 KiB of YAML takes a second."""
 CONFIG_WRITTEN_OUT_MAX = 2 * CONFIG_CONTENT_BYTES_MAX
 """Characters of a YAML document after expanding aliases."""
-CONFIG_TOLD_BYTES_MAX = 32 << 10
+CONFIG_PUSH_BYTES_MAX = 32 << 10
 """The largest content pushed to subscribers. They fetch larger content themselves."""
 LONG_READERS_MAX = 128
 """Concurrent downloads of large content; further clients must retry."""
@@ -130,7 +130,7 @@ SESSION_ENDS_PER_TICK = 8_192
 """Expiry budget per tick, counting sessions plus their shards. The rest waits for the next tick, so
 that a mass expiry does not block the loop.
 """
-SESSIONS_CLAIMED_AT_ONCE = 2_048
+SESSION_CLAIM_BATCH_MAX = 2_048
 """Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
 ENDS_RETRIED_MAX = 1024
 """Session ends proposed again per tick after their shard rejected them."""
@@ -142,8 +142,8 @@ SNAPSHOT_CACHE_BYTES = 32 << 20
 """Encoded snapshots kept for the next subscriber of the same service."""
 
 # --- monitoring ---------------------------------------------------------------------------
-LATELY_PERIOD_MS = 2_000
-LATELY_PERIODS_MAX = 150
+CHART_PERIOD_MS = 2_000
+CHART_PERIODS_MAX = 150
 """Periods of chart data that a node keeps: five minutes."""
 EVENTS_MAX = 10_000
 EVENTS_BYTES_MAX = 12 << 20
@@ -175,7 +175,7 @@ ninths of it (`transport.shares`). Applies to every limit marked *shared*.
 # --- connections and queues ---------------------------------------------------------------
 CONNECTIONS_MAX = 100_000
 """Connections per port; shared among client addresses."""
-FULL_TOLD_MS = 60_000
+REJECTIONS_LOG_MS = 60_000
 """Minimum interval between log lines about rejected connections."""
 HELLO_TIMEOUT_MS = 5_000
 IN_FLIGHT_PER_CONNECTION_MAX = 1024
@@ -271,13 +271,13 @@ HTTP_DRAINS_MAX = 72
 """Requests waiting for subscribers; shared. Must fit one client's share of `AWAIT_APPLIED_MAX`."""
 HTTP_WAIT_MS = 60_000
 """Maximum duration of a long poll."""
-HTTP_WATCH_LOOK_MS = 1_000
+HTTP_WATCH_POLL_MS = 1_000
 """How often a waiting request checks that the node still holds the shard."""
 HTTP_STREAM_BEAT_MS = 10_000
 """Heartbeat interval of an idle stream, so that both ends detect a dead connection."""
 HTTP_CHANGES_PAUSE_MS = 100
 """Polling interval of a multi-service watch; changes in between are batched."""
-HTTP_CHANGES_ASK_MS = 2_000
+HTTP_CHANGES_TIMEOUT_MS = 2_000
 """Timeout of a changes request to one node, so that it cannot delay the others' changes."""
 HTTP_FOLLOWED_MS = 10_000
 """How long an unused subscription is kept for the next long poll."""
@@ -413,7 +413,7 @@ BACKUP_READS_MAX = 16
 """Point-in-time shard states that a node holds for running backups."""
 BACKUP_READ_IDLE_MS = 60_000
 """Idle time after which a backup must restart reading a shard."""
-EPOCHS_PER_LIFE = 1 << 16
+EPOCH_JUMP = 1 << 16
 """The jump in epochs and similar counters after a restore or a lossy repair."""
 
 # --- the controller and its nodes ---------------------------------------------------------
@@ -517,12 +517,12 @@ TLS_LINGER_MS = 1_000
 """How long input is discarded after a failed handshake, so that the client can read the error."""
 TLS_FAULTS_LOGGED_MAX = 256
 """(address, error) pairs remembered to suppress repeated log lines."""
-TLS_LOOK_MS = 2_000
+TLS_POLL_MS = 2_000
 """Polling interval of certificate files. A changed file is loaded once it is stable for two
 polls.
 """
-TLS_EXPIRY_TOLD_DAYS = 14
-TLS_EXPIRY_TOLD_MS = 24 * 3_600_000
+TLS_EXPIRY_WARN_DAYS = 14
+TLS_EXPIRY_WARN_MS = 24 * 3_600_000
 """How early, and how often, to warn about an expiring certificate."""
 
 # --- replication --------------------------------------------------------------------------
@@ -541,11 +541,11 @@ REPLICATION_SNAPSHOT_BYTES_MAX = 256 << 20
 REPLICATION_BATCH_BYTES_MAX = 2 << 20
 REPLICATION_BATCH_MESSAGES_MAX = 16_384
 """The largest replication batch accepted, in bytes and in messages."""
-REPLICATION_ASKS_AT_ONCE = 8
+REPLICATION_REQUESTS_MAX = 8
 """Concurrent requests from this node's primaries to the controller."""
 COMMIT_ANNOUNCED_MS = 5
 """Delay before a commit position is sent by itself, if no append has carried it."""
-SHARD_SNAPSHOTS_AT_ONCE = 2
+SHARD_TRANSFERS_MAX = 2
 """Concurrent snapshot transfers to replicas."""
 SHARD_INSTALL_RETRY_MS = 1_000
 """Pause before a snapshot that did not fit on the disk is tried again."""

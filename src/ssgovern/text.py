@@ -60,7 +60,7 @@ def looks_like(raw: bytes) -> str:
     return "GBK (GB 18030)" if has_han else "Latin-1 or another old encoding"
 
 
-def as_meant(value: object, kind: object, choices: Iterable[str] = ()) -> object:
+def coerce(value: object, kind: object, choices: Iterable[str] = ()) -> object:
     """Coerce a value to `kind` or one of `choices` if possible; else return it unchanged.
 
     Integers convert to strings but floats do not, because parsing has already turned 1.10 into 1.1.

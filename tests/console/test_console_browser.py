@@ -76,7 +76,7 @@ def test_charts_begin_before_anybody_looked(
 ) -> None:
     """A node whose console nobody has opened yet shows the last minutes of the cluster at once."""
     served_ms = registry.status().uptime_ms
-    wait_until(lambda: registry.status().uptime_ms > served_ms + 3 * limits.LATELY_PERIOD_MS)
+    wait_until(lambda: registry.status().uptime_ms > served_ms + 3 * limits.CHART_PERIOD_MS)
     page = open_page("/", 2)
     began_ms = page.evaluate("performance.timeOrigin")
     drawn = page.locator("#chart-changes")

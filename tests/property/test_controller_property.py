@@ -12,7 +12,7 @@ from ssgovern.controller.codec import (
     encode_snapshot,
 )
 from ssgovern.controller.placement import shares
-from ssgovern.controller.rows import ShardRow, placed, promoted, row_fault, with_in_sync
+from ssgovern.controller.rows import PlacementRow, placed, promoted, row_fault, with_in_sync
 from ssgovern.controller.state import ClusterSettings, Record, RowsChanged
 from ssgovern.model import NodeId, ShardId
 from ssgovern.sim.cores.controller_scale import TameCluster
@@ -21,7 +21,7 @@ ZONES = st.lists(st.integers(1, 6), min_size=1, max_size=5)
 NODE = st.integers(0, 2**40).map(NodeId)
 NODES = st.lists(NODE, max_size=5, unique=True).map(tuple)
 ROWS = st.builds(
-    ShardRow,
+    PlacementRow,
     st.integers(0, 2**60),
     st.integers(0, 2**60),
     NODE,
@@ -81,7 +81,7 @@ def test_any_cluster_comes_to_rest_evenly(
 def _check_rest(cluster: TameCluster, copies: int) -> None:
     state = cluster.state
     state.validate()
-    zone_of = {node.id: node.zone for node in state.sorted_nodes() if node.takes_shards}
+    zone_of = {node.id: node.zone for node in state.sorted_nodes() if node.accepts_shards}
     zones = sorted(set(zone_of.values()))
     copies = min(copies, len(zone_of))
     for row in state.rows:
@@ -100,7 +100,7 @@ def _check_rest(cluster: TameCluster, copies: int) -> None:
 
 @given(st.lists(st.tuples(st.integers(0, 255).map(ShardId), ROWS), max_size=4), st.text())
 def test_any_record_comes_back_from_its_bytes(
-    rows: list[tuple[ShardId, ShardRow]], reason: str
+    rows: list[tuple[ShardId, PlacementRow]], reason: str
 ) -> None:
     """Whatever a row says survives the log, and a snapshot."""
     record = Record(reason, RowsChanged(), tuple(rows))
@@ -117,7 +117,7 @@ def test_any_record_comes_back_from_its_bytes(
 )
 def test_rows_stay_sound_through_any_changes(minimum: int, sets: list[set[int]]) -> None:
     """In-sync sets that shrink and grow, and promotions of who may be: invariants hold."""
-    row = placed(ShardRow(), [NodeId(n) for n in (1, 2, 3, 4)], NodeId(1))
+    row = placed(PlacementRow(), [NodeId(n) for n in (1, 2, 3, 4)], NodeId(1))
     for wanted in sets:
         before = row
         row = with_in_sync(row, [NodeId(node) for node in sorted(wanted)], minimum)

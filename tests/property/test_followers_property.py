@@ -16,7 +16,7 @@ from hypothesis.stateful import (
 from rig import Answer, Follower, Rig, Wire
 
 from ssgovern.model import Pattern, ServiceKey
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.registry.subscriptions import Target
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
@@ -36,7 +36,7 @@ class Followers(RuleBasedStateMachine):
         self.there = [False for _ in TARGETS]
         self.wires = 0
 
-    def session(self, name: str) -> Session:
+    def session(self, name: str) -> ServerSession:
         self.wires += 1
         return self.rig.hello(name, Wire(str(self.wires)))[0]
 

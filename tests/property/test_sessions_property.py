@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
+from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 
 TTL, GRACE, TICK, HOLD = 5000.0, 1000.0, 250.0, 7000.0
 
@@ -23,7 +23,7 @@ class Wire:
 class Client:
     """What the test knows of a session: when it was last heard, when its connection closed."""
 
-    session: Session
+    session: ServerSession
     wire: Wire
     heard: float
     closed: float | None = None
@@ -35,7 +35,7 @@ class Client:
 
 ACTIONS = st.lists(
     st.tuples(
-        st.sampled_from(["hear", "hear", "close", "attach", "open", "nothing"]),
+        st.sampled_from(["touch", "touch", "close", "attach", "open", "nothing"]),
         st.integers(0, 7),
         st.floats(1.0, 700.0),
     ),
@@ -78,8 +78,8 @@ def walk(actions: list[tuple[str, int, float]], share: float) -> SessionTable:
                 session = table.open(session_of(str(number)), now, shards=1 << number % 2)
                 clients[number] = Client(session, Wire(), now)
                 table.attach(session, clients[number].wire, now)
-        elif action == "hear" and client.closed is None:
-            table.hear(client.session, now)
+        elif action == "touch" and client.closed is None:
+            table.touch(client.session, now)
             client.heard = now
         elif action == "close" and client.closed is None:
             table.detach(client.session, client.wire, now)
@@ -145,6 +145,6 @@ def test_stalls_expire_nobody(stalls: list[float]) -> None:
         for _ in range(4):
             now += TICK
             assert table.tick(now) == []
-        table.hear(session, now)
+        table.touch(session, now)
         now += TICK + stall
         assert table.tick(now) == []

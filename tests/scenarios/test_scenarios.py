@@ -21,7 +21,7 @@ from scenes import Stage, check, play, scenarios
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome, Pattern, ServiceKey, SessionId, shard_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.registry.subscriptions import Target
 from ssgovern.replication.primary import Proposal
 from ssgovern.wire.codec import key_to_wire
@@ -119,13 +119,13 @@ class NodeStage(Stage):
             self.say(f"{name}'s connection {before.name} is superseded")
         self.wires[name] = wire
 
-    def _session(self, name: str) -> Session:
+    def _session(self, name: str) -> ServerSession:
         session = self.rig.sessions.find(session_of(name))
         assert session is not None, f"{name} has no session"
         return session
 
     def do_heartbeat(self, name: str) -> None:
-        self.rig.sessions.hear(self._session(name), self.rig.now_ms)
+        self.rig.sessions.touch(self._session(name), self.rig.now_ms)
 
     def do_alive(self, *names: str) -> None:
         self.alive = list(names)

@@ -14,7 +14,7 @@ from ssgovern.raft.core import Raft
 from ssgovern.raft.membership import RaftConfig
 from ssgovern.raft.messages import HardState, Snapshot
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
+from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.registry.state import ShardState
 from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
 from ssgovern.sim.cluster.scenario import draw_cluster
@@ -243,12 +243,12 @@ def test_metadata_is_the_same_everywhere(cluster: Cluster) -> None:
     assert cluster.violation() == "C2:"
 
 
-def _promote(cluster: Cluster) -> Session:
+def _promote(cluster: Cluster) -> ServerSession:
     """The session owns something; node 2 becomes primary of it."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
     cluster.register(0, 1, 2)
-    session = Session(ME, 0.0, 5_000.0)
+    session = ServerSession(ME, 0.0, 5_000.0)
     session.shards = 1 << SHARD
     cluster.nodes[1].judge.on_heard(session)
     cluster.world.run(30.0)
@@ -318,7 +318,7 @@ def test_the_ears_are_where_the_cores_are_asked() -> None:
             record.epoch_started.node_id = 1
             state.apply(1, 1, record)
             table = SessionTable(SessionTiming(), Protection(ProtectionPolicy(1.0, 9, 0.0, 1.0)))
-            table.hear(table.open(ME, 0.0), 0.0)
+            table.touch(table.open(ME, 0.0), 0.0)
             config = RaftConfig((NodeId(1),))
             raft = Raft(
                 b"c",

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import pytest
-from elsewhere import digests_elsewhere
+from subprocesses import subprocess_digests
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 7])
 def test_one_seed_one_course(seed: int) -> None:
     """Processes with different hash seeds and addresses do the very same things."""
-    one, other = digests_elsewhere("--cluster", "--seed", str(seed))
+    one, other = subprocess_digests("--cluster", "--seed", str(seed))
     assert one == other

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import busy_world
 import pytest
-from elsewhere import outputs_elsewhere
+from subprocesses import subprocess_outputs
 
 
 @pytest.fixture(scope="module")
@@ -16,7 +16,7 @@ def digest() -> str:
 @pytest.mark.slow
 def test_a_seed_gives_the_same_trace_in_any_interpreter(digest: str) -> None:
     """Neither hash seeds nor addresses nor what ran before enter what happens."""
-    digests = [output.strip() for output in outputs_elsewhere(busy_world.__file__, "1")]
+    digests = [output.strip() for output in subprocess_outputs(busy_world.__file__, "1")]
     digests += [digest, busy_world.run(1)]
     assert len(set(digests)) == 1
 

@@ -18,7 +18,7 @@ from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
-from ssgovern.transport.handshake import PeerSaid
+from ssgovern.transport.handshake import PeerHello
 from ssgovern.wire.codec import encode, error_to_wire
 from ssgovern.wire.frames import (
     FLAG_MORE,
@@ -83,7 +83,7 @@ def test_a_node_that_is_not_wanted_is_asked_seldom_and_named_once(
 def test_who_answers_in_anothers_name_is_not_talked_to() -> None:
     """The dialler looks at who answered as well: an empty disk under an old id gets nothing."""
 
-    def check(said: PeerSaid) -> None:
+    def check(said: PeerHello) -> None:
         if said.directory_id == b"empty":
             raise PeerRefusedError("node id 2 belongs to another data directory")
 
@@ -111,7 +111,7 @@ def test_a_second_node_of_the_same_id_is_refused_while_the_first_is_there() -> N
         nodes.add(1, {2: f"n2:{PORT}"})
         nodes.run(1.0)
         two = nodes.posts[2]
-        assert two.acceptor.hears(ONE)
+        assert two.acceptor.has_link_from(ONE)
         first = nodes.processes[1]
         nodes.add(
             1, {2: f"n2:{PORT}"}, me=identity_of(1, directory_id=b"another"), machine="second"
@@ -326,10 +326,10 @@ def test_a_node_that_never_reads_its_answers_is_closed() -> None:
         nodes.run(0.5)
         two = nodes.posts[2]
         world.process("deaf", ask).start()
-        nodes.until(lambda: two.acceptor.hears(NodeId(9)), 1.0)
+        nodes.until(lambda: two.acceptor.has_link_from(NodeId(9)), 1.0)
         nodes.run(20.0)
-        assert two.acceptor.hears(NodeId(9))
-        nodes.until(lambda: not two.acceptor.hears(NodeId(9)), 15.0)
+        assert two.acceptor.has_link_from(NodeId(9))
+        nodes.until(lambda: not two.acceptor.has_link_from(NodeId(9)), 15.0)
         nodes.run(0.1)
         assert len(two.acceptor) == 0
 
@@ -399,7 +399,7 @@ def test_the_secret_is_changed_while_nodes_talk() -> None:
             assert linked(1, 2)
             for number in (1, 2):
                 assert not nodes.posts[number].links.is_open(NodeId(3))
-                assert not nodes.posts[number].acceptor.hears(NodeId(3))
+                assert not nodes.posts[number].acceptor.has_link_from(NodeId(3))
                 assert "another cluster secret" in nodes.posts[number].links.refusal(NodeId(3))
             nodes.run(10.0)
         nodes.posts[3].me.secrets = (new,)

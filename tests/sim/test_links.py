@@ -32,9 +32,9 @@ def test_two_nodes_that_dial_each_other_have_two_links() -> None:
         assert two.links.send(ONE, 121, b"you too")
         nodes.run(0.1)
         assert (one.told, two.told) == ([(TWO, 121, b"you too")], [(ONE, 120, b"hello")])
-        said = one.links.said(TWO)
-        assert said is not None
-        assert (said.node_id, said.name, said.directory_id) == (TWO, "node-2", b"directory-2")
+        hello = one.links.hello(TWO)
+        assert hello is not None
+        assert (hello.node_id, hello.name, hello.directory_id) == (TWO, "node-2", b"directory-2")
         assert one.story == ["link 2"]
         assert not world.errors
 
@@ -94,7 +94,9 @@ def test_a_cut_of_one_direction_is_noticed_by_both_ends(source: str) -> None:
         one, two = nodes.pair()
         world.network.cut(source, "n1" if source == "n2" else "n2", both=False)
         nodes.until(lambda: not one.links.is_open(TWO) and not two.links.is_open(ONE), 2.6)
-        nodes.until(lambda: not (one.acceptor.hears(TWO) or two.acceptor.hears(ONE)), 1.6)
+        nodes.until(
+            lambda: not (one.acceptor.has_link_from(TWO) or two.acceptor.has_link_from(ONE)), 1.6
+        )
         assert "pings unanswered" in one.links.failure(TWO) or "answer" in one.links.failure(TWO)
         assert one.story == ["link 2", "lost 2"]
         assert len(one.acceptor) == len(two.acceptor) == 0
@@ -106,10 +108,10 @@ def test_a_process_that_stops_is_noticed_although_its_system_answers() -> None:
         nodes = Nodes(world)
         one, two = nodes.pair()
         nodes.processes[2].pause()
-        nodes.until(lambda: not one.links.is_open(TWO) and not one.acceptor.hears(TWO), 3.6)
+        nodes.until(lambda: not one.links.is_open(TWO) and not one.acceptor.has_link_from(TWO), 3.6)
         nodes.run(20.0)
         nodes.processes[2].resume()
-        nodes.until(lambda: nodes.both_open() and two.acceptor.hears(ONE), 3.0)
+        nodes.until(lambda: nodes.both_open() and two.acceptor.has_link_from(ONE), 3.0)
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -125,7 +127,7 @@ def test_a_stall_of_this_process_is_nobodys_silence(seed: int) -> None:
         nodes.processes[1].resume()
         nodes.run(5.0)
         assert one.story == ["link 2"]
-        assert two.acceptor.hears(ONE)
+        assert two.acceptor.has_link_from(ONE)
 
 
 @pytest.mark.parametrize("latency", [0.1, 0.4, 0.9])
@@ -306,12 +308,12 @@ def test_anybody_can_be_asked_once_without_a_link() -> None:
         nodes.add(2, {})
         nodes.run(0.5)
         one, two = nodes.posts[1], nodes.posts[2]
-        said, answer = nodes.result(1, one.links.ask(f"n2:{PORT}", ASK, b"who?", nodes.now(1) + 3))
-        assert (said.node_id, answer) == (TWO, b"who?")
-        assert [(said.node_id, address) for said, address in two.hellos] == [(ONE, "n1:7420")]
+        hello, answer = nodes.result(1, one.links.ask(f"n2:{PORT}", ASK, b"who?", nodes.now(1) + 3))
+        assert (hello.node_id, answer) == (TWO, b"who?")
+        assert [(hello.node_id, address) for hello, address in two.hellos] == [(ONE, "n1:7420")]
         nodes.run(0.1)
         assert len(two.acceptor) == 0
-        assert not two.acceptor.hears(ONE)
+        assert not two.acceptor.has_link_from(ONE)
         with pytest.raises(PeerRefusedError, match="its own address"):
             nodes.result(1, one.links.ask(f"n1:{PORT}", ASK, b"", nodes.now(1) + 3))
         with pytest.raises(UnavailableError, match="refused"):
@@ -370,4 +372,4 @@ def test_a_newer_link_of_a_node_ends_the_one_before() -> None:
         world.network.heal()
         first.start()
         nodes.until(lambda: len(two.acceptor) == 2, 1.0)
-        nodes.until(lambda: len(two.acceptor) == 1 and two.acceptor.hears(ONE), 0.1)
+        nodes.until(lambda: len(two.acceptor) == 1 and two.acceptor.has_link_from(ONE), 0.1)

@@ -21,7 +21,7 @@ from ssgovern.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.node.node import Node
 from ssgovern.node.session_driver import SessionDriver
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import Connection, Session, SessionTable, SessionTiming
+from ssgovern.registry.sessions import Connection, ServerSession, SessionTable, SessionTiming
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
@@ -220,13 +220,13 @@ class Crowd:
         self.sessions = SessionTable(timing, Protection(ProtectionPolicy()))
         self.sessions.start(0.0)
         self.ended: dict[SessionId, None] = {}
-        self.members: list[Session] = []
+        self.members: list[ServerSession] = []
         for number in range(count):
             shard = 1 << number % 8
             self.members.append(self.sessions.open(session_of(str(number)), 0.0, shard))
             self.sessions.attach(self.members[-1], cast("Connection", Wire()), 0.0)
 
-    def end_session(self, session: Session, *_: object) -> None:
+    def end_session(self, session: ServerSession, *_: object) -> None:
         self.ended[session.id] = None
         self.sessions.end(session)
 
@@ -266,7 +266,7 @@ def test_a_switch_resets_ten_thousand_connections(others: int) -> None:
             # A tenth of them with each step: a heartbeat a second.
             for session in crowd.members[step % 10 :: 10]:
                 if session.connection is not None:
-                    sessions.hear(session, now_ms)
+                    sessions.touch(session, now_ms)
         running.cancel()
         assert not resets
         assert not returns

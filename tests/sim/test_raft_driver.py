@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
-from elsewhere import outputs_elsewhere
 from seed_search import SeedSearch
+from subprocesses import subprocess_outputs
 from walk_checks import check_clean, check_finds, check_visits
 
 from ssgovern.model import NodeId
@@ -56,7 +56,7 @@ def test_a_seed_is_the_whole_run() -> None:
         "print([(r.digest, sorted(r.counts.items())) "
         "for r in (CandidatesRun(s).play() for s in (3, 4))])"
     )
-    one, other = outputs_elsewhere("-c", program)
+    one, other = subprocess_outputs("-c", program)
     assert one == other
 
 

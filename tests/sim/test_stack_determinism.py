@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from elsewhere import digests_elsewhere
+from subprocesses import subprocess_digests
 
 from ssgovern.sim.cluster.harness import simulate_node
 
@@ -12,4 +12,4 @@ from ssgovern.sim.cluster.harness import simulate_node
 @pytest.mark.parametrize("seed", [2, 15])
 def test_one_seed_one_course_whatever_the_process(seed: int) -> None:
     """Processes with different hash seeds and addresses do the very same things."""
-    assert digests_elsewhere("--seed", str(seed)) == [simulate_node(seed).digest] * 2
+    assert subprocess_digests("--seed", str(seed)) == [simulate_node(seed).digest] * 2

@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
-from elsewhere import outputs_elsewhere
 from seed_search import SeedSearch
+from subprocesses import subprocess_outputs
 
 from ssgovern.sim.cores.walks import Walks
 
@@ -40,6 +40,6 @@ def check_finds(
 
 def check_seed_is_all(walks: Walks[Any], count: int) -> None:
     """The same seeds give the same events in processes with different hash seeds."""
-    outputs = outputs_elsewhere("-m", walks.module, "--walks", str(count), "--seed", "7")
+    outputs = subprocess_outputs("-m", walks.module, "--walks", str(count), "--seed", "7")
     assert outputs[0] == outputs[1]
     assert f"{count} x walk" in outputs[0]

@@ -16,7 +16,7 @@ from ssgovern.blocking.registration import Registration
 from ssgovern.blocking.subscription import EventFeed, PrefixSubscription, Subscription
 from ssgovern.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
 from ssgovern.blocking.wrappers import makes, waits, waits_for
-from ssgovern.capabilities.configuration.sdk.blocking import Configuring
+from ssgovern.capabilities.configuration.sdk.blocking import BlockingConfigCalls
 from ssgovern.client import registry as client
 from ssgovern.client.connecting.tls import TlsOption
 from ssgovern.client.values import ConnectionState
@@ -25,7 +25,7 @@ from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance
 from ssgovern.runtime import Runtime
 
 
-class Registry(Configuring):
+class Registry(BlockingConfigCalls):
     """See `ssgovern.Registry`. Made by `connect`, used with `with`."""
 
     def __init__(self, make: Callable[[], client.Registry]) -> None:

@@ -56,7 +56,7 @@ class ConnectionReport:
         finally:
             self._is_over = True
 
-    def tell(self, state: ConnectionState) -> None:
+    def on_state_change(self, state: ConnectionState) -> None:
         """Handle a change of the connection state."""
         if self._is_over:
             return

@@ -17,7 +17,7 @@ from types import TracebackType
 from typing import Self
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration.sdk.configuration import Configuring
+from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls
 from ssgovern.client import arguments
 from ssgovern.client.capability import CapabilityClient
 from ssgovern.client.connecting.addresses import parse_addresses
@@ -74,7 +74,7 @@ CACHE_CLOSE_TIMEOUT_S = 5.0
 OnConnection = Callable[[ConnectionState], None]
 
 
-class Registry(ClusterCalls, Configuring, DiscoveryCalls, ActivityCalls):
+class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
     """A client of the registry. Made by `connect`, used with `async with`.
 
     Entering it does not wait for a node: the first request does, up to its deadline.

@@ -184,7 +184,7 @@ class AccessState:
             yield AccessChange(tokens=whole.tokens[start : start + _PER_PART])
 
 
-NOBODY_YET = AccessState()
+EMPTY_ACCESS = AccessState()
 
 
 def _merged(

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from ssgovern import limits
-from ssgovern.controller.access import NOBODY_YET
+from ssgovern.controller.access import EMPTY_ACCESS
 from ssgovern.controller.access_codec import change_from_wire, change_to_wire
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import (
     AccessChanged,
     Change,
@@ -135,7 +135,7 @@ def encode_snapshot(state: ClusterState, index: int) -> bytes:
         rows=[_row_to_wire(ShardId(shard), row) for shard, row in enumerate(state.rows)],
         retired_node_ids=sorted(state.retired),
     )
-    if state.access is not NOBODY_YET:
+    if state.access is not EMPTY_ACCESS:
         message.access.CopyFrom(change_to_wire(state.access.whole()))
     return encode(message)
 
@@ -151,7 +151,7 @@ def decode_snapshot(body: bytes) -> tuple[ClusterState, int]:
     state.rows = [_row_from_wire(row) for row in message.rows]
     state.retired = dict.fromkeys(_ids(message.retired_node_ids))
     if message.HasField("access"):
-        state.access = NOBODY_YET.changed(change_from_wire(message.access))
+        state.access = EMPTY_ACCESS.changed(change_from_wire(message.access))
     return state, message.index
 
 
@@ -334,7 +334,7 @@ def _node_from_wire(message: metadata_pb2.ClusterNode) -> NodeRow:
     )
 
 
-def _row_to_wire(shard: ShardId, row: ShardRow) -> metadata_pb2.ShardRow:
+def _row_to_wire(shard: ShardId, row: PlacementRow) -> metadata_pb2.ShardRow:
     return metadata_pb2.ShardRow(
         shard=shard,
         epoch=row.epoch,
@@ -349,8 +349,8 @@ def _row_to_wire(shard: ShardId, row: ShardRow) -> metadata_pb2.ShardRow:
     )
 
 
-def _row_from_wire(message: metadata_pb2.ShardRow) -> ShardRow:
-    return ShardRow(
+def _row_from_wire(message: metadata_pb2.ShardRow) -> PlacementRow:
+    return PlacementRow(
         message.epoch,
         message.version,
         NodeId(message.primary),

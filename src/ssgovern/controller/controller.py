@@ -23,7 +23,7 @@ from ssgovern.controller.nodes import (
     remove_exited_replicas,
 )
 from ssgovern.controller.requests import BatchDecision, Request, dispatch
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.rules import (
     Decision,
     Draft,
@@ -80,7 +80,10 @@ def decide_founding(
         first, old_map = inherited
         assert len(old_map.shards) == len(state.rows), "the number of shards never changes"
         taken = tuple(
-            (ShardId(shard), ShardRow(old.epoch, 1, holders=(first.node,), eligible=(first.node,)))
+            (
+                ShardId(shard),
+                PlacementRow(old.epoch, 1, holders=(first.node,), eligible=(first.node,)),
+            )
             for shard, old in enumerate(old_map.shards)
         )
         node = replace(node_of(first, session=0), live=False)
@@ -123,7 +126,7 @@ class Controller:
 
     # --- events ----------------------------------------------------------------------------
 
-    def hear(
+    def record_heartbeat(
         self,
         node: NodeId,
         session: int,
@@ -136,7 +139,7 @@ class Controller:
         """
         if not self.rules.session_is_current(self.state.nodes.get(node), session):
             raise FencedError(f"session {session} of node {node} is fenced", node=node)
-        self.soft.hear(node, now_ms, positions)
+        self.soft.record_heartbeat(node, now_ms, positions)
 
     def note_gone(self, node: NodeId, *, gone: bool) -> None:
         """Record whether a node's process is known to have exited, not just gone silent."""
@@ -171,7 +174,7 @@ class Controller:
                 continue
             if isinstance(request, NodeRegistration) and not decision.records:
                 # The node missed the response and cannot send heartbeats yet: count the retry.
-                self.soft.hear(request.node, now_ms)
+                self.soft.record_heartbeat(request.node, now_ms)
             for record in decision.records:
                 draft.replay(record)
             records.extend(decision.records)

@@ -13,7 +13,7 @@ from __future__ import annotations
 from ssgovern.controller import rows
 from ssgovern.controller.attempts import ALONE_MS, COPY_TIMEOUT_MS, MoveAttempts
 from ssgovern.controller.placement import CopyBalance, Move, PrimaryBalance
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.rules import Draft, Rules, counted, named
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import ClusterState
@@ -26,7 +26,7 @@ def add_first_placement(draft: Draft, epoch: int) -> None:
     fresh = [
         ShardId(shard) for shard, row in enumerate(state.rows) if not row.holders and not row.epoch
     ]
-    available = sum(node.takes_shards for node in state.nodes.values())
+    available = sum(node.accepts_shards for node in state.nodes.values())
     if not fresh or available < max(1, state.settings.nodes_initial):
         return
     placement = CopyBalance(state)
@@ -63,7 +63,7 @@ def add_first_placement(draft: Draft, epoch: int) -> None:
 def add_progress(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
     """Advance every move and hand-over whose next step is possible."""
     state = draft.state
-    done: dict[str, list[tuple[ShardId, ShardRow]]] = {}
+    done: dict[str, list[tuple[ShardId, PlacementRow]]] = {}
     for number, row in enumerate(state.rows):
         if row.in_flight:
             shard = ShardId(number)
@@ -79,15 +79,15 @@ def _next_step(
     soft: SoftState,
     rules: Rules,
     shard: ShardId,
-    row: ShardRow,
+    row: PlacementRow,
     now_ms: float,
-) -> tuple[str, ShardRow | None]:
+) -> tuple[str, PlacementRow | None]:
     if row.primary == NOBODY:
         # The move cannot progress, so free its slot. Keep the target as a holder: it may have the
         # only remaining copy of some entries.
         return "aborted the move (there is no primary) of", rows.move_ended(row)
     if row.successor != NOBODY:
-        if not state.nodes[row.successor].takes_shards:
+        if not state.nodes[row.successor].accepts_shards:
             return (
                 "cancelled the hand-over (its successor is down or leaving) of",
                 rows.handover_cancelled(row),
@@ -97,7 +97,7 @@ def _next_step(
             soft.attempts.pause_hand_over(shard, now_ms)
             return "cancelled the hand-over (no answer) of", rows.handover_cancelled(row)
         return "", None
-    if not state.nodes[row.incoming].takes_shards:
+    if not state.nodes[row.incoming].accepts_shards:
         return "aborted the move (its target is gone) of", _without_incoming(row)
     if not rules.caught_up(row, row.incoming):
         if soft.attempts.copying_ms(shard, row.incoming, now_ms) < COPY_TIMEOUT_MS:
@@ -119,12 +119,12 @@ def _next_step(
     return "added a copy of", rows.move_ended(row)
 
 
-def _without_incoming(row: ShardRow) -> ShardRow:
+def _without_incoming(row: PlacementRow) -> PlacementRow:
     holds_it_all = row.incoming in (*row.in_sync, *row.eligible)
     return rows.move_ended(row) if holds_it_all else rows.dropped(row, row.incoming)
 
 
-def may_drop(row: ShardRow, node: NodeId) -> bool:
+def may_drop(row: PlacementRow, node: NodeId) -> bool:
     """Whether a copy may be dropped. An in-sync copy requires all others to be in sync."""
     if node == row.primary or node in row.eligible:
         return False
@@ -154,7 +154,7 @@ def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now
     """
     state, attempts = draft.state, soft.attempts
     room = rules.room(state)
-    begun: list[tuple[ShardId, ShardRow]] = []
+    begun: list[tuple[ShardId, PlacementRow]] = []
     for number, row in enumerate(state.rows):
         if len(begun) >= room:
             break
@@ -166,7 +166,7 @@ def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now
         able = [
             node
             for node in row.eligible
-            if state.nodes[node].takes_shards
+            if state.nodes[node].accepts_shards
             and attempts.may_copy_to(node)
             and not soft.is_full(node)
         ]
@@ -182,10 +182,12 @@ def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now
 
 
 def _successor(
-    state: ClusterState, attempts: MoveAttempts, row: ShardRow, count: dict[NodeId, int]
+    state: ClusterState, attempts: MoveAttempts, row: PlacementRow, count: dict[NodeId, int]
 ) -> NodeId:
     """Pick the in-sync, staying replica with the fewest primaries, avoiding nodes in backoff."""
-    able = [node for node in row.in_sync if node != row.primary and state.nodes[node].takes_shards]
+    able = [
+        node for node in row.in_sync if node != row.primary and state.nodes[node].accepts_shards
+    ]
     return min(
         able,
         key=lambda node: (not attempts.may_copy_to(node), count.get(node, 0), node),
@@ -208,7 +210,7 @@ def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules)
         return
     room = rules.room(state)
     count = _primaries(state)
-    begun: list[tuple[ShardId, ShardRow]] = []
+    begun: list[tuple[ShardId, PlacementRow]] = []
     for number, row in enumerate(state.rows):
         if len(begun) >= room:
             break
@@ -226,7 +228,7 @@ def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules)
     )
 
 
-def _departing_holder(state: ClusterState, row: ShardRow) -> NodeId:
+def _departing_holder(state: ClusterState, row: PlacementRow) -> NodeId:
     """Return a lost holder, else a leaving one, else NOBODY."""
     going = [node for node in row.holders if not state.nodes[node].stays]
     return min(going, key=lambda node: (not state.nodes[node].lost, node), default=NOBODY)
@@ -237,7 +239,7 @@ def _restore_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     state = draft.state
     room = rules.room(state)
     placement = CopyBalance(state, attempts.may_copy_to)
-    begun: list[tuple[ShardId, ShardRow]] = []
+    begun: list[tuple[ShardId, PlacementRow]] = []
     for number, row in enumerate(state.rows):
         shard = ShardId(number)
         if len(begun) >= room:
@@ -286,7 +288,7 @@ def _drop_surplus(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     )
 
 
-def _least_wanted(placement: CopyBalance, row: ShardRow, staying: list[NodeId]) -> NodeId:
+def _least_wanted(placement: CopyBalance, row: PlacementRow, staying: list[NodeId]) -> NodeId:
     zones = [placement.zone_of[node] for node in staying]
 
     def unwanted(node: NodeId) -> tuple[bool, bool, bool, int, int]:
@@ -303,7 +305,7 @@ def _balance_copies(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
     if room <= 0:
         return
     placement = CopyBalance(state, attempts.may_copy_to)
-    begun: list[tuple[ShardId, ShardRow]] = []
+    begun: list[tuple[ShardId, PlacementRow]] = []
     while len(begun) < room and (move := placement.next_move()) is not None:
         placement.remove(move.shard, move.source)
         placement.add(move.shard, move.target)

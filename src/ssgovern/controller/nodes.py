@@ -11,7 +11,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
 from ssgovern.controller import rows
-from ssgovern.controller.access import NOBODY_YET, AccessState
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.rules import (
     Decision,
     Draft,
@@ -65,7 +65,7 @@ class NodeRegistration:
     damaged: tuple[ShardId, ...] = ()
     """Shards whose local log is damaged or lost. The node loses its eligibility for them."""
     candidate: bool = False
-    access: AccessState = NOBODY_YET
+    access: AccessState = EMPTY_ACCESS
     """The node's users, tokens and roles. Used only if it founds the cluster; never sent."""
 
 
@@ -353,7 +353,7 @@ def _votes_left(state: ClusterState, going: NodeRow) -> str:
     left = sum(node.candidate and not node.leaving for node in state.nodes.values()) - 1
     if not going.candidate or left % 2:
         return ""
-    able = [node.id for node in state.sorted_nodes() if node.takes_shards and not node.candidate]
+    able = [node.id for node in state.sorted_nodes() if node.accepts_shards and not node.candidate]
     add = f"`ss-govern cluster candidates add {able[0] if able else 'NODE'}`"
     first = "" if able else ", once another node has joined"
     then = f"{left} candidates are left, which tolerate no more failures than {left - 1}"

@@ -188,7 +188,7 @@ class PrimaryBalance:
         self._state = state
         self._may_hand_over = may_hand_over
         self._may_lead = may_lead
-        self._nodes = [node.id for node in state.sorted_nodes() if node.takes_shards]
+        self._nodes = [node.id for node in state.sorted_nodes() if node.accepts_shards]
         self._of: dict[NodeId, list[ShardId]] = {node: [] for node in self._nodes}
         for number, row in enumerate(state.rows):
             primary = row.primary if row.successor == NOBODY else row.successor

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from ssgovern.controller import rows
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.rules import Decision, Draft, Rules, named
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import ClusterState
@@ -42,7 +42,7 @@ class Resigned:
     version: int
 
 
-def _row_of(state: ClusterState, rules: Rules, request: InSyncRequest | Resigned) -> ShardRow:
+def _row_of(state: ClusterState, rules: Rules, request: InSyncRequest | Resigned) -> PlacementRow:
     row = _existing(state, request.shard)
     if not rules.session_is_current(state.nodes.get(request.node), request.session):
         raise FencedError(
@@ -194,7 +194,7 @@ def decide_unclean(state: ClusterState, rules: Rules, shard: ShardId, node: Node
     return draft.decision()
 
 
-def _existing(state: ClusterState, shard: ShardId) -> ShardRow:
+def _existing(state: ClusterState, shard: ShardId) -> PlacementRow:
     if not 0 <= shard < len(state.rows):
         raise InvalidArgumentError(f"there is no shard {shard}", field="shard")
     return state.rows[shard]

@@ -41,7 +41,7 @@ def first_epoch(wall_ms: int) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class ShardRow:
+class PlacementRow:
     """The placement of one shard. Sets of nodes are sorted tuples."""
 
     epoch: int = 0
@@ -82,14 +82,16 @@ def _unless(gone: NodeId, successor: NodeId) -> NodeId:
     return NOBODY if successor == gone else successor
 
 
-def placed(row: ShardRow, holders: Iterable[NodeId], primary: NodeId, epoch: int = 1) -> ShardRow:
+def placed(
+    row: PlacementRow, holders: Iterable[NodeId], primary: NodeId, epoch: int = 1
+) -> PlacementRow:
     """Place an empty shard. All holders start in sync; `epoch` comes from `first_epoch`."""
     assert row.epoch == 0, "a shard that has had a primary may not be empty"
     nodes = _sorted(holders)
-    return ShardRow(epoch, row.version + 1, primary, nodes, nodes)
+    return PlacementRow(epoch, row.version + 1, primary, nodes, nodes)
 
 
-def promoted(row: ShardRow, node: NodeId, min_in_sync: int) -> ShardRow:
+def promoted(row: PlacementRow, node: NodeId, min_in_sync: int) -> PlacementRow:
     """Make a node primary in a new epoch."""
     in_sync = row.in_sync if node in row.in_sync else (node,)
     eligible: tuple[NodeId, ...] = ()
@@ -106,7 +108,7 @@ def promoted(row: ShardRow, node: NodeId, min_in_sync: int) -> ShardRow:
     )
 
 
-def promoted_unclean(row: ShardRow, node: NodeId) -> ShardRow:
+def promoted_unclean(row: PlacementRow, node: NodeId) -> PlacementRow:
     """Promote a holder that may lack committed entries. Other nodes lose their eligibility."""
     return replace(
         row,
@@ -119,7 +121,7 @@ def promoted_unclean(row: ShardRow, node: NodeId) -> ShardRow:
     )
 
 
-def with_in_sync(row: ShardRow, in_sync: Iterable[NodeId], min_in_sync: int) -> ShardRow:
+def with_in_sync(row: PlacementRow, in_sync: Iterable[NodeId], min_in_sync: int) -> PlacementRow:
     """Replace the in-sync set. Removed members become eligible if it is below `min_in_sync`.
 
     They hold every committed entry, and nothing more commits below the minimum. If the primary is
@@ -140,7 +142,7 @@ def with_in_sync(row: ShardRow, in_sync: Iterable[NodeId], min_in_sync: int) -> 
     )
 
 
-def without_eligible(row: ShardRow, node: NodeId) -> ShardRow:
+def without_eligible(row: PlacementRow, node: NodeId) -> PlacementRow:
     """Revoke a node's eligibility because its log of this shard is damaged."""
     return replace(
         row,
@@ -150,7 +152,7 @@ def without_eligible(row: ShardRow, node: NodeId) -> ShardRow:
     )
 
 
-def move_begun(row: ShardRow, incoming: NodeId, outgoing: NodeId) -> ShardRow:
+def move_begun(row: PlacementRow, incoming: NodeId, outgoing: NodeId) -> PlacementRow:
     """Add a holder that will replace `outgoing`, or add a copy if that is NOBODY."""
     return replace(
         row,
@@ -161,7 +163,7 @@ def move_begun(row: ShardRow, incoming: NodeId, outgoing: NodeId) -> ShardRow:
     )
 
 
-def dropped(row: ShardRow, node: NodeId) -> ShardRow:
+def dropped(row: PlacementRow, node: NodeId) -> PlacementRow:
     """Remove a holder and end any move in progress."""
     assert node != row.primary, "a primary hands over before it is dropped"
     return replace(
@@ -176,22 +178,22 @@ def dropped(row: ShardRow, node: NodeId) -> ShardRow:
     )
 
 
-def move_ended(row: ShardRow) -> ShardRow:
+def move_ended(row: PlacementRow) -> PlacementRow:
     """End the move in progress, keeping all holders."""
     return replace(row, version=row.version + 1, incoming=NOBODY, outgoing=NOBODY)
 
 
-def handover_begun(row: ShardRow, successor: NodeId) -> ShardRow:
+def handover_begun(row: PlacementRow, successor: NodeId) -> PlacementRow:
     """Ask the primary to stop in favour of another."""
     return replace(row, version=row.version + 1, successor=successor)
 
 
-def handover_cancelled(row: ShardRow) -> ShardRow:
+def handover_cancelled(row: PlacementRow) -> PlacementRow:
     """Cancel a hand-over. The new row version invalidates a late resignation."""
     return replace(row, version=row.version + 1, successor=NOBODY)
 
 
-def row_fault(row: ShardRow, min_in_sync: int) -> str | None:
+def row_fault(row: PlacementRow, min_in_sync: int) -> str | None:
     """Describe the invariants that a row violates, or return None."""
     held = set(row.holders)
     faults = {

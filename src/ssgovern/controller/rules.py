@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.controller import rows
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.soft import SoftState
 from ssgovern.controller.state import ClusterSettings, ClusterState, NodeRow, Record, RowsChanged
 from ssgovern.model import NodeId, ShardId
@@ -42,20 +42,22 @@ class Rules:
         """Whether a request comes from the node's current, unfenced session."""
         return node is not None and node.live and node.session == session
 
-    def candidates(self, state: ClusterState, row: ShardRow) -> tuple[NodeId, ...]:
+    def candidates(self, state: ClusterState, row: PlacementRow) -> tuple[NodeId, ...]:
         """Return the live nodes that may become primary: in-sync ones, else eligible ones."""
         in_sync = tuple(node for node in row.in_sync if state.is_live(node))
         return in_sync or tuple(node for node in row.eligible if state.is_live(node))
 
-    def promoted(self, row: ShardRow, node: NodeId, min_in_sync: int) -> ShardRow:
+    def promoted(self, row: PlacementRow, node: NodeId, min_in_sync: int) -> PlacementRow:
         """Return the row with a new primary."""
         return rows.promoted(row, node, min_in_sync)
 
-    def with_in_sync(self, row: ShardRow, in_sync: Iterable[NodeId], min_in_sync: int) -> ShardRow:
+    def with_in_sync(
+        self, row: PlacementRow, in_sync: Iterable[NodeId], min_in_sync: int
+    ) -> PlacementRow:
         """Return the row with a new in-sync set and the resulting eligible set."""
         return rows.with_in_sync(row, in_sync, min_in_sync)
 
-    def caught_up(self, row: ShardRow, node: NodeId) -> bool:
+    def caught_up(self, row: PlacementRow, node: NodeId) -> bool:
         """Whether a node has every committed entry, so that another copy may be dropped."""
         return node in row.in_sync
 
@@ -84,7 +86,7 @@ class Draft:
         if summary:
             self.clauses.append(summary)
 
-    def change_rows(self, reason: str, changed: Iterable[tuple[ShardId, ShardRow]]) -> None:
+    def change_rows(self, reason: str, changed: Iterable[tuple[ShardId, PlacementRow]]) -> None:
         """Add a record for the changed rows, if there are any."""
         rows_changed = tuple(changed)
         if rows_changed:
@@ -121,7 +123,7 @@ def add_promotions(draft: Draft, soft: SoftState, rules: Rules) -> None:
     """
     state = draft.state
     doubtful = soft.doubtful()
-    changed: list[tuple[ShardId, ShardRow]] = []
+    changed: list[tuple[ShardId, PlacementRow]] = []
     for number, row in enumerate(state.rows):
         if row.primary != NOBODY or row.epoch == 0:
             continue

@@ -45,7 +45,7 @@ class SoftState:
             self._away_since[node.id] = now_ms
             self._sessions[node.id] = node.session
 
-    def hear(
+    def record_heartbeat(
         self, node: NodeId, now_ms: float, positions: Mapping[ShardId, LogPosition] | None = None
     ) -> None:
         """Record a heartbeat and the log tails that changed since the previous one."""
@@ -68,7 +68,7 @@ class SoftState:
             # The node may have restarted with a different version.
             self._known.pop(node, None)
             self.attempts.copy_done(node)
-            self.hear(node, now_ms)
+            self.record_heartbeat(node, now_ms)
 
     def note_gone(self, node: NodeId, *, gone: bool) -> None:
         """Record whether a node's process is known to have exited. A heartbeat clears this."""

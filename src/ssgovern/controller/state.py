@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from ssgovern.controller.access import NOBODY_YET, AccessChange
-from ssgovern.controller.rows import ShardRow, row_fault
+from ssgovern.controller.access import EMPTY_ACCESS, AccessChange
+from ssgovern.controller.rows import PlacementRow, row_fault
 from ssgovern.model import NodeId, ShardId
 
 FORMAT_VERSION = 1
@@ -66,7 +66,7 @@ class NodeRow:
     candidate: bool = False
 
     @property
-    def takes_shards(self) -> bool:
+    def accepts_shards(self) -> bool:
         """Whether shards may be moved to this node."""
         return self.live and not self.leaving
 
@@ -139,7 +139,7 @@ class Record:
 
     reason: str
     change: Change
-    rows: tuple[tuple[ShardId, ShardRow], ...] = ()
+    rows: tuple[tuple[ShardId, PlacementRow], ...] = ()
 
 
 class ClusterState:
@@ -159,10 +159,10 @@ class ClusterState:
     def __init__(self, shards: int) -> None:
         self.cluster_id = b""
         self.settings = ClusterSettings()
-        self.access = NOBODY_YET
+        self.access = EMPTY_ACCESS
         self.nodes: dict[NodeId, NodeRow] = {}
         self.retired: dict[NodeId, None] = {}
-        self.rows: list[ShardRow] = [ShardRow()] * shards
+        self.rows: list[PlacementRow] = [PlacementRow()] * shards
         self.map_version = 0
         self.nodes_version = 0
         """A local, unreplicated counter of changes to nodes and settings."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import NativeConnection
-from ssgovern.api.native.elsewhere import Elsewhere
+from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import with_piece
 from ssgovern.client.connecting.credentials import ChallengeResponder
@@ -438,7 +438,7 @@ class Node:
             status=self.status,
             end_refused=self._session_driver,
             wake_push=self._push_driver.wake,
-            elsewhere=Elsewhere(self._runtime, self.gateway),
+            offloader=Offloader(self._runtime, self.gateway),
             connections_max=config.limits.connections_max,
             connections_per_address_max=config.limits.connections_per_address_max,
             peers=None if cluster is None else cluster.acceptor,
@@ -484,7 +484,7 @@ class Node:
         self.registry.claim_shards(self.host.primaries, now_ms)
         if self._config.durability_interval_ms:
             # A power cut may have lost their latest registrations.
-            self.registry.sessions.doubt_all()
+            self.registry.sessions.mark_all_incomplete()
 
     # --- serving ---------------------------------------------------------------------------
 

@@ -74,8 +74,8 @@ class PushDriver:
         applied, now = self._push.applied, asyncio.get_running_loop().time
         for wait in applied.waiting():
             began_s = now()
-            applied.look_at(wait, began_s)
-            while applied.ask_some():
+            applied.check_wait(wait, began_s)
+            while applied.request_reports():
                 await asyncio.sleep(0)
             await asyncio.sleep(0)
             until_s = 2 * now() - began_s
@@ -89,7 +89,7 @@ class PushDriver:
         if pending is None:
             return False
         change, frames, audience = pending
-        tell = self._push.tell
+        tell = self._push.deliver
         for start in range(0, len(audience), limits.FAN_OUT_SLICE):
             batch = audience[start : start + limits.FAN_OUT_SLICE]
             if self._sent + len(batch) > limits.FAN_OUT_SLICE:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from ssgovern.api.native.server import NativeServer
 from ssgovern.errors import SessionUnknownError
 from ssgovern.model import Outcome, SessionId
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.replication.primary import Proposal
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import log_pb2
@@ -88,7 +88,7 @@ class SessionDriver:
             else:
                 log.warning("protection has ended")
 
-    def _end(self, session: Session) -> None:
+    def _end(self, session: ServerSession) -> None:
         connection = session.connection
         self._registry.end_session(session, log_pb2.SESSION_END_EXPIRED, self)
         if connection is not None:

@@ -184,7 +184,7 @@ class Leader:
 
         def acked_tick(node: NodeId) -> int:
             peer = self.progress.get(node)
-            return state.now if peer is None else peer.heard_tick
+            return state.now if peer is None else peer.acked_tick
 
         return config.agreed(acked_tick) + state.settings.election_ticks - state.now
 

@@ -23,8 +23,8 @@ class FollowerMode(Enum):
 
 class FollowerProgress:
     __slots__ = (
+        "acked_tick",
         "commit_sent",
-        "heard_tick",
         "in_flight",
         "match",
         "mode",
@@ -48,7 +48,7 @@ class FollowerProgress:
         self.in_flight: deque[int] = deque()
         """Last indexes of the appends that were not answered."""
         self.commit_sent = 0
-        self.heard_tick = now
+        self.acked_tick = now
         """Our tick when we sent the last heartbeat that the node answered."""
         self.round = 0
         """The last heartbeat round that it answered."""
@@ -110,7 +110,7 @@ class FollowerProgress:
 
     def on_heartbeat_answer(self, tick: int, round_: int, *, behind: bool) -> None:
         """Record a heartbeat response and resume sending."""
-        self.heard_tick = max(self.heard_tick, tick)
+        self.acked_tick = max(self.acked_tick, tick)
         self.round = max(self.round, round_)
         self.waiting = False
         self.needs_probe = self.needs_probe or behind

@@ -35,7 +35,7 @@ from dataclasses import dataclass
 
 from ssgovern import limits
 from ssgovern.model import SHARDS
-from ssgovern.registry.sessions import Session, SessionCounts, count_shards, shards_of
+from ssgovern.registry.sessions import ServerSession, SessionCounts, count_shards, shards_of
 
 _CONNECTED_SHARE = 1 / 8
 """Share of instance-owning clients that must be connected for the node to count as reachable."""
@@ -71,7 +71,7 @@ class Protection:
         """Time of the last node-wide mass disconnect."""
         self._many_closed_per_shard_ms = [-math.inf] * SHARDS
 
-    def on_closed(self, session: Session, counts: SessionCounts, now_ms: float) -> None:
+    def on_closed(self, session: ServerSession, counts: SessionCounts, now_ms: float) -> None:
         """Detect a mass disconnect. Call for each closed connection, after updating `counts`.
 
         Checking when sessions fall due would be too late: most clients may have reconnected by
@@ -93,7 +93,7 @@ class Protection:
             if self._too_many(counts.closed_per_shard[shard] + ended, total + ended):
                 self._many_closed_per_shard_ms[shard] = now_ms
 
-    def on_tick(self, due: Sequence[Session], counts: SessionCounts, now_ms: float) -> None:
+    def on_tick(self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float) -> None:
         """Record whether enough clients are connected. Call on every tick."""
         silent = sum(1 for each in due if each.connection is not None and each.shards)
         if counts.connected - silent < _CONNECTED_SHARE * counts.owners:
@@ -102,8 +102,8 @@ class Protection:
             self._reachable_since_ms = now_ms
 
     def judge(
-        self, due: Sequence[Session], counts: SessionCounts, now_ms: float
-    ) -> tuple[list[Session], list[Session]]:
+        self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float
+    ) -> tuple[list[ServerSession], list[ServerSession]]:
         """Split due sessions into those that end now and those held back.
 
         Sessions beyond the budget of one event loop iteration are held until the next call.
@@ -112,8 +112,8 @@ class Protection:
         """
         self._forget_ended(now_ms)
         of_sessions, of_leases = self._protected_shards(due, counts)
-        ending: list[Session] = []
-        holding: list[Session] = []
+        ending: list[ServerSession] = []
+        holding: list[ServerSession] = []
         room = limits.SESSION_ENDS_PER_TICK
         for session in due:
             protected = of_leases if session.is_lease else of_sessions
@@ -135,7 +135,7 @@ class Protection:
             self._count_ended(session.shards, 1, is_lease=session.is_lease)
         return ending, holding
 
-    def _is_held(self, session: Session, now_ms: float) -> bool:
+    def _is_held(self, session: ServerSession, now_ms: float) -> bool:
         """Whether a session is held: it is protected now, or was within the last TTL.
 
         A shard's protection ends when half its clients have reconnected; the rest still need time.
@@ -148,7 +148,7 @@ class Protection:
             and not self._is_surely_gone(session, now_ms)
         )
 
-    def _closed_with_many(self, session: Session) -> bool:
+    def _closed_with_many(self, session: ServerSession) -> bool:
         closed_ms = session.closed_at_ms
         if closed_ms is None or not session.shards:
             return False
@@ -157,14 +157,14 @@ class Protection:
             for shard in shards_of(session.shards)
         )
 
-    def _is_surely_gone(self, session: Session, now_ms: float) -> bool:
+    def _is_surely_gone(self, session: ServerSession, now_ms: float) -> bool:
         """Whether the peer closed the connection and then missed a full TTL to reconnect."""
         closed_ms, reachable_ms = session.closed_at_ms, self._reachable_since_ms
         if closed_ms is None or reachable_ms is None or not session.closed_by_peer:
             return False
         return now_ms - max(closed_ms, reachable_ms) >= session.ttl_ms
 
-    def _window_ms(self, session: Session) -> float:
+    def _window_ms(self, session: ServerSession) -> float:
         policy = self._policy
         if not session.is_lease:
             return policy.window_ms
@@ -182,7 +182,9 @@ class Protection:
         elif shards:
             self._owners_ended += by
 
-    def _protected_shards(self, due: Sequence[Session], counts: SessionCounts) -> tuple[int, int]:
+    def _protected_shards(
+        self, due: Sequence[ServerSession], counts: SessionCounts
+    ) -> tuple[int, int]:
         """Return two shard masks: where sessions are protected, and where leases are."""
         policy = self._policy
         if len(due) + len(self._ended) <= policy.share * policy.sessions_min:

@@ -38,11 +38,11 @@ class Connection(Protocol):
     def flush(self) -> None:
         """Send buffered responses."""
 
-    def take(self, frame: bytes) -> None:
+    def send_push(self, frame: bytes) -> None:
         """Send one push frame."""
 
 
-class Session:
+class ServerSession:
     """One client's identity. Mutable, owned by its `SessionTable`."""
 
     __slots__ = (
@@ -138,7 +138,7 @@ class SessionCounts:
             f"<SessionCounts owners={self.owners} connected={self.connected} closed={self.closed}>"
         )
 
-    def add(self, session: Session, shards: int, by: int = 1) -> None:
+    def add(self, session: ServerSession, shards: int, by: int = 1) -> None:
         """Count a session in `shards`, and as an owner if those are all of its shards.
 
         `by=-1` subtracts it; do that before changing the session.
@@ -156,7 +156,7 @@ class SessionCounts:
         if is_closed:
             count_shards(self.closed_per_shard, shards, by)
 
-    def remove(self, session: Session, shards: int) -> None:
+    def remove(self, session: ServerSession, shards: int) -> None:
         """Undo `add`. To be called before the session changes."""
         self.add(session, shards, -1)
 
@@ -180,15 +180,15 @@ def count_shards(per_shard: list[int], mask: int, by: int) -> None:
 class ExpiryGuard(Protocol):
     """Decides which due sessions may expire. Implemented by `protection.Protection`."""
 
-    def on_closed(self, session: Session, counts: SessionCounts, now_ms: float) -> None:
+    def on_closed(self, session: ServerSession, counts: SessionCounts, now_ms: float) -> None:
         """Handle a lost connection; `counts` already includes it."""
 
-    def on_tick(self, due: Sequence[Session], counts: SessionCounts, now_ms: float) -> None:
+    def on_tick(self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float) -> None:
         """Handle a tick, even one with no due sessions."""
 
     def judge(
-        self, due: Sequence[Session], counts: SessionCounts, now_ms: float
-    ) -> tuple[list[Session], list[Session]]:
+        self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float
+    ) -> tuple[list[ServerSession], list[ServerSession]]:
         """Split due sessions into those that end now and those held back."""
 
 
@@ -198,10 +198,10 @@ class SessionTable:
     def __init__(self, timing: SessionTiming, protection: ExpiryGuard) -> None:
         self._timing = timing
         self._protection = protection
-        self._sessions: dict[SessionId, Session] = {}
-        self._wheel: dict[int, dict[Session, None]] = {}
+        self._sessions: dict[SessionId, ServerSession] = {}
+        self._wheel: dict[int, dict[ServerSession, None]] = {}
         self._next_slot: int | None = None
-        self._held: dict[Session, None] = {}
+        self._held: dict[ServerSession, None] = {}
         self._ticks_to_skip = 0
         """Ticks left to skip because no held session can expire yet."""
         self._last_tick_ms: float | None = None
@@ -234,47 +234,47 @@ class SessionTable:
         """Return the age of a session timestamp, excluding stalls of this node."""
         return max(0.0, self._running_ms(now_ms) - then_ms)
 
-    def find(self, session_id: SessionId) -> Session | None:
+    def find(self, session_id: SessionId) -> ServerSession | None:
         """Return a session that has not ended."""
         return self._sessions.get(session_id)
 
     # --- lifecycle -------------------------------------------------------------------------
 
-    def open(self, session_id: SessionId, now_ms: float, shards: int = 0) -> Session:
+    def open(self, session_id: SessionId, now_ms: float, shards: int = 0) -> ServerSession:
         """Add a new session with a full TTL."""
         assert session_id not in self._sessions, f"session {session_id.hex()} opened twice"
-        session = Session(session_id, self._running_ms(now_ms), self._timing.ttl_ms)
+        session = ServerSession(session_id, self._running_ms(now_ms), self._timing.ttl_ms)
         self._sessions[session_id] = session
         self.claim(session, shards)
         self._schedule(session)
         return session
 
-    def open_lease(self, session_id: SessionId, now_ms: float, ttl_ms: float) -> Session:
+    def open_lease(self, session_id: SessionId, now_ms: float, ttl_ms: float) -> ServerSession:
         """Add a new lease with a full TTL."""
         lease = self.open(session_id, now_ms)
         lease.is_lease = True
         self._set_ttl(lease, ttl_ms)
         return lease
 
-    def extend(self, lease: Session, ttl_ms: float) -> None:
+    def extend(self, lease: ServerSession, ttl_ms: float) -> None:
         """Raise a lease's TTL to `ttl_ms`; a granted TTL is never lowered."""
         if ttl_ms > lease.ttl_ms:
             self._set_ttl(lease, ttl_ms)
 
-    def _set_ttl(self, session: Session, ttl_ms: float) -> None:
+    def _set_ttl(self, session: ServerSession, ttl_ms: float) -> None:
         session.ttl_ms = ttl_ms
         if session not in self._held:
             self._unschedule(session)
             self._schedule(session)
 
-    def claim(self, session: Session, shards: int) -> None:
+    def claim(self, session: ServerSession, shards: int) -> None:
         """Note that the session may own instances in the shards of this mask."""
         added = shards & ~session.shards
         if added:
             session.shards |= added
             self.counts.add(session, added)
 
-    def unclaim(self, session: Session, shards: int) -> None:
+    def unclaim(self, session: ServerSession, shards: int) -> None:
         """Stop being responsible for expiring the session in these shards."""
         gone = shards & session.shards
         self.counts.remove(session, gone)
@@ -296,7 +296,7 @@ class SessionTable:
             dropped += self.drop_idle(session)
         return dropped
 
-    def drop_idle(self, session: Session) -> bool:
+    def drop_idle(self, session: ServerSession) -> bool:
         """Drop a session that has neither shards nor a connection on this node.
 
         No end is proposed: the nodes where it owns instances are responsible for expiring it.
@@ -306,7 +306,7 @@ class SessionTable:
         self.end(session)
         return True
 
-    def renew(self, session: Session, now_ms: float) -> None:
+    def renew(self, session: ServerSession, now_ms: float) -> None:
         """Give a session a full TTL, even if its connection to this node was closed.
 
         Needed after a failover: the client sends heartbeats to the old primary until it learns of
@@ -314,34 +314,36 @@ class SessionTable:
         """
         if session.closed_at_ms is not None:
             self._set_connection(session, session.connection, None)
-        self.hear(session, now_ms)
+        self.touch(session, now_ms)
 
     def renew_all(self, now_ms: float) -> None:
         """Give every session a full TTL, after a period in which this node was unreachable."""
         for session in self._sessions.values():
             self.renew(session, now_ms)
 
-    def doubt_all(self) -> None:
+    def mark_all_incomplete(self) -> None:
         """Mark every session as possibly missing registrations."""
         for session in self._sessions.values():
             session.incomplete = True
 
-    def hear(self, session: Session, now_ms: float) -> None:
+    def touch(self, session: ServerSession, now_ms: float) -> None:
         """Record a heartbeat, or any other message from the client."""
         heard_ms = now_ms - self._stalled_ms
         # `_running_ms`, inlined because this runs for every request.
         session.last_heard_ms = heard_ms if heard_ms < self._latest_ms else self._latest_ms
 
-    def attach(self, session: Session, connection: Connection, now_ms: float) -> Connection | None:
+    def attach(
+        self, session: ServerSession, connection: Connection, now_ms: float
+    ) -> Connection | None:
         """Attach a connection to the session; return the previous one."""
         before = session.connection
         self._set_connection(session, connection, None)
-        self.hear(session, now_ms)
+        self.touch(session, now_ms)
         session.attached_at_ms = session.last_heard_ms
         return before
 
     def detach(
-        self, session: Session, connection: Connection, now_ms: float, by_peer: bool = False
+        self, session: ServerSession, connection: Connection, now_ms: float, by_peer: bool = False
     ) -> None:
         """Start the close grace if the session's current connection closed without a goodbye.
 
@@ -358,14 +360,14 @@ class SessionTable:
             self._schedule(session)
 
     def _set_connection(
-        self, session: Session, connection: Connection | None, closed_at_ms: float | None
+        self, session: ServerSession, connection: Connection | None, closed_at_ms: float | None
     ) -> None:
         self.counts.remove(session, session.shards)
         session.connection = connection
         session.closed_at_ms = closed_at_ms
         self.counts.add(session, session.shards)
 
-    def end(self, session: Session) -> None:
+    def end(self, session: ServerSession) -> None:
         """Remove a session whose end is being proposed, so that its later requests fail."""
         del self._sessions[session.id]
         self.counts.remove(session, session.shards)
@@ -379,7 +381,7 @@ class SessionTable:
         """Start the clock, so that a stall before the first tick is detected too."""
         self._last_tick_ms = now_ms
 
-    def tick(self, now_ms: float) -> list[Session]:
+    def tick(self, now_ms: float) -> list[ServerSession]:
         """Return the sessions to end now. Call every `tick_ms`; late calls count as a stall."""
         timing = self._timing
         if self._last_tick_ms is not None:
@@ -395,7 +397,7 @@ class SessionTable:
         if self._ticks_to_skip:
             self._ticks_to_skip -= 1
             return []
-        due: list[Session] = []
+        due: list[ServerSession] = []
         for session in list(self._held):
             if self._deadline(session) <= running_ms:
                 due.append(session)
@@ -422,8 +424,8 @@ class SessionTable:
         """
         return min(now_ms - self._stalled_ms, self._latest_ms)
 
-    def _take_due(self, running_ms: float) -> list[Session]:
-        due: list[Session] = []
+    def _take_due(self, running_ms: float) -> list[ServerSession]:
+        due: list[ServerSession] = []
         now_slot = int(running_ms // self._timing.tick_ms)
         first = self._next_slot
         if first is None:
@@ -437,13 +439,13 @@ class SessionTable:
         self._next_slot = now_slot + 1
         return due
 
-    def _deadline(self, session: Session) -> float:
+    def _deadline(self, session: ServerSession) -> float:
         deadline = session.last_heard_ms + session.ttl_ms
         if session.closed_at_ms is not None:
             return min(deadline, session.closed_at_ms + self._timing.close_grace_ms)
         return deadline
 
-    def _schedule(self, session: Session, after: int | None = None) -> None:
+    def _schedule(self, session: ServerSession, after: int | None = None) -> None:
         # The slot in which a tick first finds the deadline passed.
         slot = int(self._deadline(session) // self._timing.tick_ms) + 1
         if after is None:
@@ -451,7 +453,7 @@ class SessionTable:
         session.wheel_slot = max(slot, after + 1)
         self._wheel.setdefault(session.wheel_slot, {})[session] = None
 
-    def _unschedule(self, session: Session) -> None:
+    def _unschedule(self, session: ServerSession) -> None:
         waiting = self._wheel.get(session.wheel_slot)
         if waiting is not None:
             waiting.pop(session, None)

@@ -507,7 +507,7 @@ class ShardState(Topics[Service]):
             return []
         if known.revision < topics.history_floor or not self._is_ours(known):
             return None
-        return topics.changed_behind(known.revision)
+        return topics.changed_after(known.revision)
 
     def _is_ours(self, known: LogPosition) -> bool:
         if known.revision == 0 or known.revision > self.position.revision:

@@ -150,7 +150,7 @@ class Topics(Generic[T]):
         documents = () if topic is None else topic.documents.values()
         return CatchUp("snapshot", 0, now, [each.encoded for each in documents], [])
 
-    def changed_behind(self, known: int) -> list[T]:
+    def changed_after(self, known: int) -> list[T]:
         """Return the topics changed after revision `known`, which the history must cover."""
         return list(dict.fromkeys(each for each in self._history if each.revision > known))
 

@@ -22,7 +22,7 @@ class _NullWaiter:
         """Discard the outcome."""
 
 
-NOBODY_WAITS = _NullWaiter()
+NO_WAITER = _NullWaiter()
 
 
 class Proposal:
@@ -48,7 +48,7 @@ class Proposal:
 
     def answer(self, outcome: Outcome) -> None:
         """Notify the waiter and release it, since the entry may stay in the log for a long time."""
-        waiter, self.waiter = self.waiter, NOBODY_WAITS
+        waiter, self.waiter = self.waiter, NO_WAITER
         waiter.on_outcome(self, outcome)
 
     def __repr__(self) -> str:

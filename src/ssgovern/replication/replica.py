@@ -113,7 +113,7 @@ class ReplicaLog:
         return None if self._cut > self.persisted else self._synced
 
     @property
-    def asked(self) -> int:
+    def persist_mark(self) -> int:
         """The mark of the newest `Persist`."""
         return self._writes
 

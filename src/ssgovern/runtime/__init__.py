@@ -110,7 +110,7 @@ class Runtime(Protocol):
         The directory is locked against other writers. `read_only` neither locks nor creates it.
         """
 
-    def beside(self, function: Callable[[*Ts], T], *args: *Ts) -> Future[T]:
+    def run_in_worker(self, function: Callable[[*Ts], T], *args: *Ts) -> Future[T]:
         """Call a module-level function with picklable arguments off the event loop.
 
         Raises LimitExceededError if it uses more than `limits.WORKER_CPU_S` of CPU time.

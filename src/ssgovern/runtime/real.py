@@ -24,7 +24,7 @@ from typing import Final, NamedTuple, TypeVar, TypeVarTuple
 from ssgovern import limits
 from ssgovern.errors import StorageFailedError
 from ssgovern.runtime import Disk, Rng, SyncError
-from ssgovern.runtime.beside import WorkerProcess
+from ssgovern.runtime.worker import WorkerProcess
 
 _OPEN_FILES_MAX: Final = 16
 _IOV_MAX: Final = 1024
@@ -441,7 +441,7 @@ class RealRuntime:
         self._directory = directory
         self._failpoints = parse_failpoints(failpoints)
         self._rng = random.Random()
-        self._beside = WorkerProcess()
+        self._worker = WorkerProcess()
 
     @property
     def rng(self) -> Rng:
@@ -456,8 +456,8 @@ class RealRuntime:
     def open_disk(self, path: str, *, read_only: bool = False) -> Disk:
         return RealDisk(os.path.join(self._directory, path), read_only=read_only)
 
-    def beside(self, function: Callable[[*Ts], T], *args: *Ts) -> asyncio.Future[T]:
-        return asyncio.get_running_loop().run_in_executor(None, self._beside.call, function, args)
+    def run_in_worker(self, function: Callable[[*Ts], T], *args: *Ts) -> asyncio.Future[T]:
+        return asyncio.get_running_loop().run_in_executor(None, self._worker.call, function, args)
 
     def failpoint(self, name: str) -> None:
         if not self._failpoints:

@@ -22,7 +22,7 @@ from ssgovern.controller.access import (
     ADMIN,
     ANY,
     BUILT_IN,
-    NOBODY_YET,
+    EMPTY_ACCESS,
     AccessState,
     Grant,
 )
@@ -101,14 +101,14 @@ class Access:
         self.required = required
         self.is_behind: Callable[[], bool] = lambda: False
         """Whether this node may lag behind the cluster's users and tokens."""
-        self.state = NOBODY_YET
+        self.state = EMPTY_ACCESS
         self.listeners: list[OnAccess] = []
         self._principals: dict[str, Principal] = {}
         self._expiring: dict[str, Principal] = {}
         self.enforced = required or bool(self._admin_tokens)
         self.uses = TokenUseTracker(wall_ms)
         self._nodes: dict[VerifiedNode, Principal] = {}
-        self.secrets_told: Callable[[], native_pb2.AcceptedSecrets] = native_pb2.AcceptedSecrets
+        self.describe_secrets: Callable[[], native_pb2.AcceptedSecrets] = native_pb2.AcceptedSecrets
         """Reports to an admin which cluster secrets this node accepts."""
 
     def __repr__(self) -> str:
@@ -132,7 +132,7 @@ class Access:
         changed = [each for each in self._principals.values() if self._update(each)]
         self._notify(changed, always=self.enforced != was_enforced)
 
-    def look(self) -> None:
+    def expire_tokens(self) -> None:
         """Invalidate expired tokens and outdated node tokens. Call about once a second."""
         if self._expiring:
             now_ms = self._wall_ms()

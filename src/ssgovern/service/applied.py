@@ -2,7 +2,7 @@
 
 Subscribers may report the position they have applied for each service (`applied` is None for those
 that never report). This module finds the subscribers that lag and asks them to report. It runs no
-task: the push driver calls `look_at` and `ask_some`. All state is local and in memory.
+task: the push driver calls `check_wait` and `request_reports`. All state is local and in memory.
 
 Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
 position, including recently disconnected ones whose session is alive; a wait is answered exactly
@@ -47,7 +47,7 @@ class PushQueue(Protocol):
     def is_unsent(self, key: ServiceKey) -> bool:
         """Whether a change of a service is queued or being pushed."""
 
-    def lacks(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
+    def is_behind(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
         """Whether a subscriber has missed a push of a service."""
 
     def resend(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
@@ -267,7 +267,7 @@ class AppliedPositions:
         self._shares.check(who, "requests wait for subscribers of this node")
         wait = Wait(key, position, deadline_s, answer, who)
         self._waits.setdefault(key, {})[wait] = None
-        self._shares.take(who)
+        self._shares.acquire(who)
         self.wake()
         return wait
 
@@ -275,7 +275,7 @@ class AppliedPositions:
         """Return the pending waits."""
         return [wait for waits in self._waits.values() for wait in waits]
 
-    def look_at(self, wait: Wait, now_s: float) -> None:
+    def check_wait(self, wait: Wait, now_s: float) -> None:
         """Answer a finished wait, or prompt its lagging subscribers; linear in their number."""
         if not wait.is_over and (self._is_applied(wait, now_s) or now_s >= wait.deadline_s):
             self._end(wait)
@@ -283,7 +283,7 @@ class AppliedPositions:
 
     def _end(self, wait: Wait) -> None:
         wait.is_over = True
-        self._shares.give_back(wait.who)
+        self._shares.release(wait.who)
         waits = self._waits[wait.key]
         del waits[wait]
         if not waits:
@@ -373,7 +373,7 @@ class AppliedPositions:
             return
         exists = self._registry.state_of(key).topic(key) is not None
         for subscriber in laggards.connected:
-            if push.lacks(subscriber, key):
+            if push.is_behind(subscriber, key):
                 continue
             asked_s = asked.get(subscriber)
             if asked_s is None:
@@ -389,7 +389,7 @@ class AppliedPositions:
             push.resend(subscriber, key, known or ORIGIN)
             self._asking[subscriber] = None
 
-    def ask_some(self) -> bool:
+    def request_reports(self) -> bool:
         """Send one batch of report requests; return whether more may remain."""
         asked = 0
         for subscriber in list(self._asking):
@@ -397,8 +397,8 @@ class AppliedPositions:
                 # Its pending pushes must be sent first.
                 continue
             del self._asking[subscriber]
-            if subscriber.can_take:
-                subscriber.take(_REPORT_REQUEST)
+            if subscriber.can_push:
+                subscriber.send_push(_REPORT_REQUEST)
             asked += 1
             if asked == limits.FAN_OUT_SLICE:
                 return True

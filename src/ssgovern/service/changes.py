@@ -18,7 +18,7 @@ from ssgovern.registry.topics import Topic, Topics
 from ssgovern.service.registry import RegistryService
 
 
-class ServiceChange(NamedTuple):
+class TopicDelta(NamedTuple):
     """The change to one topic. If `since` is 0, `upserted` is its full content."""
 
     key: ServiceKey
@@ -28,14 +28,14 @@ class ServiceChange(NamedTuple):
     removed: list[str]
 
 
-class Changes(NamedTuple):
+class ChangeBatch(NamedTuple):
     """The result of `read_changes`."""
 
     told: dict[ShardId, LogPosition]
     """The new position of each shard covered; other requested shards were not read."""
     whole: list[ShardId]
     """The covered shards that are returned in full."""
-    services: list[ServiceChange]
+    services: list[TopicDelta]
 
 
 def read_changes(
@@ -43,9 +43,9 @@ def read_changes(
     pattern: Pattern,
     known: Mapping[ShardId, LogPosition],
     reach: Reach | None,
-) -> Changes:
+) -> ChangeBatch:
     """Return the changes within `reach` since `known`. This node must hold those shards."""
-    found = Changes({}, [], [])
+    found = ChangeBatch({}, [], [])
     instances = looked_at = 0
     for shard, position in known.items():
         if instances >= limits.CHANGES_INSTANCES_MAX or looked_at >= limits.CHANGES_SCAN_MAX:
@@ -69,7 +69,7 @@ def read_changes(
     return found
 
 
-def _change_of(state: ShardState, key: ServiceKey, known: LogPosition) -> ServiceChange:
+def _change_of(state: ShardState, key: ServiceKey, known: LogPosition) -> TopicDelta:
     missing = state.catch_up(key, known)
     since = missing.since if missing.kind == "delta" else 0
-    return ServiceChange(key, state.position, since, missing.upserted, missing.removed)
+    return TopicDelta(key, state.position, since, missing.upserted, missing.removed)

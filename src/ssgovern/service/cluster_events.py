@@ -13,7 +13,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import (
     AccessChanged,
     Founded,
@@ -32,7 +32,7 @@ from ssgovern.wire.pb.native_pb2 import ClusterFact
 _ROW_SENTENCES_MAX = 3
 """Sentences kept per entry that changes shard rows; a returning node may change every row."""
 
-Rows = Mapping[ShardId, ShardRow]
+Rows = Mapping[ShardId, PlacementRow]
 
 
 class ClusterDecision(NamedTuple):
@@ -148,7 +148,7 @@ def _mark(change: NodeMarked) -> native_pb2.ClusterFactKind:
     return native_pb2.FACT_NODE_LEAVES if change.leaving else native_pb2.FACT_NODE_STAYS
 
 
-def _fact_of_rows(rows: Sequence[tuple[ShardId, ShardRow]], before: Rows) -> ClusterFact:
+def _fact_of_rows(rows: Sequence[tuple[ShardId, PlacementRow]], before: Rows) -> ClusterFact:
     """Return one fact for several rows; if their changes differ in kind, only the shards."""
     found: list[ClusterFact] = [_fact_of_row(before[shard], row) for shard, row in rows]
     fact = ClusterFact(shards=[shard for shard, _ in rows])
@@ -160,7 +160,7 @@ def _fact_of_rows(rows: Sequence[tuple[ShardId, ShardRow]], before: Rows) -> Clu
     return fact
 
 
-def _fact_of_row(was: ShardRow, now: ShardRow) -> ClusterFact:
+def _fact_of_row(was: PlacementRow, now: PlacementRow) -> ClusterFact:
     """Return the fact for the part of a row's change that matters most to clients."""
 
     def fact(

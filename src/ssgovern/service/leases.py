@@ -15,7 +15,7 @@ from typing import Protocol
 
 from ssgovern.errors import InvalidArgumentError, OutcomeUnknownError, SsGovernError
 from ssgovern.model import Outcome, SessionId, ShardId, shard_of
-from ssgovern.registry.sessions import Session, SessionTable, shards_of
+from ssgovern.registry.sessions import ServerSession, SessionTable, shards_of
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import checks
@@ -32,14 +32,16 @@ class SessionRegistry(Protocol):
 
     def register(
         self,
-        session: Session | None,
+        session: ServerSession | None,
         request: native_pb2.RegisterRequest,
         waiter: Waiter,
         lease_ms: int = 0,
     ) -> list[Proposal]:
         """Propose every registration of the request, or none."""
 
-    def end_session(self, session: Session, reason: log_pb2.SessionEnd, waiter: Waiter) -> int:
+    def end_session(
+        self, session: ServerSession, reason: log_pb2.SessionEnd, waiter: Waiter
+    ) -> int:
         """Propose a session's end in each shard it has claimed."""
 
     def state_at(self, shard: ShardId) -> ShardState:
@@ -137,7 +139,7 @@ class Leases:
         ttl_ms: int,
         now_ms: float,
         end_waiter: Waiter,
-    ) -> Session:
+    ) -> ServerSession:
         lease = self._table.find(lease_id)
         if lease is not None and lease.ended:
             # Some of its instances may be gone already: remove the rest, then start a new lease.
@@ -163,7 +165,7 @@ class Leases:
 
     # --- outcomes --------------------------------------------------------------------------
 
-    def settled(self, lease: Session, proposal: Proposal, outcome: Outcome) -> None:
+    def settled(self, lease: ServerSession, proposal: Proposal, outcome: Outcome) -> None:
         """Handle the outcome of a registration under a lease."""
         if isinstance(outcome.error, OutcomeUnknownError):
             # The next primary may still commit it. Keep the lease until the shard moves or the
@@ -180,7 +182,7 @@ class Leases:
             if session is not None and session.is_lease:
                 self._maybe_forget(session, state)
 
-    def _maybe_forget(self, lease: Session, state: ShardState) -> bool:
+    def _maybe_forget(self, lease: ServerSession, state: ShardState) -> bool:
         """Drop a lease that has no instances and no registrations in flight."""
         if lease.in_flight or lease.id in state.owned or self._table.find(lease.id) is not lease:
             return False
@@ -193,7 +195,7 @@ class _LeaseWaiter:
 
     __slots__ = ("_lease", "_leases", "_waiter")
 
-    def __init__(self, leases: Leases, lease: Session, waiter: Waiter) -> None:
+    def __init__(self, leases: Leases, lease: ServerSession, waiter: Waiter) -> None:
         self._leases = leases
         self._lease = lease
         self._waiter = waiter

@@ -21,7 +21,7 @@ from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 
-class Keeping(NamedTuple):
+class RetentionRule(NamedTuple):
     """How long ownerless instances of the matching services are kept."""
 
     services: Reach
@@ -31,7 +31,9 @@ class Keeping(NamedTuple):
 class LostInstances:
     """Finds ownerless instances past their retention time. The first matching rule applies."""
 
-    def __init__(self, registry: RegistryService, rules: Sequence[Keeping], now_ms: int) -> None:
+    def __init__(
+        self, registry: RegistryService, rules: Sequence[RetentionRule], now_ms: int
+    ) -> None:
         self._registry = registry
         self._rules = tuple(rules)
         self._began_ms = now_ms

@@ -107,9 +107,9 @@ class PushService:
         self._in_flight = None
         return None
 
-    def tell(self, subscriber: PushReceiver, change: TopicChange, frames: list[bytes]) -> None:
+    def deliver(self, subscriber: PushReceiver, change: TopicChange, frames: list[bytes]) -> None:
         """Send a change to an up-to-date subscriber, or else mark the subscriber as behind."""
-        if subscriber.behind or subscriber in self._unsent_frames or not subscriber.can_take:
+        if subscriber.behind or subscriber in self._unsent_frames or not subscriber.can_push:
             key = change.topic.key
             if key not in subscriber.behind:
                 state = self._registry.state_of(key)
@@ -117,7 +117,7 @@ class PushService:
             return
         self.pushes += 1
         for frame in frames:
-            subscriber.take(frame)
+            subscriber.send_push(frame)
 
     def is_unsent(self, key: ServiceKey) -> bool:
         """Whether a change of a topic is queued or being fanned out."""
@@ -126,14 +126,14 @@ class PushService:
             service.key == key for service in self._pending
         )
 
-    def lacks(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
+    def is_behind(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
         """Whether a subscriber is behind on a topic, or has a partly sent message."""
         return key in subscriber.behind or subscriber in self._unsent_frames
 
     def resend(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
         """Resend a topic from a position; from ORIGIN, as a snapshot."""
         subscriber.behind.setdefault(key, known)
-        subscriber.lacks()
+        subscriber.schedule_catch_up()
 
     def _encode_change(self, change: TopicChange) -> list[bytes]:
         key = change.topic.key
@@ -240,12 +240,12 @@ class PushService:
         lacking = list(islice(subscriber.behind, limits.CATCH_UP_SLICE))
         lacking.reverse()
         for _ in range(limits.CATCH_UP_SLICE):
-            if not subscriber.can_take:
+            if not subscriber.can_push:
                 return False
             frames = self._unsent_frames.get(subscriber)
             if frames:
                 # The frames of one message must not be interleaved with other pushes.
-                subscriber.take(frames.pop())
+                subscriber.send_push(frames.pop())
                 if not frames:
                     del self._unsent_frames[subscriber]
             elif lacking:
@@ -261,7 +261,7 @@ class PushService:
                 frames = self._encode_catch_up(key, known)
                 self.pushes += 1
                 if len(frames) == 1:
-                    subscriber.take(frames[0])
+                    subscriber.send_push(frames[0])
                 else:
                     self._unsent_frames[subscriber] = frames[::-1]
             else:
@@ -310,7 +310,7 @@ class PushService:
                 subscriber.behind.setdefault(key, known)
                 lacking[subscriber] = None
         for subscriber in lacking:
-            subscriber.lacks()
+            subscriber.schedule_catch_up()
 
     def _encode_catch_up(self, key: ServiceKey, known: LogPosition) -> list[bytes]:
         state = self._registry.state_of(key)

@@ -28,11 +28,11 @@ class PushReceiver(Protocol):
         """The client's identity."""
 
     @property
-    def can_take(self) -> bool:
+    def can_push(self) -> bool:
         """Whether pushes may be sent now: it is open and not congested."""
 
-    def take(self, frame: bytes) -> None:
+    def send_push(self, frame: bytes) -> None:
         """Send one push frame."""
 
-    def lacks(self) -> None:
+    def schedule_catch_up(self) -> None:
         """Schedule `PushService.catch_up` for this receiver, which has missed a push."""

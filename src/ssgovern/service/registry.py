@@ -33,7 +33,7 @@ from ssgovern.model import (
 )
 from ssgovern.registry.entries import NO_SESSION, Service
 from ssgovern.registry.events import RecentEvents
-from ssgovern.registry.sessions import Connection, Session, SessionTable, shards_of
+from ssgovern.registry.sessions import Connection, ServerSession, SessionTable, shards_of
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import TopicChange
 from ssgovern.replication.primary import Proposal, Waiter
@@ -141,7 +141,7 @@ class RegistryService:
 
     def register(
         self,
-        session: Session | None,
+        session: ServerSession | None,
         request: native_pb2.RegisterRequest,
         waiter: Waiter,
         lease_ms: int = 0,
@@ -201,7 +201,7 @@ class RegistryService:
         return proposals
 
     def deregister(
-        self, session: Session | None, request: native_pb2.DeregisterRequest, waiter: Waiter
+        self, session: ServerSession | None, request: native_pb2.DeregisterRequest, waiter: Waiter
     ) -> None:
         """Propose removing an instance. `session` is None if the node itself removes it."""
         key = checks.service_key(request.service)
@@ -225,7 +225,9 @@ class RegistryService:
         self._proposer.propose(shard, record, waiter)
         self.deregistrations += 1
 
-    def update(self, session: Session, request: native_pb2.UpdateRequest, waiter: Waiter) -> None:
+    def update(
+        self, session: ServerSession, request: native_pb2.UpdateRequest, waiter: Waiter
+    ) -> None:
         """Propose to change fields of an instance."""
         key = checks.service_key(request.service)
         checks.named_instance(request.instance_id)
@@ -270,7 +272,7 @@ class RegistryService:
 
     def _owner(
         self,
-        session: Session | None,
+        session: ServerSession | None,
         request: native_pb2.DeregisterRequest | native_pb2.UpdateRequest,
     ) -> SessionId:
         """Return the owner that a request acts as: its lease if it has one, else its session."""
@@ -286,7 +288,7 @@ class RegistryService:
         connection: Connection,
         now_ms: float,
         end_waiter: Waiter,
-    ) -> tuple[Session, Connection | None, bool]:
+    ) -> tuple[ServerSession, Connection | None, bool]:
         """Open or resume a session on a connection.
 
         Returns the session, its previous connection (for the caller to close), and whether it was
@@ -309,7 +311,9 @@ class RegistryService:
         before = self.sessions.attach(session, connection, now_ms)
         return session, before, resumed
 
-    def end_session(self, session: Session, reason: log_pb2.SessionEnd, waiter: Waiter) -> int:
+    def end_session(
+        self, session: ServerSession, reason: log_pb2.SessionEnd, waiter: Waiter
+    ) -> int:
         """Propose a session's end in each shard it has claimed; return the number proposed.
 
         The session is removed immediately, because a later write would outlive its end; a new hello
@@ -368,7 +372,9 @@ class RegistryService:
             session.ended = True
         self.sessions.claim(session, 1 << shard)
 
-    def claim(self, session: Session, request: native_pb2.ClaimRequest) -> native_pb2.ClaimResponse:
+    def claim(
+        self, session: ServerSession, request: native_pb2.ClaimRequest
+    ) -> native_pb2.ClaimResponse:
         """Adopt the instances a session registered at another primary; return the missing ones.
 
         An instance is missing if it is absent, owned by another session or about to be removed. The

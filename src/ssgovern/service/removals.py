@@ -43,4 +43,4 @@ class NotifyOwners:
                 # Flush first: a later registration response would make the client keep the
                 # instance.
                 owner.connection.flush()
-                owner.connection.take(push)
+                owner.connection.send_push(push)

@@ -15,7 +15,7 @@ from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, SessionId, check_text
 from ssgovern.model.session import SESSION_ID_BYTES
-from ssgovern.registry.sessions import Connection, Session, shards_of
+from ssgovern.registry.sessions import Connection, ServerSession, shards_of
 from ssgovern.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
 
@@ -86,7 +86,7 @@ class SessionReads:
 
     def _summarize(
         self,
-        session: Session,
+        session: ServerSession,
         client: ConnectionSummary | None,
         now_ms: float,
         summary: native_pb2.SessionSummary,

@@ -213,7 +213,7 @@ class _Tally:
 
 
 class BackupWriter:
-    """Writes one backup, shard by shard. Call `begin` first and `finish` or `give_up` last."""
+    """Writes one backup, shard by shard. Call `begin` first and `finish` or `abort` last."""
 
     def __init__(self, disk: Disk, name: str, backup_id: bytes) -> None:
         assert len(backup_id) == IDENTITY_BYTES, f"an id has {IDENTITY_BYTES} bytes"
@@ -303,7 +303,7 @@ class BackupWriter:
         await pin_names(self._disk)
         return self._offset
 
-    async def give_up(self) -> None:
+    async def abort(self) -> None:
         """Abort the backup and remove its temporary file."""
         try:
             await remove_if_there(self._disk, self._temporary)

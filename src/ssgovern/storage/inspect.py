@@ -16,7 +16,7 @@ from ssgovern.storage.format import KIND_NAMES, SEGMENT_HEADER_BYTES, SegmentHea
 from ssgovern.storage.reader import SegmentFile, SegmentReader, find_segments
 
 
-class Verdict(Enum):
+class LogEnding(Enum):
     """How the log ends."""
 
     CLEAN = "clean"
@@ -45,7 +45,7 @@ class RecordSeen(NamedTuple):
 class EndSeen(NamedTuple):
     """The last item of an inspection. `offset`: where the readable part of `segment` ends."""
 
-    verdict: Verdict
+    verdict: LogEnding
     segment: str
     offset: int
     message: str
@@ -59,9 +59,9 @@ def inspect_wal(disk: Disk) -> Iterator[SegmentSeen | RecordSeen | EndSeen]:
     try:
         files = find_segments(disk)
     except CorruptionError as error:
-        yield EndSeen(Verdict.CORRUPT, error.segment, error.offset, error.message)
+        yield EndSeen(LogEnding.CORRUPT, error.segment, error.offset, error.message)
         return
-    end = EndSeen(Verdict.CLEAN, "", 0, "there is no log")
+    end = EndSeen(LogEnding.CLEAN, "", 0, "there is no log")
     proven_lsn = 0
     for file in files:
         yield SegmentSeen(file.name, file.header, file.file_bytes)
@@ -73,7 +73,7 @@ def inspect_wal(disk: Disk) -> Iterator[SegmentSeen | RecordSeen | EndSeen]:
                 offset = record.lsn - file.header.base_lsn + SEGMENT_HEADER_BYTES
                 yield RecordSeen(file.name, offset, record)
         end = _classify_end(reader, file, proven_lsn)
-        if end.verdict is Verdict.CORRUPT:
+        if end.verdict is LogEnding.CORRUPT:
             break
     yield end
 
@@ -82,8 +82,8 @@ def _classify_end(reader: SegmentReader, file: SegmentFile, proven_lsn: int) -> 
     try:
         reader.check_end(proven_lsn)
     except CorruptionError as error:
-        return EndSeen(Verdict.CORRUPT, file.name, error.offset, error.message)
+        return EndSeen(LogEnding.CORRUPT, file.name, error.offset, error.message)
     if torn_bytes := reader.written_leftover_bytes():
         message = f"{torn_bytes} bytes of an interrupted write"
-        return EndSeen(Verdict.TORN, file.name, reader.offset, message)
-    return EndSeen(Verdict.CLEAN, file.name, reader.offset, "ends with a whole record")
+        return EndSeen(LogEnding.TORN, file.name, reader.offset, message)
+    return EndSeen(LogEnding.CLEAN, file.name, reader.offset, "ends with a whole record")

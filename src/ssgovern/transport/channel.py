@@ -180,7 +180,7 @@ class Channel(FrameConnection):
         """Wait until the connection is gone; return False if the time runs out first."""
         return await self._lost.wait(timeout_s)
 
-    def give_up(self, cause: SsGovernError) -> None:
+    def fail(self, cause: SsGovernError) -> None:
         """Abort the connection and fail pending requests with `cause`."""
         if self._cause is None:
             self._cause = cause

@@ -65,7 +65,7 @@ class PeerIdentity:
     """Whether the first release's handshake is accepted, for rolling upgrades."""
 
 
-class PeerSaid(NamedTuple):
+class PeerHello(NamedTuple):
     """A peer's identity as of its hello. `cluster_id` stays empty even if it joins later."""
 
     node_id: NodeId
@@ -135,7 +135,7 @@ def check_response(
     me: PeerIdentity,
     request: peer_pb2.PeerHelloRequest,
     response: peer_pb2.PeerHelloResponse,
-) -> tuple[PeerSaid, Proven | None]:
+) -> tuple[PeerHello, Proven | None]:
     """Validate a hello response and return the peer's identity and proven secret.
 
     The secret is None if the peer is not yet authenticated: send `dialler_proof`, then call
@@ -144,7 +144,7 @@ def check_response(
     """
     if len(response.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(response.nonce)} bytes")
-    peer = PeerSaid(
+    peer = PeerHello(
         NodeId(response.node_id),
         response.node_name,
         response.boot_id,
@@ -188,7 +188,7 @@ def check_acceptor_proof(
 
 def answer_hello(
     me: PeerIdentity, request: peer_pb2.PeerHelloRequest, nonce: bytes
-) -> tuple[PeerSaid, peer_pb2.PeerHelloResponse]:
+) -> tuple[PeerHello, peer_pb2.PeerHelloResponse]:
     """Validate a hello and return the dialler's unauthenticated identity and the response.
 
     For a dialler of the first release, the response includes a proof of the oldest secret. Raises
@@ -208,7 +208,7 @@ def answer_hello(
             version_min=PROTOCOL_VERSION_MIN,
             version_max=PROTOCOL_VERSION_MAX,
         )
-    peer = PeerSaid(
+    peer = PeerHello(
         NodeId(request.node_id),
         request.node_name,
         request.boot_id,
@@ -275,7 +275,7 @@ def _check_proofs(
     raise PeerRefusedError(f"{reason}: set the same cluster.secret on every node")
 
 
-def _check_belongs(me: PeerIdentity, peer: PeerSaid) -> None:
+def _check_belongs(me: PeerIdentity, peer: PeerHello) -> None:
     """Raise PeerRefusedError if two nodes cannot belong to the same cluster.
 
     The check is symmetric, so both sides reach the same result.
@@ -306,7 +306,7 @@ def _check_target(target: int, answered: int) -> None:
         )
 
 
-def _check_not_me(me: PeerIdentity, peer: PeerSaid) -> None:
+def _check_not_me(me: PeerIdentity, peer: PeerHello) -> None:
     if peer.node_id != me.node_id:
         return
     if peer.directory_id != me.directory_id:
@@ -324,7 +324,7 @@ def _check_not_me(me: PeerIdentity, peer: PeerSaid) -> None:
     raise PeerRefusedError(reason)
 
 
-def _check_shape(peer: PeerSaid) -> None:
+def _check_shape(peer: PeerHello) -> None:
     if peer.node_id < 1:
         raise RemoteProtocolError("a hello of a node without an id")
     texts = [peer.name, *(address for _, address in peer.candidates)]

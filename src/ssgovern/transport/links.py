@@ -35,7 +35,7 @@ from ssgovern.transport.channel import (
     DialRefusedError,
     open_channel,
 )
-from ssgovern.transport.handshake import PeerIdentity, PeerSaid, Proven
+from ssgovern.transport.handshake import PeerHello, PeerIdentity, Proven
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.frames import Kind, MessageType, encode_checked_frame, encode_message
@@ -55,12 +55,12 @@ class _Link:
         "channel",
         "dropped",
         "failure",
+        "hello",
         "is_refused",
         "is_removed",
         "node",
         "proven",
         "refusal",
-        "said",
         "sent_bytes",
         "task",
     )
@@ -70,7 +70,7 @@ class _Link:
         self.address = address
         self.channel: Channel | None = None
         """The authenticated connection, if any."""
-        self.said: PeerSaid | None = None
+        self.hello: PeerHello | None = None
         self.proven: Proven | None = None
         self.is_refused = False
         self.is_removed = False
@@ -103,17 +103,17 @@ class PeerLinks:
         on_link: Callable[[NodeId], None],
         on_lost: Callable[[NodeId], None],
         on_refused: Callable[[NodeId], None] = lambda _: None,
-        check: Callable[[PeerSaid], None] = lambda _: None,
-        hears: Callable[[NodeId], bool] = lambda _: False,
+        check: Callable[[PeerHello], None] = lambda _: None,
+        has_link_from: Callable[[NodeId], bool] = lambda _: False,
         tls: TlsDialler | None = None,
     ) -> None:
         """`on_refused` is called whenever a dial ends in "connection refused".
 
-        `check` raises PeerRefusedError to reject a peer's identity. `hears` returns whether a node
-        has an incoming link to this one.
+        `check` raises PeerRefusedError to reject a peer's identity. `has_link_from` returns
+        whether a node has an incoming link to this one.
         """
         self._me = me
-        self._has_incoming_link = hears
+        self._has_incoming_link = has_link_from
         self._check = check
         self._tls = tls
         self._runtime = runtime
@@ -169,10 +169,10 @@ class PeerLinks:
         link = self._links.get(node)
         return link is not None and link.open_channel is not None
 
-    def said(self, node: NodeId) -> PeerSaid | None:
+    def hello(self, node: NodeId) -> PeerHello | None:
         """Return the identity from a node's hello, or None if the link is down."""
         link = self._links.get(node)
-        return link.said if link is not None and link.open_channel is not None else None
+        return link.hello if link is not None and link.open_channel is not None else None
 
     def is_refused(self, node: NodeId) -> bool:
         """Whether the last dial was refused, which means that the node is dead, not slow.
@@ -264,13 +264,13 @@ class PeerLinks:
                     MessageType.PEER_PING, b"", loop.time() + limits.OUTBOUND_STALL_MS / 1000.0
                 )
             except SsGovernError as error:
-                channel.give_up(error)
+                channel.fail(error)
                 return False
         return True
 
     async def ask(
         self, address: str, type_: int, body: bytes, deadline: float
-    ) -> tuple[PeerSaid, bytes]:
+    ) -> tuple[PeerHello, bytes]:
         """Send one request to an address over a temporary connection.
 
         The dial and handshake have short timeouts, even if `deadline` is far off. Raises like
@@ -279,8 +279,8 @@ class PeerLinks:
         channel = await self._dial(address, _deadline_in(limits.PEER_DIAL_TIMEOUT_MS, deadline))
         try:
             soon = _deadline_in(limits.PEER_HELLO_TIMEOUT_MS, deadline)
-            said, _ = await self._handshake(channel, 0, soon)
-            return said, await channel.send_request(type_, body, deadline)
+            hello, _ = await self._handshake(channel, 0, soon)
+            return hello, await channel.send_request(type_, body, deadline)
         finally:
             channel.abort()
 
@@ -305,7 +305,7 @@ class PeerLinks:
         cause: SsGovernError = UnavailableError("the link is no longer needed")
         try:
             soon = _deadline_in(limits.PEER_HELLO_TIMEOUT_MS)
-            link.said, link.proven = await self._handshake(channel, link.node, soon)
+            link.hello, link.proven = await self._handshake(channel, link.node, soon)
             link.channel = channel
             link.dropped = 0
             was_open = True
@@ -318,8 +318,8 @@ class PeerLinks:
             cause = channel.cause if lost and channel.cause is not None else error
             raise cause from None
         finally:
-            link.channel = link.said = link.proven = None
-            channel.give_up(cause)
+            link.channel = link.hello = link.proven = None
+            channel.fail(cause)
             if was_open and (link.is_removed or not _is_cancelled()):
                 self._on_lost(link.node)
 
@@ -332,7 +332,7 @@ class PeerLinks:
 
     async def _handshake(
         self, channel: Channel, target: int, deadline: float
-    ) -> tuple[PeerSaid, Proven]:
+    ) -> tuple[PeerHello, Proven]:
         nonce = self._runtime.random_bytes(handshake.NONCE_BYTES)
         request = handshake.hello_request(self._me, target, nonce)
         try:
@@ -344,8 +344,8 @@ class PeerLinks:
             response = decode(peer_pb2.PeerHelloResponse, body)
         except InvalidArgumentError as error:
             raise RemoteProtocolError(f"{channel.peer}: {error.message}") from None
-        said, proven = handshake.check_response(self._me, request, response)
-        self._check(said)
+        hello, proven = handshake.check_response(self._me, request, response)
+        self._check(hello)
         challenge = handshake.challenge_of(request, response)
         proof = encode(handshake.dialler_proof(self._me, challenge, proven))
         try:
@@ -357,8 +357,8 @@ class PeerLinks:
                 answer = decode(peer_pb2.PeerProofResponse, body)
             except InvalidArgumentError as error:
                 raise RemoteProtocolError(f"{channel.peer}: {error.message}") from None
-            proven = handshake.check_acceptor_proof(self._me, challenge, answer, said.node_id)
-        return said, proven
+            proven = handshake.check_acceptor_proof(self._me, challenge, answer, hello.node_id)
+        return hello, proven
 
     async def _ping(self, link: _Link, channel: Channel) -> None:
         """Ping until the link fails, then raise the reason.

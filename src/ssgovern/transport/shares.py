@@ -35,7 +35,7 @@ class Shares(Generic[K]):
         """Return the number of slots that a client holds."""
         return self._of[client]
 
-    def may_take(self, client: K, spare: int = 0) -> bool:
+    def may_acquire(self, client: K, spare: int = 0) -> bool:
         """Whether a client may acquire another slot, given `spare` extra capacity."""
         return self._of[client] < limits.SHARE_TIMES_LEFT * (self.room + spare - self._taken)
 
@@ -48,7 +48,7 @@ class Shares(Generic[K]):
 
         `what` follows the count in the message, as in "requests wait for events".
         """
-        if self.may_take(client):
+        if self.may_acquire(client):
             return
         mine = self._of[client]
         whose = f", {mine} of them yours: let some of these end" if mine else ": try again later"
@@ -57,12 +57,12 @@ class Shares(Generic[K]):
             limit=self.room,
         )
 
-    def take(self, client: K) -> None:
+    def acquire(self, client: K) -> None:
         """Acquire a slot for a client."""
         self._of[client] += 1
         self._taken += 1
 
-    def give_back(self, client: K) -> None:
+    def release(self, client: K) -> None:
         """Release one of a client's slots."""
         self._of[client] -= 1
         self._taken -= 1

@@ -533,9 +533,9 @@ class TlsListener:
 
     def _may_begin(self, stream: TlsStream) -> bool:
         address = counted_as(stream.peer)
-        if not self._shares.may_take(address):
+        if not self._shares.may_acquire(address):
             return False
-        self._shares.take(address)
+        self._shares.acquire(address)
         self._handshaking[stream] = address
         return True
 
@@ -546,7 +546,7 @@ class TlsListener:
 
     def _on_end(self, stream: TlsStream, error: TlsError | None) -> None:
         if stream in self._handshaking:
-            self._shares.give_back(self._handshaking.pop(stream))
+            self._shares.release(self._handshaking.pop(stream))
         if error is None:
             self.handshakes += 1
             return

@@ -123,7 +123,7 @@ class ControllerStage(Stage):
         self.cluster.wait(float(ms))
 
     def do_pass(self) -> None:
-        if not self.cluster.look().records and not self.cluster.sentences:
+        if not self.cluster.run_pass().records and not self.cluster.sentences:
             self.say("nothing to do")
 
     def do_obey(self) -> None:

@@ -264,8 +264,8 @@ def test_a_secret_of_others_keeps_nothing_else_from_a_program() -> None:
                 assert dict(shop.values) == {"shop/a.txt": "1"}
                 assert "config-read-secret" in shop.faults["shop/db.txt"]
                 one = await registry.config("shop/a.txt", str)
-                await configuration.publish("shop/b.txt", "x" * limits.CONFIG_TOLD_BYTES_MAX + "y")
-                assert len((await shop.changed())["shop/b.txt"]) > limits.CONFIG_TOLD_BYTES_MAX
+                await configuration.publish("shop/b.txt", "x" * limits.CONFIG_PUSH_BYTES_MAX + "y")
+                assert len((await shop.changed())["shop/b.txt"]) > limits.CONFIG_PUSH_BYTES_MAX
                 await configuration.publish("shop/a.txt", "2", secret=True)
                 await until(lambda: "config-read-secret" in one.fault, 3.0)
                 assert one.value == "1"

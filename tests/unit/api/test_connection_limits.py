@@ -21,7 +21,7 @@ def test_few_descriptors_are_shared_too(caplog: pytest.LogCaptureFixture) -> Non
         places.check("10.0.0.1", 0.0)
     places.open("10.0.0.1")
     with caplog.at_level(logging.ERROR):
-        for now_ms in (0.0, 1.0, limits.FULL_TOLD_MS):
+        for now_ms in (0.0, 1.0, limits.REJECTIONS_LOG_MS):
             with pytest.raises(OverloadedError, match=r"81 of them from 10\.0\.0\.1"):
                 places.check("10.0.0.1", now_ms)
     assert len(caplog.records) == 2

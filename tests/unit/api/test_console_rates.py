@@ -9,7 +9,7 @@ from ssgovern.api.http.console.rates import Rates, quantile_ms
 from ssgovern.model import NodeId
 from ssgovern.wire.pb import native_pb2
 
-PERIOD_MS = limits.LATELY_PERIOD_MS
+PERIOD_MS = limits.CHART_PERIOD_MS
 BEGIN_MS = 1_800_000_000_000
 BOUNDS_S = (0.001, 0.01)
 
@@ -23,7 +23,7 @@ class Memory:
 
     def says(self, now_ms: int, lately_ms: int) -> native_pb2.StatusResponse:
         details = native_pb2.NodeDetails(push_bounds_s=BOUNDS_S)
-        for back in range(limits.LATELY_PERIODS_MAX - 1, -1, -1):
+        for back in range(limits.CHART_PERIODS_MAX - 1, -1, -1):
             ended_ms = (now_ms - self.beat_ms) % PERIOD_MS + back * PERIOD_MS
             if ended_ms < lately_ms:
                 details.periods.add(
@@ -40,10 +40,10 @@ def test_the_last_minutes_are_there_with_the_first_answer() -> None:
     rates = Rates()
     nodes = {NodeId(1): Memory(10, 0), NodeId(2): Memory(20, 700), NodeId(3): Memory(30, 1_900)}
     asked_ms = rates.wanted_ms(BEGIN_MS)
-    assert asked_ms == PERIOD_MS * limits.LATELY_PERIODS_MAX
+    assert asked_ms == PERIOD_MS * limits.CHART_PERIODS_MAX
     rates.take(BEGIN_MS, {node: each.says(BEGIN_MS, asked_ms) for node, each in nodes.items()})
     points = list(rates.points)
-    assert len(points) >= limits.LATELY_PERIODS_MAX - 3
+    assert len(points) >= limits.CHART_PERIODS_MAX - 3
     # The oldest period of some nodes began before that of others.
     assert {point.changes_per_s for point in points[1:]} == {60.0}
     assert points[-1].time_ms > BEGIN_MS - 2 * PERIOD_MS
@@ -65,7 +65,7 @@ def test_answers_add_what_is_new_and_count_nothing_twice() -> None:
         now_ms += 1_000
     times = [point.time_ms for point in rates.points]
     assert times == list(range(times[0], times[0] + len(times) * PERIOD_MS, PERIOD_MS))
-    assert len(times) == limits.LATELY_PERIODS_MAX
+    assert len(times) == limits.CHART_PERIODS_MAX
     assert {point.changes_per_s for point in rates.points} == {30.0}
 
 

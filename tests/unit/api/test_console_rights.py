@@ -14,7 +14,7 @@ from ssgovern.api.http.console.texts import LANGUAGES, Language
 from ssgovern.controller.access import (
     ACTIONS,
     BUILT_IN,
-    NOBODY_YET,
+    EMPTY_ACCESS,
     AccessState,
     Grant,
     Role,
@@ -123,7 +123,7 @@ def test_no_secret_is_noted() -> None:
 
 def test_forms_are_for_what_there_is() -> None:
     """The first user is to be an admin; a form for nobody, or for nothing, is not there."""
-    assert sheet_of(NOBODY_YET, "users", "", "add").chosen == ("admin",)
+    assert sheet_of(EMPTY_ACCESS, "users", "", "add").chosen == ("admin",)
     assert sheet_of(STATE, "users", "", "add").chosen == ()
     assert sheet_of(STATE, "users", "bob", "roles").chosen == ("reader",)
     assert sheet_of(STATE, "roles", "shop", "set").grants[0].namespace == "prod"

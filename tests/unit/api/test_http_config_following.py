@@ -40,7 +40,7 @@ def test_what_changed_since_a_position_is_told(where: str) -> None:
         site.publish(f"{name} 1", key=item(name))
     first = site.ask(CHANGES).json()
     assert contents(first) == {"shop-a": "shop-a 1", "shop-b": "shop-b 1"}
-    site.publish("x" * (limits.CONFIG_TOLD_BYTES_MAX + 1), key=item("shop-b"))
+    site.publish("x" * (limits.CONFIG_PUSH_BYTES_MAX + 1), key=item("shop-b"))
     second = site.ask(f"{CHANGES}&after={first['position']}").json()
     [change] = second["items"]
     assert (change["present"]["version"], change["present"]["content"]) == (2, None)

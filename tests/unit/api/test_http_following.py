@@ -267,7 +267,7 @@ def test_a_node_that_hangs_does_not_hold_up_what_others_tell(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It is asked again, and the answer says that there may be more."""
-    monkeypatch.setattr(limits, "HTTP_CHANGES_ASK_MS", 50)
+    monkeypatch.setattr(limits, "HTTP_CHANGES_TIMEOUT_MS", 50)
     site = Site()
     site.gateway = OneHangs(site.rig)
     for key in PAY:

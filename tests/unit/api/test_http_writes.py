@@ -467,11 +467,11 @@ def test_an_instance_leaves_when_everybody_knows(site: Site) -> None:
 def test_too_many_drains_change_nothing(site: Site) -> None:
     """Who has as many under way as may be is refused before the instance is out of service."""
     site.ask(A, "PUT", json=BODY)
-    while site.gateway.drains.may_take("127.0.0.1"):
-        site.gateway.drains.take("127.0.0.1")
+    while site.gateway.drains.may_acquire("127.0.0.1"):
+        site.gateway.drains.acquire("127.0.0.1")
     refused(site.ask(f"{A}/drain", "POST", json={}), 503, ErrorCode.OVERLOADED)
     assert site.ask(A).json()["instance"]["enabled"]
-    site.gateway.drains.give_back("127.0.0.1")
+    site.gateway.drains.release("127.0.0.1")
     assert site.ask(f"{A}/drain", "POST", json={}).json()["applied"]
 
 

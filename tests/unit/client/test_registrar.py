@@ -14,7 +14,7 @@ from nodes import Stage, config_of, run_world, serving
 import ssgovern
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
-from ssgovern.client.registering.registrar import InstanceRef, Lease, Registrar
+from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     NotOwnerError,
@@ -27,8 +27,8 @@ from ssgovern.wire.codec import instance_to_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
 
-LEASE = Lease(secret_of("lease"), 4000)
-OTHER = Lease(secret_of("other"), 4000)
+LEASE = LeaseGrant(secret_of("lease"), 4000)
+OTHER = LeaseGrant(secret_of("other"), 4000)
 
 Body = Callable[[Stage, ssgovern.Registry, Registrar], Coroutine[Any, Any, None]]
 
@@ -130,7 +130,7 @@ def test_only_the_owner_may_change_it() -> None:
 
 def test_a_restart_gives_every_lease_its_own_time() -> None:
     """After a restart a lease has all of its time to live again, not that of a session."""
-    lease = Lease(secret_of("long"), 20_000)
+    lease = LeaseGrant(secret_of("long"), 20_000)
 
     async def before(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
         await registrar.register(ORDERS, instance("a"), lease)
@@ -208,7 +208,7 @@ def test_a_secret_is_not_shown() -> None:
     assert LEASE.secret.hex() not in repr(LEASE)
     assert repr(LEASE.secret) not in repr(LEASE)
     with pytest.raises(InvalidArgumentError):
-        Lease(b"short")
+        LeaseGrant(b"short")
 
 
 @pytest.mark.parametrize("replaced", [False, True])

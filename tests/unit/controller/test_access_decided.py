@@ -6,7 +6,7 @@ import pytest
 
 from ssgovern import limits
 from ssgovern.controller.access import (
-    NOBODY_YET,
+    EMPTY_ACCESS,
     AccessChange,
     AccessCommand,
     AccessState,
@@ -44,12 +44,12 @@ def after(state: AccessState, *commands: AccessCommand) -> AccessState:
 def test_the_first_one_has_to_be_able_to_administer() -> None:
     """A first user or token without the role admin would lock everybody out, and is refused."""
     with pytest.raises(InvalidArgumentError, match="access init"):
-        decide_access(NOBODY_YET, SetUser("ann", create=True, roles=("reader",)), NOW_MS)
+        decide_access(EMPTY_ACCESS, SetUser("ann", create=True, roles=("reader",)), NOW_MS)
     with pytest.raises(InvalidArgumentError, match="access init"):
-        decide_access(NOBODY_YET, AddToken(Token("t1", HASH, roles=("reader",))), NOW_MS)
+        decide_access(EMPTY_ACCESS, AddToken(Token("t1", HASH, roles=("reader",))), NOW_MS)
     with pytest.raises(InvalidArgumentError, match="access init"):
-        decide_access(NOBODY_YET, SetRole(Role("r", (Grant("*", "*", ("read",)),))), NOW_MS)
-    assert after(NOBODY_YET, AddToken(Token("t1", HASH, roles=("admin",)))).tokens
+        decide_access(EMPTY_ACCESS, SetRole(Role("r", (Grant("*", "*", ("read",)),))), NOW_MS)
+    assert after(EMPTY_ACCESS, AddToken(Token("t1", HASH, roles=("admin",)))).tokens
 
 
 @pytest.mark.parametrize(
@@ -224,9 +224,9 @@ def test_all_of_it_is_one_change_from_nothing() -> None:
         SetRole(Role("shop", (Grant("prod", "*", ("read",)),))),
         AddToken(Token("t1", HASH, roles=("shop",))),
     )
-    again = NOBODY_YET.changed(state.whole())
+    again = EMPTY_ACCESS.changed(state.whole())
     assert again.whole() == state.whole()
-    assert NOBODY_YET.changed(AccessChange()).whole() == AccessChange()
+    assert EMPTY_ACCESS.changed(AccessChange()).whole() == AccessChange()
 
 
 def test_secrets_are_not_shown() -> None:

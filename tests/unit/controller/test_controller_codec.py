@@ -23,7 +23,7 @@ from ssgovern.controller.codec import (
 )
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import (
     AccessChanged,
     Change,
@@ -58,7 +58,7 @@ NODE = NodeRow(
     lost=True,
     candidate=True,
 )
-ROW = ShardRow(
+ROW = PlacementRow(
     9,
     300,
     NodeId(1),

@@ -88,7 +88,7 @@ def test_what_one_node_loses_falls_to_many(make_cluster: MakeCluster) -> None:
     """The shards of a dead node are promoted and copied on all others, not on a neighbour."""
     cluster = make_cluster(9, shards=SHARDS)
     cluster.kill([4])
-    cluster.look()
+    cluster.run_pass()
     primaries = cluster.loads()[1]
     assert max(primaries.values()) <= 28 + 14
     cluster.settle()
@@ -143,7 +143,7 @@ def test_no_more_under_way_than_allowed_and_every_step_is_resumed(
     busiest = 0
     for _ in range(200):
         cluster.controller = Controller(cluster.state, cluster.now_ms)
-        cluster.look()
+        cluster.run_pass()
         busiest = max(busiest, sum(row.in_flight for row in cluster.state.rows))
         if not cluster._follow_map():
             break
@@ -156,11 +156,11 @@ def test_a_copy_goes_only_when_the_new_one_is_in_sync(make_cluster: MakeCluster)
     """Until its primary says so, the one that goes stays and stays in sync."""
     cluster = make_cluster(3, shards=12)
     cluster.join(4, "z0")
-    cluster.look()
+    cluster.run_pass()
     moved = [row for row in cluster.state.rows if row.incoming != NOBODY]
     assert len(moved) == 8
     assert all(row.outgoing in row.in_sync and len(row.in_sync) == 3 for row in moved)
-    assert cluster.look().records == ()
+    assert cluster.run_pass().records == ()
     cluster.settle()
     assert_even(cluster)
 
@@ -193,12 +193,12 @@ def test_a_pass_says_what_and_why(make_cluster: MakeCluster) -> None:
     """One sentence for people, and the same words in the log."""
     cluster = make_cluster(3, shards=3)
     cluster.kill([3])
-    decision = cluster.look()
+    decision = cluster.run_pass()
     assert decision.sentence.count("\n") == 0
     assert decision.sentence == (
         f"Fenced node 3 (silent for 5 s), primary of 1 shard; {decision.records[1].reason}."
     )
-    assert cluster.look().sentence == ""
+    assert cluster.run_pass().sentence == ""
 
 
 def test_a_move_that_nobody_can_go_on_with_holds_up_no_other(make_cluster: MakeCluster) -> None:
@@ -207,10 +207,10 @@ def test_a_move_that_nobody_can_go_on_with_holds_up_no_other(make_cluster: MakeC
     cluster = make_cluster(5, shards=30, settings=settings)
     cluster.stuck[NodeId(6)] = None
     cluster.join(6, "z0")
-    cluster.look()
+    cluster.run_pass()
     (moved,) = (row for row in cluster.state.rows if row.in_flight)
     cluster.kill(moved.in_sync)
-    cluster.look()
+    cluster.run_pass()
     cluster.stuck.clear()
     cluster.wait(settings.lost_after_ms)
     cluster.settle()
@@ -254,10 +254,10 @@ def test_a_shard_that_nobody_can_lead_does_not_go_round(make_cluster: MakeCluste
     epoch = cluster.state.rows[0].epoch
     for _ in range(20):
         give_back()
-        cluster.look()
+        cluster.run_pass()
     tried = cluster.state.rows[0].epoch - epoch
     assert tried == 2, "the others, once each"
     cluster.wait(RESIGNED_PAUSE_MS)
-    cluster.look()
+    cluster.run_pass()
     give_back()
     assert cluster.state.rows[0].epoch - epoch == tried + 1

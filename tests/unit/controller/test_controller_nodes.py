@@ -63,8 +63,8 @@ def test_a_restart_fences_the_old_session_before_it_grants_a_new_one(
     assert all(TWO not in row.in_sync for row in cluster.state.rows)
     assert all(row.primary != TWO for row in cluster.state.rows)
     with pytest.raises(FencedError):
-        cluster.controller.hear(TWO, 1, cluster.now_ms)
-    cluster.controller.hear(TWO, 2, cluster.now_ms)
+        cluster.controller.record_heartbeat(TWO, 1, cluster.now_ms)
+    cluster.controller.record_heartbeat(TWO, 2, cluster.now_ms)
 
 
 def test_asking_again_changes_nothing(make_cluster: MakeCluster) -> None:
@@ -141,9 +141,9 @@ def test_silence_is_fenced_after_its_time_and_not_before(make_cluster: MakeClust
     cluster = make_cluster(3)
     cluster.away[TWO] = None
     cluster.wait(4_999)
-    assert cluster.look().records == ()
+    assert cluster.run_pass().records == ()
     cluster.wait(1)
-    decision = cluster.look()
+    decision = cluster.run_pass()
     assert NodesFenced((TWO,)) in [record.change for record in decision.records]
     assert decision.sentence.startswith("Fenced node 2 (silent for 5 s)")
 
@@ -171,14 +171,16 @@ def test_a_node_just_fenced_is_not_given_up_for_an_earlier_absence(
     """The time after which shards are copied elsewhere begins with each fencing."""
     cluster = make_cluster(3)
     cluster.kill([2])
-    cluster.look()
+    cluster.run_pass()
     cluster.join(2, "z0", b"2")
     cluster.settle()
     cluster.wait(500_000)
     cluster.kill([2])
-    assert not any(isinstance(record.change, NodeMarked) for record in cluster.look().records)
+    assert not any(isinstance(record.change, NodeMarked) for record in cluster.run_pass().records)
     cluster.wait(60_000)
-    assert NodeMarked(TWO, leaving=False, lost=True) in [r.change for r in cluster.look().records]
+    assert NodeMarked(TWO, leaving=False, lost=True) in [
+        r.change for r in cluster.run_pass().records
+    ]
 
 
 def test_a_node_leaves_and_its_id_is_never_given_again(make_cluster: MakeCluster) -> None:
@@ -200,13 +202,13 @@ def test_leaving_can_be_taken_back(make_cluster: MakeCluster) -> None:
     """The node takes its share again."""
     cluster = make_cluster(4, shards=12)
     cluster.commit(cluster.decide(Leave(TWO)))
-    cluster.look()
+    cluster.run_pass()
     cluster.commit(cluster.decide(Stay(TWO)))
     cluster.settle()
     copies, primaries = cluster.loads()
     assert max(copies.values()) - min(copies.values()) <= 1
     assert sorted(primaries.values()) == [3, 3, 3, 3]
-    assert not any(isinstance(r.change, NodeRemoved) for r in cluster.look().records)
+    assert not any(isinstance(r.change, NodeRemoved) for r in cluster.run_pass().records)
 
 
 def test_too_few_would_remain(make_cluster: MakeCluster) -> None:
@@ -226,11 +228,11 @@ def test_a_damaged_log_is_not_eligible(make_cluster: MakeCluster) -> None:
     """Of the shards a node says are damaged, it is no last hope; of the others it is."""
     cluster = make_cluster(1, shards=4, settings=ClusterSettings(copies=1))
     cluster.kill([1])
-    assert "UNAVAILABLE, waiting for node 1" in cluster.look().sentence
+    assert "UNAVAILABLE, waiting for node 1" in cluster.run_pass().sentence
     asked = replace(registration(cluster, ONE), damaged=(ShardId(2), ShardId(77)))
     cluster.commit(cluster.decide(asked))
     assert [row.primary for row in cluster.state.rows] == [1, 1, 0, 1]
-    assert "no copy is known to have every acknowledged write" in cluster.look().sentence
+    assert "no copy is known to have every acknowledged write" in cluster.run_pass().sentence
 
 
 def test_a_newer_format_is_used_when_every_node_knows_it(make_cluster: MakeCluster) -> None:

@@ -10,7 +10,7 @@ from ssgovern.controller.controller import Controller, decide_founding
 from ssgovern.controller.nodes import NodeRegistration, NodeStopping
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.requests import ChangeSettings, Transfer
-from ssgovern.controller.rows import NOBODY, ShardRow, placed, promoted, row_fault, with_in_sync
+from ssgovern.controller.rows import NOBODY, PlacementRow, placed, promoted, row_fault, with_in_sync
 from ssgovern.controller.rules import Decision, misses
 from ssgovern.controller.settings import check_settings
 from ssgovern.controller.state import ClusterSettings, ClusterState
@@ -47,11 +47,11 @@ def sole_shard(make_cluster: MakeCluster, min_in_sync: int = 2) -> TameCluster:
 def test_the_highest_log_position_wins(make_cluster: MakeCluster) -> None:
     """Not the highest id: it has more of what was not acknowledged yet."""
     cluster = sole_shard(make_cluster)
-    cluster.controller.hear(B, 1, 0, {S0: LogPosition(1, 9)})
-    cluster.controller.hear(C, 1, 0, {S0: LogPosition(1, 8)})
+    cluster.controller.record_heartbeat(B, 1, 0, {S0: LogPosition(1, 9)})
+    cluster.controller.record_heartbeat(C, 1, 0, {S0: LogPosition(1, 8)})
     epoch = cluster.state.rows[0].epoch
     cluster.kill([1])
-    cluster.look()
+    cluster.run_pass()
     row = cluster.state.rows[0]
     assert (row.primary, row.epoch, row.in_sync) == (B, epoch + 1, (B, C))
 
@@ -60,7 +60,7 @@ def test_the_higher_id_wins_a_tie(make_cluster: MakeCluster) -> None:
     """The outcome is predictable."""
     cluster = sole_shard(make_cluster)
     cluster.kill([1])
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].primary == C
 
 
@@ -70,7 +70,7 @@ def test_who_seems_dead_as_well_does_not_follow(gone: bool, make_cluster: MakeCl
     cluster = sole_shard(make_cluster)
     controller, later_ms = cluster.controller, cluster.now_ms + 2_000
     for node in (A, B, C) if gone else (A, B):
-        controller.hear(node, 1, later_ms)
+        controller.record_heartbeat(node, 1, later_ms)
     controller.note_gone(C, gone=gone)
     stopping = [NodeStopping(A, 1)]
     decided = controller.decide(stopping, later_ms)
@@ -92,7 +92,7 @@ def test_a_slow_node_is_spared_only_if_others_can_do_its_work(make_cluster: Make
     assert not misses(cluster.state, A)
     assert ask(B).records == ()
     cluster.kill([2])
-    cluster.look()
+    cluster.run_pass()
     assert misses(cluster.state, A)
 
 
@@ -102,13 +102,13 @@ def test_who_is_not_in_sync_is_not_promoted(make_cluster: MakeCluster) -> None:
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
     assert cluster.state.rows[0].eligible == ()
     cluster.kill([1])
-    said = cluster.look().sentence
+    said = cluster.run_pass().sentence
     row = cluster.state.rows[0]
     assert (row.primary, row.in_sync, row.eligible) == (NOBODY, (), (A,))
     assert said.endswith("Shard 0 UNAVAILABLE, waiting for node 1.")
     cluster.join(1, "z0", b"2")
     assert cluster.state.rows[0].primary == A
-    assert "All shards have a primary again" in cluster.look().sentence
+    assert "All shards have a primary again" in cluster.run_pass().sentence
 
 
 def test_who_left_when_nothing_could_be_committed_is_eligible(make_cluster: MakeCluster) -> None:
@@ -119,7 +119,7 @@ def test_who_left_when_nothing_could_be_committed_is_eligible(make_cluster: Make
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
     assert cluster.state.rows[0].eligible == (C,)
     cluster.kill([1])
-    cluster.look()
+    cluster.run_pass()
     row = cluster.state.rows[0]
     assert (row.primary, row.in_sync, row.eligible) == (C, (C,), (A,))
 
@@ -128,10 +128,10 @@ def test_who_has_it_all_leads_where_too_few_follow_the_primary(make_cluster: Mak
     """All are here: something is between the primary and the others. It is asked to stop first."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].successor == NOBODY
     cluster.now_ms += ALONE_MS
-    cluster.look()
+    cluster.run_pass()
     row = cluster.state.rows[0]
     assert (row.primary, row.successor) == (A, C)
     resigned = Resigned(S0, A, 1, row.epoch, row.version)
@@ -140,7 +140,7 @@ def test_who_has_it_all_leads_where_too_few_follow_the_primary(make_cluster: Mak
     assert (row.primary, row.in_sync, row.eligible) == (C, (C,), (A, B))
     # That did not help either: all have their time.
     cluster.now_ms += 2 * ALONE_MS
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].successor == NOBODY
 
 
@@ -150,12 +150,12 @@ def test_nobody_leads_for_want_of_followers_whose_disk_is_full(make_cluster: Mak
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
     for node in (B, C):
         cluster.controller.note_full(node, full=True)
-    cluster.look()
+    cluster.run_pass()
     cluster.now_ms += 2 * ALONE_MS
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].successor == NOBODY
     cluster.controller.note_full(B, full=False)
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].successor == B
 
 
@@ -163,16 +163,16 @@ def test_a_successor_that_is_gone_does_not_follow(make_cluster: MakeCluster) -> 
     """It was not in sync, so that no row changed when it went. Found by seed 102214 of the walk."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
-    cluster.look()
+    cluster.run_pass()
     cluster.now_ms += ALONE_MS
-    cluster.look()
+    cluster.run_pass()
     row = cluster.state.rows[0]
     assert row.successor == C
     stopping = cluster.controller.decide([NodeStopping(C, 1)], cluster.now_ms)
     cluster.commit(Decision(stopping.records))
     with pytest.raises(FencedError, match="gone"):
         cluster.decide(Resigned(S0, A, 1, row.epoch, row.version))
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].successor == NOBODY
 
 
@@ -180,7 +180,7 @@ def test_nodes_that_fall_silent_together_are_all_eligible(make_cluster: MakeClus
     """Power fails: whoever comes back first, even node 2 alone, has all that was acknowledged."""
     cluster = sole_shard(make_cluster)
     cluster.kill([1, 2, 3])
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].eligible == (A, B, C)
     cluster.join(2, "z0", b"2")
     assert cluster.state.rows[0].primary == B
@@ -189,7 +189,7 @@ def test_nodes_that_fall_silent_together_are_all_eligible(make_cluster: MakeClus
 @pytest.mark.parametrize("minimum", [1, 2, 3])
 def test_rows_after_any_promotion_are_sound(minimum: int) -> None:
     """From the in-sync set or from who is eligible, the row's invariants hold."""
-    row = placed(ShardRow(), [A, B, C], A)
+    row = placed(PlacementRow(), [A, B, C], A)
     for gone in ([B, C], [C], []):
         row = with_in_sync(row, gone, minimum)
         assert row_fault(row, minimum) is None
@@ -237,12 +237,12 @@ def test_a_hand_over_that_nobody_answers_is_taken_back(make_cluster: MakeCluster
     cluster.commit(cluster.decide(Transfer(S0, B)))
     row = cluster.state.rows[0]
     late = Resigned(S0, A, 1, row.epoch, row.version)
-    cluster.look()
+    cluster.run_pass()
     cluster.wait(4_999)
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].successor == B
     cluster.wait(1)
-    assert "cancelled the hand-over" in cluster.look().sentence.lower()
+    assert "cancelled the hand-over" in cluster.run_pass().sentence.lower()
     with pytest.raises(FencedError):
         cluster.decide(late)
     assert cluster.state.rows[0].primary == A
@@ -261,7 +261,7 @@ def test_a_single_node_becomes_the_first_of_several() -> None:
     state.validate()
     cluster.controller = Controller(state, 0)
     cluster.join(2)
-    assert "UNAVAILABLE, waiting for node 1" in cluster.look().sentence
+    assert "UNAVAILABLE, waiting for node 1" in cluster.run_pass().sentence
     cluster.join(1)
     assert [(row.epoch, row.primary) for row in cluster.state.rows] == [(8, A), (4, A), (6, A)]
     cluster.join(3)

@@ -136,7 +136,7 @@ def test_who_is_a_candidate_is_written_down_once(make_cluster: MakeCluster) -> N
     assert [node.candidate for node in cluster.state.sorted_nodes()] == [True, True, False]
     assert decide(cluster, Candidates((ONE, TWO))).records == ()
     cluster.wait(1_000)
-    assert "Fenced node 2" in cluster.look().sentence, "being a candidate is no sign of life"
+    assert "Fenced node 2" in cluster.run_pass().sentence, "being a candidate is no sign of life"
     commit(cluster, decide(cluster, Candidates((ONE,))))
     assert not cluster.state.nodes[TWO].candidate
 
@@ -225,7 +225,7 @@ def test_an_unclean_promotion_leaves_nobody_eligible(make_cluster: MakeCluster) 
     for node in (behind, last):
         commit(cluster, decide(cluster, without(cluster, 0, node)))
     cluster.kill([primary, last])
-    cluster.look()
+    cluster.run_pass()
     assert cluster.state.rows[0].primary == 0
     assert cluster.state.rows[0].eligible == tuple(sorted((primary, last)))
     commit(cluster, decide(cluster, Unclean(ShardId(0), behind)))

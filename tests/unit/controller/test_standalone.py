@@ -36,7 +36,7 @@ def test_a_log_begins_in_an_epoch_that_none_before_it_had() -> None:
     assert after - before == 120
     assert after < 1 << 31
     assert first_epoch(0) == 1, "a clock that is not set keeps no node from starting"
-    assert first_epoch(1 << 53) < limits.EPOCH_MAX - limits.EPOCHS_PER_LIFE
+    assert first_epoch(1 << 53) < limits.EPOCH_MAX - limits.EPOCH_JUMP
 
 
 def test_a_directory_goes_on_from_its_own_epochs() -> None:

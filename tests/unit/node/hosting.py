@@ -15,7 +15,7 @@ from builders import epoch_started, registered
 from nodes import run_world
 
 from ssgovern.controller.codec import encode_entry
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import (
     Change,
     ClusterSettings,
@@ -226,7 +226,7 @@ class Hosting:
 
     # --- what the controller does ----------------------------------------------------------
 
-    def agree(self, change: Change | None = None, **rows: ShardRow) -> None:
+    def agree(self, change: Change | None = None, **rows: PlacementRow) -> None:
         """Append a record to the metadata; `s3=row(...)` is a row of shard 3."""
         changed = tuple((ShardId(int(name[1:])), new) for name, new in rows.items())
         body = encode_entry([Record("why", change or RowsChanged(), changed)])
@@ -321,11 +321,11 @@ def row(
     version: int = 1,
     in_sync: Sequence[int] | None = None,
     successor: int = 0,
-) -> ShardRow:
+) -> PlacementRow:
     """Return a row: all who hold the shard are in sync unless it is said who is."""
     ids = tuple(NodeId(number) for number in holders)
     synced = ids if in_sync is None else tuple(NodeId(number) for number in in_sync)
-    return ShardRow(epoch, version, NodeId(primary), ids, synced, successor=NodeId(successor))
+    return PlacementRow(epoch, version, NodeId(primary), ids, synced, successor=NodeId(successor))
 
 
 def body_of(name: str) -> bytes:

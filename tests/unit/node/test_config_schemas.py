@@ -154,8 +154,8 @@ def test_a_schema_that_takes_too_long_ends(monkeypatch: pytest.MonkeyPatch) -> N
 
     async def main() -> None:
         runtime = RealRuntime()
-        await runtime.beside(validate, Validation(bad))
-        looking, turns = runtime.beside(validate, look), 0
+        await runtime.run_in_worker(validate, Validation(bad))
+        looking, turns = runtime.run_in_worker(validate, look), 0
         while not looking.done():
             await asyncio.sleep(0.01)
             turns += 1

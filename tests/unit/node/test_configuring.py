@@ -11,7 +11,7 @@ from waiting import until
 
 import ssgovern
 from ssgovern import limits
-from ssgovern.capabilities.configuration.sdk.audience import Identity, is_in
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
 from ssgovern.errors import (
     ErrorCode,
     InvalidArgumentError,
@@ -189,7 +189,7 @@ def test_all_items_of_a_prefix_are_one_mapping() -> None:
             connect(runtime, stage.ready.port) as registry,
         ):
             configuration = registry.configuration
-            long = "a = 1 #" + "x" * limits.CONFIG_TOLD_BYTES_MAX
+            long = "a = 1 #" + "x" * limits.CONFIG_PUSH_BYTES_MAX
             for name, text in (("shop/a.toml", "a = 1"), ("shop/b.toml", long), ("x.toml", "")):
                 await configuration.publish(name, text)
             shop = await registry.config_prefix("shop/", dict[str, int])
@@ -228,7 +228,7 @@ def test_all_items_of_a_prefix_are_one_mapping() -> None:
 
 def test_a_share_grows_and_keeps_who_is_in_it() -> None:
     """And other items have other programs in it."""
-    programs = [Identity(f"shop-{number}", (), "", {}) for number in range(1000)]
+    programs = [AudienceIdentity(f"shop-{number}", (), "", {}) for number in range(1000)]
 
     def chosen(percent: int, item: str = "a") -> set[str]:
         audience = ssgovern.Audience(percent=percent)
@@ -362,7 +362,7 @@ def test_a_node_stops_while_it_reads_a_text() -> None:
             await registry.open()
             publish = registry.configuration.publish
             asked = asyncio.create_task(publish("a.yaml", "- x\n" * 50_000, timeout=0.5))
-            while not len(stage.node.server.elsewhere.aside):
+            while not len(stage.node.server.offloader.worker_queue):
                 await asyncio.sleep(0.0001)
         with pytest.raises(SsGovernError):
             await asked

@@ -13,7 +13,7 @@ from ssgovern.node.candidate.founding import (
     claims_of,
     decide_founding_step,
 )
-from ssgovern.transport.handshake import PeerIdentity, PeerSaid
+from ssgovern.transport.handshake import PeerHello, PeerIdentity
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 NEW, OLD, ALONE = b"a new cluster id", b"an old cluster..", b"a single node..."
@@ -73,5 +73,5 @@ def test_claims_are_what_hellos_said() -> None:
     me = PeerIdentity(
         ONE, "n1", "n1:1", b"d", b"b", (), (), cluster_id=b"", single_node_cluster_id=ALONE
     )
-    said = PeerSaid(TWO, "n2", b"boot", OLD, (), b"", b"directory")
+    said = PeerHello(TWO, "n2", b"boot", OLD, (), b"", b"directory")
     assert claims_of(me, {TWO: said}) == {ONE: Claim(b"", ALONE), TWO: Claim(OLD, b"")}

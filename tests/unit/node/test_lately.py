@@ -6,7 +6,7 @@ from ssgovern import limits
 from ssgovern.node.metrics.histogram import Histogram
 from ssgovern.node.metrics.recent import RecentMetrics
 
-PERIOD_S = limits.LATELY_PERIOD_MS / 1000.0
+PERIOD_S = limits.CHART_PERIOD_MS / 1000.0
 
 
 def test_a_node_remembers_what_happened_in_each_period_and_no_more_than_it_may() -> None:
@@ -15,20 +15,20 @@ def test_a_node_remembers_what_happened_in_each_period_and_no_more_than_it_may()
     delays = Histogram((0.001, 0.01))
     lately = RecentMetrics(lambda: committed, delays)
     lately.tick(0.0, 900.0)
-    for number in range(1, limits.LATELY_PERIODS_MAX + 10):
+    for number in range(1, limits.CHART_PERIODS_MAX + 10):
         committed += number
         delays.observe(0.005, number)
         lately.tick((number - 0.5) * PERIOD_S, 30.0)
         lately.tick(number * PERIOD_S, 0.0)
     now_s = number * PERIOD_S + 0.3
-    details = lately.tell(now_s, 3 * limits.LATELY_PERIOD_MS)
+    details = lately.tell(now_s, 3 * limits.CHART_PERIOD_MS)
     assert [each.entries for each in details.periods] == [number - 2, number - 1, number]
     assert list(details.periods[-1].pushes) == [0, number, 0]
     assert details.periods[-1].ended_ms in (299, 300)
-    assert details.periods[-1].took_ms == limits.LATELY_PERIOD_MS
+    assert details.periods[-1].took_ms == limits.CHART_PERIOD_MS
     # That the loop came late before anything was remembered is none of it.
     assert details.loop_stall_ms == 30
-    assert len(lately.tell(now_s, 1 << 31).periods) == limits.LATELY_PERIODS_MAX
+    assert len(lately.tell(now_s, 1 << 31).periods) == limits.CHART_PERIODS_MAX
 
 
 def test_ticks_that_come_late_make_longer_periods() -> None:

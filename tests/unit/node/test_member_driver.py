@@ -27,7 +27,7 @@ from ssgovern.node.membership.member_driver import MemberDriver
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
-from ssgovern.transport.handshake import PeerSaid
+from ssgovern.transport.handshake import PeerHello
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import peer_pb2
 
@@ -99,7 +99,7 @@ class Stage:
 
     async def ask(
         self, address: str, type_: int, body: bytes, deadline: float
-    ) -> tuple[PeerSaid, bytes]:
+    ) -> tuple[PeerHello, bytes]:
         self.asked.append((address, type_))
         if type_ == MessageType.NODE_HEARTBEAT:
             self.beats.append(peer_pb2.NodeHeartbeatRequest.FromString(body))
@@ -111,7 +111,7 @@ class Stage:
         answer = self.answers.get(address)
         if answer is None:
             raise UnavailableError(f"nobody listens at {address}")
-        return PeerSaid(NodeId(0), "", b"", b"", (), b"", b""), answer(type_, body)
+        return PeerHello(NodeId(0), "", b"", b"", (), b"", b""), answer(type_, body)
 
     def controller_is(self, address: str, *, session: int = 1) -> None:
         """From now on, this one grants sessions and leases, and no other does."""

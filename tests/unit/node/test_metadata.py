@@ -13,7 +13,7 @@ from ssgovern import limits
 from ssgovern.controller.codec import encode_entry
 from ssgovern.controller.controller import decide_founding
 from ssgovern.controller.log import MetadataEntry
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import (
     Change,
     ClusterSettings,
@@ -30,7 +30,7 @@ from ssgovern.model import NodeId, ShardId
 from ssgovern.node.candidate.metadata_feed import MetadataFeed
 from ssgovern.node.membership.metadata import Metadata, MetadataChange
 from ssgovern.node.metrics.cluster import ClusterMetrics
-from ssgovern.transport.handshake import PeerSaid
+from ssgovern.transport.handshake import PeerHello
 from ssgovern.wire.pb import native_pb2, peer_pb2
 
 if TYPE_CHECKING:
@@ -53,12 +53,12 @@ def node(number: int, *, candidate: bool = False) -> NodeRow:
     )
 
 
-def row(*holders: int, primary: int = 0, epoch: int = 1, version: int = 1) -> ShardRow:
+def row(*holders: int, primary: int = 0, epoch: int = 1, version: int = 1) -> PlacementRow:
     ids = tuple(NodeId(number) for number in holders)
-    return ShardRow(epoch, version, NodeId(primary or holders[0]), ids, ids)
+    return PlacementRow(epoch, version, NodeId(primary or holders[0]), ids, ids)
 
 
-def entry(change: Change, **rows: ShardRow) -> bytes:
+def entry(change: Change, **rows: PlacementRow) -> bytes:
     """An entry of one record; `s3=row(...)` is a row of shard 3."""
     changed = tuple((ShardId(int(name[1:])), new) for name, new in rows.items())
     return encode_entry([Record("why", change, changed)])
@@ -128,7 +128,7 @@ def test_a_node_that_stops_is_told_who_took_over() -> None:
 def test_who_has_a_known_id_and_another_directory_is_refused() -> None:
     """An empty disk under an old id is nobody, whoever dialled whom; unknown nodes may come."""
     metadata = told()
-    said = PeerSaid(NodeId(1), "n1", b"later", b"", (), b"", b"directory")
+    said = PeerHello(NodeId(1), "n1", b"later", b"", (), b"", b"directory")
     metadata.check_directory(said)
     metadata.check_directory(said._replace(node_id=NodeId(9), directory_id=b"empty"))
     with pytest.raises(PeerRefusedError, match="another data directory"):
@@ -139,7 +139,7 @@ def test_a_directory_is_remembered_before_anything_was_replayed() -> None:
     """After a restart an empty disk under an old id is refused at once: it could vote again."""
     metadata = Metadata(SHARDS)
     metadata.remembered_directories = {NodeId(2): b"two"}
-    said = PeerSaid(NodeId(2), "n2", b"boot", b"", (), b"", b"two")
+    said = PeerHello(NodeId(2), "n2", b"boot", b"", (), b"", b"two")
     metadata.check_directory(said)
     with pytest.raises(PeerRefusedError, match="another data directory"):
         metadata.check_directory(said._replace(directory_id=b"empty"))
@@ -169,13 +169,13 @@ def test_listeners_to_entries_are_told_when_each_was_decided() -> None:
     """Once each, in order, with its index and the rows as they were before it; an entry that says
     no time has 0."""
     metadata = Metadata(SHARDS)
-    told_of: list[tuple[int, int, int, dict[ShardId, ShardRow]]] = []
+    told_of: list[tuple[int, int, int, dict[ShardId, PlacementRow]]] = []
     metadata.entry_listeners.append(
         lambda index, time_ms, records, before: told_of.append(
             (index, time_ms, len(records), dict(before))
         )
     )
-    rows = [ShardRow(epoch=1, version=version) for version in (1, 2, 3)]
+    rows = [PlacementRow(epoch=1, version=version) for version in (1, 2, 3)]
     records = [Record("why", RowsChanged(), ((ShardId(3), row),)) for row in rows]
     first = encode_entry(records[:1], 1_700_000_000_000)
     second = encode_entry(records[1:], 1_700_000_000_001)
@@ -184,7 +184,7 @@ def test_listeners_to_entries_are_told_when_each_was_decided() -> None:
     assert told_of == [
         (1, 0, 1, {}),
         (2, 0, 0, {}),
-        (3, 1_700_000_000_000, 1, {ShardId(3): ShardRow()}),
+        (3, 1_700_000_000_000, 1, {ShardId(3): PlacementRow()}),
         (4, 1_700_000_000_001, 2, {ShardId(3): rows[0]}),
     ]
 

@@ -166,15 +166,15 @@ def test_the_newest_question_is_asked_when_its_turn_comes() -> None:
 
         requests = ControllerRequests(controller, 1.0)
         async with asyncio.TaskGroup() as group:
-            for shard in range(limits.REPLICATION_ASKS_AT_ONCE + 1):
+            for shard in range(limits.REPLICATION_REQUESTS_MAX + 1):
                 requests.ask(group, 1, ShardId(shard), b"old %d" % shard, refused=_unexpected)
             await asyncio.sleep(0.1)
-            assert len(asked) == limits.REPLICATION_ASKS_AT_ONCE
-            for shard in range(limits.REPLICATION_ASKS_AT_ONCE + 1):
+            assert len(asked) == limits.REPLICATION_REQUESTS_MAX
+            for shard in range(limits.REPLICATION_REQUESTS_MAX + 1):
                 requests.ask(group, 1, ShardId(shard), b"new %d" % shard, refused=_unexpected)
             gate.set()
-        later = sorted(asked[limits.REPLICATION_ASKS_AT_ONCE :])
-        assert later == [b"new %d" % n for n in range(limits.REPLICATION_ASKS_AT_ONCE + 1)]
+        later = sorted(asked[limits.REPLICATION_REQUESTS_MAX :])
+        assert later == [b"new %d" % n for n in range(limits.REPLICATION_REQUESTS_MAX + 1)]
 
     asking(body)
 

@@ -10,7 +10,7 @@ from ssgovern.controller.access import AccessChange, AccessState, User
 from ssgovern.controller.codec import decode_snapshot, encode_entry
 from ssgovern.controller.controller import Controller
 from ssgovern.controller.nodes import NodeRegistration
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.state import (
     AccessChanged,
     ClusterSettings,
@@ -26,12 +26,12 @@ from ssgovern.node.candidate.raft_storage import RaftStorage, Recovered
 from ssgovern.node.membership import identity as identities
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.offline.backup_access import AccessFound, latest_of, read_access
-from ssgovern.node.offline.raft_recovery import look_at, recover_alone
+from ssgovern.node.offline.raft_recovery import inspect_candidate, recover_alone
 from ssgovern.raft import HardState, RaftConfig, RaftEntry, Ready, Snapshot
 from ssgovern.sim.cores.controller_scale import decide_one
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
-JUMP = limits.EPOCHS_PER_LIFE
+JUMP = limits.EPOCH_JUMP
 
 
 def node(number: int) -> NodeRow:
@@ -53,7 +53,7 @@ RECORDS = [
     Record(
         "",
         RowsChanged(),
-        ((SHARD, ShardRow(9, 20, TWO, (ONE, TWO, THREE), (ONE, TWO), ())),),
+        ((SHARD, PlacementRow(9, 20, TWO, (ONE, TWO, THREE), (ONE, TWO), ())),),
     ),
 ]
 
@@ -118,7 +118,7 @@ def test_the_cluster_goes_on_from_there() -> None:
     for record in decide_one(controller, asked, 0.0).records:
         state.replay(record)
         controller.notice(record, 0.0)
-    controller.hear(TWO, 6 + JUMP, 0.0, {SHARD: LogPosition(9, 100)})
+    controller.record_heartbeat(TWO, 6 + JUMP, 0.0, {SHARD: LogPosition(9, 100)})
     for record in controller.decide_pass(1.0).records:
         state.replay(record)
         controller.notice(record, 1.0)
@@ -151,14 +151,14 @@ def test_a_crash_leaves_the_old_log_or_the_new_one() -> None:
     """At any step: what was agreed is there, with the old candidates or the new ones."""
 
     def check(machine: StoppedMachine) -> None:
-        known = run(look_at(machine.open_disk, DATA))
+        known = run(inspect_candidate(machine.open_disk, DATA))
         voters = [each.node for each in known.voters]
         assert known.state.cluster_id == b"c" * 16
         if voters == [ONE, TWO, THREE]:
             assert known.index == 2
             assert known.term in (4, 4 + JUMP)
             run(recover(machine))
-            known = run(look_at(machine.open_disk, DATA))
+            known = run(inspect_candidate(machine.open_disk, DATA))
             voters = [each.node for each in known.voters]
         assert voters == [ONE]
         assert known.index == 2 + JUMP
@@ -185,7 +185,7 @@ def test_strangers_cannot_be_candidates(voters: tuple[NodeId, ...], why: str) ->
     machine = candidate()
     with pytest.raises(ConfigError, match=why):
         run(recover(machine, *voters))
-    assert run(look_at(machine.open_disk, DATA)).term == 4
+    assert run(inspect_candidate(machine.open_disk, DATA)).term == 4
 
 
 def test_only_a_candidate_can_be_recovered() -> None:
@@ -204,8 +204,8 @@ def test_a_snapshot_that_knows_more_than_its_place_in_the_log_is_not_taken_back(
     metadata = Metadata()
     for entry in known.entries:
         metadata.apply(entry.index, entry.payload if isinstance(entry.payload, bytes) else b"")
-    before = ShardRow(9, 21, TWO, (ONE, TWO, THREE), (ONE, TWO, THREE))
-    after = ShardRow(10, 22, THREE, (ONE, TWO, THREE), (THREE,))
+    before = PlacementRow(9, 21, TWO, (ONE, TWO, THREE), (ONE, TWO, THREE))
+    after = PlacementRow(10, 22, THREE, (ONE, TWO, THREE), (THREE,))
     bodies = [encode_entry([Record("", RowsChanged(), ((SHARD, row),))]) for row in (before, after)]
     for index, body in enumerate(bodies, 3):
         metadata.apply(index, body)

@@ -190,7 +190,7 @@ def test_a_single_node_goes_on_in_a_new_life() -> None:
         found = run(recovered(machine))
         assert instances_of(found.states[SHARD]) == ["a"]
         assert instances_of(found.states[OTHER]) == ["x", "y", "z"]
-        assert found.wal.promises[SHARD] == 4 + limits.EPOCHS_PER_LIFE
+        assert found.wal.promises[SHARD] == 4 + limits.EPOCH_JUMP
         assert identities.read(machine.open_disk(DATA)).cluster_id != b"c" * 16
         assert not read_damaged(machine.open_disk(DATA))
         assert not look(machine).is_damaged

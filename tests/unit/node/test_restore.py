@@ -40,7 +40,7 @@ GOLDEN = Path(__file__).parents[1] / "storage/golden"
 NEW = "/new"
 BACKUPS = "/backups"
 NAME = "b.ssgb"
-EPOCH = 5 + limits.EPOCHS_PER_LIFE
+EPOCH = 5 + limits.EPOCH_JUMP
 ACCESS = AccessState(
     {"ann": User("ann", "$argon2id$of ann", ("admin",))},
     {"t1": Token("t1", b"h" * 32, roles=("shop",), note="ci")},

@@ -279,7 +279,7 @@ def test_many_sessions_are_taken_over_a_few_shards_at_a_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The loop has turns between; what is not taken over yet is not read as the primary's."""
-    monkeypatch.setattr(limits, "SESSIONS_CLAIMED_AT_ONCE", 1)
+    monkeypatch.setattr(limits, "SESSION_CLAIM_BATCH_MAX", 1)
 
     async def body(node: Hosting) -> None:
         node.found(1)

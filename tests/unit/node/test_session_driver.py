@@ -7,7 +7,7 @@ import asyncio
 from ssgovern.model import SessionId
 from ssgovern.node.session_driver import SessionDriver
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
+from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 
@@ -24,7 +24,7 @@ class FakeRegistry:
         self.sessions = SessionTable(timing, Protection(_NEVER))
         self.ended: dict[SessionId, float] = {}
 
-    def end_session(self, session: Session, *_: object) -> None:
+    def end_session(self, session: ServerSession, *_: object) -> None:
         self.ended[session.id] = asyncio.get_running_loop().time()
         self.sessions.end(session)
 
@@ -63,7 +63,7 @@ def _play(has_lease: tuple[tuple[float, float], ...], until_s: float) -> dict[Se
         session = sessions.open(closed, start * 1000.0)
         sessions.attach(session, connection, start * 1000.0)
         loop.call_later(3.1, lambda: sessions.detach(session, connection, loop.time() * 1000.0))
-        loop.call_later(1.9, lambda: sessions.hear(session, loop.time() * 1000.0))
+        loop.call_later(1.9, lambda: sessions.touch(session, loop.time() * 1000.0))
         running = asyncio.create_task(driver.run(FakeServer()))  # type: ignore[arg-type]
         await asyncio.sleep(until_s)
         running.cancel()

@@ -9,7 +9,7 @@ from builders import session_of
 
 from ssgovern.errors import SsGovernError
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
+from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 
 TICK = 250.0
 TTL = 5000.0
@@ -25,7 +25,7 @@ class Wire:
 
     def flush(self) -> None: ...
 
-    def take(self, frame: bytes) -> None: ...
+    def send_push(self, frame: bytes) -> None: ...
 
 
 class Clients:
@@ -36,10 +36,10 @@ class Clients:
         self.table = SessionTable(SessionTiming(TTL, GRACE, TICK), Protection(policy))
         self.table.start(0.0)
         self.now = 0.0
-        self.silent: dict[Session, None] = {}
-        self.ended: dict[Session, float] = {}
+        self.silent: dict[ServerSession, None] = {}
+        self.ended: dict[ServerSession, float] = {}
 
-    def add(self, count: int, shards: int = 1) -> list[Session]:
+    def add(self, count: int, shards: int = 1) -> list[ServerSession]:
         """Connect clients that own something in these shards."""
         added = []
         for _ in range(count):
@@ -48,11 +48,11 @@ class Clients:
         self.connect(added)
         return added
 
-    def connect(self, sessions: Iterable[Session]) -> None:
+    def connect(self, sessions: Iterable[ServerSession]) -> None:
         for session in sessions:
             self.table.attach(session, Wire(), self.now)
 
-    def close(self, sessions: Iterable[Session], *, by_peer: bool = True) -> None:
+    def close(self, sessions: Iterable[ServerSession], *, by_peer: bool = True) -> None:
         for session in sessions:
             assert session.connection is not None
             self.table.detach(session, session.connection, self.now, by_peer)
@@ -64,7 +64,7 @@ class Clients:
             self.now += TICK
             for session in self.table._sessions.values():
                 if session.connection is not None and session not in self.silent:
-                    self.table.hear(session, self.now)
+                    self.table.touch(session, self.now)
             for session in self.table.tick(self.now):
                 self.table.end(session)
                 self.ended[session] = self.now

@@ -7,7 +7,7 @@ from builders import Shard, ended, registered, session_of
 
 from ssgovern.model import ShardId
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import Session, SessionTable, SessionTiming
+from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.pb import model_pb2
@@ -15,9 +15,9 @@ from ssgovern.wire.pb import model_pb2
 TICK = 250.0
 
 
-def run(table: SessionTable, start: float, until: float) -> list[tuple[float, Session]]:
+def run(table: SessionTable, start: float, until: float) -> list[tuple[float, ServerSession]]:
     """Tick, end what is due, and return who ended and when."""
-    ended: list[tuple[float, Session]] = []
+    ended: list[tuple[float, ServerSession]] = []
     now = start
     while now + TICK <= until:
         now += TICK
@@ -128,7 +128,7 @@ def test_many_living_sessions_do_not_hide_that_all_leases_go() -> None:
     while now < 8_000:
         now += TICK
         for session in sessions:
-            table.hear(session, now)
+            table.touch(session, now)
         assert table.tick(now) == []
     assert table.held == 10
 
@@ -145,7 +145,7 @@ def test_leases_that_go_do_not_hold_a_session() -> None:
     while now < 8_000:
         now += TICK
         for session in living:
-            table.hear(session, now)
+            table.touch(session, now)
         for session in table.tick(now):
             table.end(session)
             gone.append(session)

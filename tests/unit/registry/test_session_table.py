@@ -9,7 +9,7 @@ from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.registry import sessions as sessions_module
 from ssgovern.registry.protection import Protection, ProtectionPolicy
-from ssgovern.registry.sessions import Session, SessionTable, SessionTiming, shards_of
+from ssgovern.registry.sessions import ServerSession, SessionTable, SessionTiming, shards_of
 
 TICK = 250.0
 
@@ -30,11 +30,11 @@ class Clock:
     def __init__(self, table: SessionTable) -> None:
         self.table = table
         self.now = 0.0
-        self.ended: list[tuple[float, Session]] = []
+        self.ended: list[tuple[float, ServerSession]] = []
 
-    def run(self, until: float, *, step: float = TICK) -> list[Session]:
+    def run(self, until: float, *, step: float = TICK) -> list[ServerSession]:
         """Tick every `step` up to `until`; return who ended."""
-        ended: list[Session] = []
+        ended: list[ServerSession] = []
         while self.now + step <= until:
             self.now += step
             for session in self.table.tick(self.now):
@@ -73,7 +73,7 @@ def test_a_heard_session_stays(table: SessionTable, clock: Clock) -> None:
     session = table.open(session_of("a"), 0.0)
     for second in range(1, 60):
         assert clock.run(second * 1000.0) == []
-        table.hear(session, clock.now)
+        table.touch(session, clock.now)
 
 
 def test_a_heartbeat_moves_nothing(table: SessionTable) -> None:
@@ -81,7 +81,7 @@ def test_a_heartbeat_moves_nothing(table: SessionTable) -> None:
     sessions = [table.open(session_of(str(n)), 0.0) for n in range(50)]
     before = {slot: list(waiting) for slot, waiting in table._wheel.items()}
     for session in sessions:
-        table.hear(session, 1234.0)
+        table.touch(session, 1234.0)
     assert {slot: list(waiting) for slot, waiting in table._wheel.items()} == before
 
 
@@ -91,7 +91,7 @@ def test_a_closed_connection_leaves_a_grace(table: SessionTable, clock: Clock) -
     wire = Wire()
     table.attach(session, wire, 0.0)
     clock.run(1000)
-    table.hear(session, 1000)
+    table.touch(session, 1000)
     table.detach(session, wire, 1000)
     assert clock.run(2000 - TICK) == []
     assert clock.run(2000 + 2 * TICK) == [session]
@@ -124,7 +124,7 @@ def test_time_of_a_stall_does_not_count(table: SessionTable, clock: Clock) -> No
     """While the loop stood still nobody could be heard, so nobody expires for it."""
     session = table.open(session_of("a"), 0.0)
     clock.run(1000)
-    table.hear(session, 1000)
+    table.touch(session, 1000)
     clock.now = 60_000.0
     assert table.tick(clock.now) == []
     assert clock.run(60_000 + 4000) == []
@@ -141,7 +141,7 @@ def test_a_heartbeat_that_waited_out_a_stall_gives_no_more_than_a_life(
     table.attach(closed, wire, 0.0)
     clock.run(1000)
     clock.now = 60_000.0
-    table.hear(heard, clock.now)
+    table.touch(heard, clock.now)
     table.detach(closed, wire, clock.now)
     late = table.open(session_of("c"), clock.now)
     assert table.tick(clock.now) == []
@@ -192,7 +192,7 @@ def test_to_hold_very_many_leaves_time_for_others(monkeypatch: pytest.MonkeyPatc
     sessions = [table.open(session_of(str(n)), 0.0, shards=1) for n in range(8)]
     clock.run(5000 + TICK)
     assert table.held == 8
-    table.hear(sessions[0], clock.now)
+    table.touch(sessions[0], clock.now)
     clock.run(clock.now + 4 * TICK)
     assert table.held == 8
     clock.run(clock.now + TICK)
@@ -207,7 +207,7 @@ def test_a_node_that_loses_all_its_clients_ends_them_in_turns(
     most = limits.SESSION_ENDS_PER_TICK // 2
     sessions = [table.open(session_of(str(n)), 0.0, shards=1) for n in range(2 * most + 2)]
     assert len(clock.run(5000 + TICK)) == most
-    table.hear(sessions[-1], clock.now)
+    table.touch(sessions[-1], clock.now)
     assert len(clock.run(5000 + 2 * TICK)) == most
     assert clock.run(5000 + 3 * TICK) == [sessions[-2]]
     assert (table.held, len(table)) == (0, 1)
@@ -222,7 +222,7 @@ def test_a_held_session_that_is_heard_again_lives() -> None:
     clock.run(6000)
     assert table.held == 8
     for session in sessions:
-        table.hear(session, clock.now)
+        table.touch(session, clock.now)
     clock.run(7000)
     assert table.held == 0
     assert all(session.held_since_ms is None for session in sessions)

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import pytest
 from rig import Rig, Wire
 
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 
 
 @pytest.fixture
@@ -18,5 +18,5 @@ def rig() -> Iterator[Rig]:
 
 
 @pytest.fixture
-def owner(rig: Rig) -> Session:
+def owner(rig: Rig) -> ServerSession:
     return rig.hello("owner", Wire("0"))[0]

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ssgovern.controller.access import ACTIONS, NOBODY_YET, AccessState, Grant, Role, Token, User
+from ssgovern.controller.access import ACTIONS, EMPTY_ACCESS, AccessState, Grant, Role, Token, User
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.service import access as module
@@ -148,10 +148,10 @@ def test_an_expired_token_is_over_with_the_next_look() -> None:
     principal = access.authenticate(shown())
     told: list[Principal] = []
     access.listeners.append(told.extend)
-    access.look()
+    access.expire_tokens()
     assert told == []
     clock.now_ms = 2_000
-    access.look()
+    access.expire_tokens()
     assert told == [principal]
     with pytest.raises(UnauthenticatedError, match="expired"):
         access.authenticate(shown())
@@ -288,6 +288,6 @@ def test_the_admin_of_the_configuration_is_there_before_anything_else() -> None:
     assert access.enforced
     principal = access.authenticate(token.text)
     access.check_everywhere(principal, "admin")
-    access.replace(NOBODY_YET)
+    access.replace(EMPTY_ACCESS)
     access.check_everywhere(principal, "admin")
     assert token.text.split("_")[2] not in repr(access) + repr(principal)

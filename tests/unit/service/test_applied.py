@@ -11,7 +11,7 @@ from rig import Answer, Follower, Rig, Wire
 from ssgovern import limits
 from ssgovern.errors import OverloadedError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, shard_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.service.applied import AppliedPositions, Wait
 from ssgovern.service.receiver import PushReceiver, SubscriberIdentity
 from ssgovern.wire.codec import key_to_wire
@@ -20,7 +20,7 @@ from ssgovern.wire.pb import applied_pb2, native_pb2
 ALL = Pattern("prod", "default", "")
 
 
-def register(rig: Rig, session: Session, instance_id: str, key: ServiceKey = ORDERS) -> None:
+def register(rig: Rig, session: ServerSession, instance_id: str, key: ServiceKey = ORDERS) -> None:
     """Register and commit."""
     request = native_pb2.RegisterRequest()
     request.registrations.add(service=key_to_wire(key), instance=instance(instance_id))
@@ -28,7 +28,9 @@ def register(rig: Rig, session: Session, instance_id: str, key: ServiceKey = ORD
     rig.commit()
 
 
-def deregister(rig: Rig, session: Session, instance_id: str, key: ServiceKey = ORDERS) -> None:
+def deregister(
+    rig: Rig, session: ServerSession, instance_id: str, key: ServiceKey = ORDERS
+) -> None:
     """Deregister and commit."""
     request = native_pb2.DeregisterRequest(service=key_to_wire(key), instance_id=instance_id)
     rig.registry.deregister(session, request, Answer())
@@ -40,7 +42,7 @@ class Stage:
 
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
-        self.owner: Session = rig.hello("owner", Wire("0"))[0]
+        self.owner: ServerSession = rig.hello("owner", Wire("0"))[0]
         self.now_s = 100.0
         self.answers: list[applied_pb2.AwaitAppliedResponse] = []
         self.woken = 0
@@ -90,8 +92,8 @@ class Stage:
     def look(self, after_s: float = 0.0) -> None:
         self.now_s += after_s
         for wait in self.applied.waiting():
-            self.applied.look_at(wait, self.now_s)
-        while self.applied.ask_some():
+            self.applied.check_wait(wait, self.now_s)
+        while self.applied.request_reports():
             pass
 
     @property

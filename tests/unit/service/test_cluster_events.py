@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ssgovern.controller.access import AccessChange, User
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import AccessChanged, NodeMarked, NodesFenced, Record, RowsChanged
 from ssgovern.model import NodeId, ShardId
 from ssgovern.service.cluster_events import ClusterEvents, fact_of
@@ -13,28 +13,30 @@ from ssgovern.wire.pb import native_pb2
 from ssgovern.wire.pb.native_pb2 import ClusterFact
 
 ONE, TWO, THREE = map(NodeId, (1, 2, 3))
-ROW = ShardRow(3, 9, ONE, (ONE, TWO), (ONE, TWO))
+ROW = PlacementRow(3, 9, ONE, (ONE, TWO), (ONE, TWO))
 SHARD = ShardId(7)
 
 
 @pytest.mark.parametrize(
     ("now", "expected"),
     [
-        (ShardRow(4, 10, TWO, (ONE, TWO), (ONE, TWO)), ("FACT_PRIMARY", [2], [1])),
-        (ShardRow(4, 10, NodeId(0), (ONE, TWO), (TWO,)), ("FACT_NO_PRIMARY", [], [1])),
+        (PlacementRow(4, 10, TWO, (ONE, TWO), (ONE, TWO)), ("FACT_PRIMARY", [2], [1])),
+        (PlacementRow(4, 10, NodeId(0), (ONE, TWO), (TWO,)), ("FACT_NO_PRIMARY", [], [1])),
         (
-            ShardRow(3, 10, ONE, (ONE, TWO), (ONE, TWO), successor=TWO),
+            PlacementRow(3, 10, ONE, (ONE, TWO), (ONE, TWO), successor=TWO),
             ("FACT_HANDING_OVER", [2], []),
         ),
         (
-            ShardRow(3, 10, ONE, (ONE, TWO), (ONE, TWO), incoming=THREE),
+            PlacementRow(3, 10, ONE, (ONE, TWO), (ONE, TWO), incoming=THREE),
             ("FACT_COPYING", [3], []),
         ),
-        (ShardRow(3, 10, ONE, (ONE, TWO), (ONE,)), ("FACT_BEHIND", [2], [])),
-        (ShardRow(3, 10, ONE, (ONE,), (ONE,)), ("FACT_COPY_DROPPED", [2], [])),
+        (PlacementRow(3, 10, ONE, (ONE, TWO), (ONE,)), ("FACT_BEHIND", [2], [])),
+        (PlacementRow(3, 10, ONE, (ONE,), (ONE,)), ("FACT_COPY_DROPPED", [2], [])),
     ],
 )
-def test_a_changed_row_is_a_fact(now: ShardRow, expected: tuple[str, list[int], list[int]]) -> None:
+def test_a_changed_row_is_a_fact(
+    now: PlacementRow, expected: tuple[str, list[int], list[int]]
+) -> None:
     """Which matters most to those who use the shard is told."""
     fact = fact_of(Record("why", RowsChanged(), ((SHARD, now),)), {SHARD: ROW})
     kind, nodes, before = expected
@@ -55,7 +57,7 @@ def test_what_became_of_nodes_and_access_is_a_fact() -> None:
 def test_many_rows_of_one_entry_are_summed_up() -> None:
     """A node that comes back changes all of them: three are told, and the rest as one."""
     events, before = ClusterEvents(), dict.fromkeys(map(ShardId, range(40)), ROW)
-    now = ShardRow(3, 10, ONE, (ONE, TWO), (ONE,))
+    now = PlacementRow(3, 10, ONE, (ONE, TWO), (ONE,))
     records = [Record(f"{shard} fell behind", RowsChanged(), ((shard, now),)) for shard in before]
     events.note(5, 1_000, records, before)
     [event] = events.newest(10, from_ms=1_000)

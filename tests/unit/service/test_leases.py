@@ -20,7 +20,7 @@ from ssgovern.errors import (
     ShardUnavailableError,
 )
 from ssgovern.model import Outcome, ServiceKey, shard_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
 
@@ -78,7 +78,7 @@ def run(rig: Rig, until_ms: float) -> None:
         rig.commit()
 
 
-def lease(rig: Rig, name: str) -> Session:
+def lease(rig: Rig, name: str) -> ServerSession:
     found = rig.sessions.find(session_of(name))
     assert found is not None
     return found

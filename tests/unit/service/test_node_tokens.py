@@ -91,10 +91,10 @@ def test_the_first_version_is_known_until_all_are_newer() -> None:
     principal = access.authenticate(of_first_version(MINE), MINE)
     assert principal is not None
     assert nodes.older(MINE) == of_first_version(MINE)
-    access.look()
+    access.expire_tokens()
     assert not told
     nodes.accepts_older = lambda: False
-    access.look()
+    access.expire_tokens()
     assert told == [principal]
     assert principal.refusal
     assert nodes.older(MINE) == ""
@@ -129,7 +129,7 @@ def test_a_key_that_is_gone_ends_what_came_by_it() -> None:
         access.authenticate(each.answer(MINE, NONCE, 2), MINE, NONCE) for each in (old, new)
     ]
     held.keys = (b"b",)
-    access.look()
+    access.expire_tokens()
     assert told == principals[:1]
     with pytest.raises(UnauthenticatedError):
         access.authenticate(old.answer(MINE, NONCE, 2), MINE, NONCE)

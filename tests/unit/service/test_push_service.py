@@ -11,7 +11,7 @@ from rig import Answer, Follower, Rig
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, OverloadedError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, shard_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 
@@ -20,7 +20,7 @@ ALL = Pattern("prod", "default", "")
 
 def register(
     rig: Rig,
-    session: Session,
+    session: ServerSession,
     *ids: str,
     key: ServiceKey = ORDERS,
     pad: int = 0,
@@ -37,7 +37,7 @@ def register(
     rig.commit()
 
 
-def deregister(rig: Rig, session: Session, *ids: str, key: ServiceKey = ORDERS) -> None:
+def deregister(rig: Rig, session: ServerSession, *ids: str, key: ServiceKey = ORDERS) -> None:
     """Deregister and commit."""
     for instance_id in ids:
         request = native_pb2.DeregisterRequest(service=key_to_wire(key), instance_id=instance_id)
@@ -49,7 +49,7 @@ def kinds(follower: Follower) -> list[str]:
     return [line.split()[0] for line in follower.story]
 
 
-def test_first_a_snapshot_then_deltas(rig: Rig, owner: Session) -> None:
+def test_first_a_snapshot_then_deltas(rig: Rig, owner: ServerSession) -> None:
     """A subscriber gets the list once, and then only what changes."""
     register(rig, owner, "a")
     follower = Follower(rig)
@@ -63,7 +63,7 @@ def test_first_a_snapshot_then_deltas(rig: Rig, owner: Session) -> None:
     assert follower.agrees(ORDERS)
 
 
-def test_a_service_that_is_not_there_yet(rig: Rig, owner: Session) -> None:
+def test_a_service_that_is_not_there_yet(rig: Rig, owner: ServerSession) -> None:
     """An empty list is told at once, because it is true; the first instance is all there is."""
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -75,7 +75,7 @@ def test_a_service_that_is_not_there_yet(rig: Rig, owner: Session) -> None:
     assert follower.agrees(ORDERS)
 
 
-def test_changes_while_subscribing_are_told_once(rig: Rig, owner: Session) -> None:
+def test_changes_while_subscribing_are_told_once(rig: Rig, owner: ServerSession) -> None:
     """What committed before the first list left is in it and not told again."""
     register(rig, owner, "a")
     follower = Follower(rig)
@@ -88,7 +88,7 @@ def test_changes_while_subscribing_are_told_once(rig: Rig, owner: Session) -> No
     assert follower.agrees(ORDERS)
 
 
-def test_a_slow_subscriber_gets_one_delta_for_many(rig: Rig, owner: Session) -> None:
+def test_a_slow_subscriber_gets_one_delta_for_many(rig: Rig, owner: ServerSession) -> None:
     """Changes that a subscriber could not take collapse, and nothing is kept of each."""
     register(rig, owner, *(f"i{n}" for n in range(10)))
     slow, fast = Follower(rig), Follower(rig)
@@ -108,7 +108,7 @@ def test_a_slow_subscriber_gets_one_delta_for_many(rig: Rig, owner: Session) -> 
     assert fast.agrees(ORDERS)
 
 
-def test_resuming_from_a_revision(rig: Rig, owner: Session) -> None:
+def test_resuming_from_a_revision(rig: Rig, owner: ServerSession) -> None:
     """On a new connection a subscriber is told what it missed, or that it missed nothing."""
     register(rig, owner, *(f"i{n}" for n in range(10)))
     follower = Follower(rig)
@@ -126,7 +126,7 @@ def test_resuming_from_a_revision(rig: Rig, owner: Session) -> None:
     assert follower.agrees(ORDERS)
 
 
-def test_resuming_on_a_restarted_node(rig: Rig, owner: Session) -> None:
+def test_resuming_on_a_restarted_node(rig: Rig, owner: ServerSession) -> None:
     """A new epoch alone makes no subscriber take its list again."""
     register(rig, owner, *(f"i{n}" for n in range(10)))
     follower = Follower(rig)
@@ -143,7 +143,7 @@ def test_resuming_on_a_restarted_node(rig: Rig, owner: Session) -> None:
 
 
 def test_a_change_from_before_all_epochs_that_are_remembered(
-    rig: Rig, owner: Session, monkeypatch: pytest.MonkeyPatch
+    rig: Rig, owner: ServerSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What is told late, after its epoch is forgotten, does not pass for older than the list."""
     monkeypatch.setattr(limits, "EPOCH_STARTS_KEPT", 1)
@@ -160,7 +160,7 @@ def test_a_change_from_before_all_epochs_that_are_remembered(
     assert follower.agrees(ORDERS)
 
 
-def test_a_pattern_covers_what_comes_later(rig: Rig, owner: Session) -> None:
+def test_a_pattern_covers_what_comes_later(rig: Rig, owner: ServerSession) -> None:
     """A subscription by prefix gets what there is and what there will be."""
     register(rig, owner, "a")
     follower = Follower(rig)
@@ -173,7 +173,7 @@ def test_a_pattern_covers_what_comes_later(rig: Rig, owner: Session) -> None:
     assert all(follower.agrees(key) for key in follower.lists)
 
 
-def test_a_pattern_hears_of_the_end_of_what_it_knew(rig: Rig, owner: Session) -> None:
+def test_a_pattern_hears_of_the_end_of_what_it_knew(rig: Rig, owner: ServerSession) -> None:
     """A service that vanished while its subscriber was away is told to be empty."""
     register(rig, owner, "a")
     follower = Follower(rig)
@@ -186,7 +186,7 @@ def test_a_pattern_hears_of_the_end_of_what_it_knew(rig: Rig, owner: Session) ->
     assert follower.lists[ORDERS] == {}
 
 
-def test_two_subscriptions_to_one_service_tell_once(rig: Rig, owner: Session) -> None:
+def test_two_subscriptions_to_one_service_tell_once(rig: Rig, owner: ServerSession) -> None:
     """However many subscriptions cover a service, a change is told once per subscriber."""
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -204,7 +204,7 @@ def test_two_subscriptions_to_one_service_tell_once(rig: Rig, owner: Session) ->
     assert len(follower.story) == 3
 
 
-def test_frames_of_one_message_stay_together(rig: Rig, owner: Session) -> None:
+def test_frames_of_one_message_stay_together(rig: Rig, owner: ServerSession) -> None:
     """While a long list is half told, nothing comes between, and what changed follows."""
     register(rig, owner, *(f"i{n}" for n in range(300)), pad=3500)
     follower = Follower(rig)
@@ -221,7 +221,7 @@ def test_frames_of_one_message_stay_together(rig: Rig, owner: Session) -> None:
     assert follower.agrees(ORDERS)
 
 
-def test_a_subscriber_that_left_is_forgotten(rig: Rig, owner: Session) -> None:
+def test_a_subscriber_that_left_is_forgotten(rig: Rig, owner: ServerSession) -> None:
     """Nothing is kept of a subscriber that is gone, half told or not."""
     register(rig, owner, *(f"i{n}" for n in range(300)), pad=3500)
     follower = Follower(rig)
@@ -234,7 +234,7 @@ def test_a_subscriber_that_left_is_forgotten(rig: Rig, owner: Session) -> None:
     assert rig.push.subscriptions.count == 0
 
 
-def test_what_waits_to_be_told_is_bounded_by_services(rig: Rig, owner: Session) -> None:
+def test_what_waits_to_be_told_is_bounded_by_services(rig: Rig, owner: ServerSession) -> None:
     """Changes of one service that nobody told yet become one."""
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -246,19 +246,19 @@ def test_what_waits_to_be_told_is_bounded_by_services(rig: Rig, owner: Session) 
     assert follower.agrees(ORDERS)
 
 
-def test_a_snapshot_is_encoded_once_for_many(rig: Rig, owner: Session) -> None:
+def test_a_snapshot_is_encoded_once_for_many(rig: Rig, owner: ServerSession) -> None:
     """Subscribers of an unchanged service get the very same bytes."""
     register(rig, owner, *(f"i{n}" for n in range(20)))
     taken: list[bytes] = []
     for _ in range(5):
         follower = Follower(rig)
-        follower.take = taken.append  # type: ignore[method-assign]
+        follower.send_push = taken.append  # type: ignore[method-assign]
         follower.subscribe(ORDERS)
         follower.catch_up()
     assert all(frame is taken[0] for frame in taken)
 
 
-def test_a_service_that_came_again_under_its_name(rig: Rig, owner: Session) -> None:
+def test_a_service_that_came_again_under_its_name(rig: Rig, owner: ServerSession) -> None:
     """A service forgotten and registered again within one batch is told in order."""
     register(rig, owner, "a")
     follower = Follower(rig)
@@ -287,7 +287,9 @@ def test_a_service_that_came_again_under_its_name(rig: Rig, owner: Session) -> N
     assert follower.agrees(ORDERS)
 
 
-def test_a_position_of_a_lost_branch_is_answered_with_a_snapshot(rig: Rig, owner: Session) -> None:
+def test_a_position_of_a_lost_branch_is_answered_with_a_snapshot(
+    rig: Rig, owner: ServerSession
+) -> None:
     """A position this log never had is not believed."""
     register(rig, owner, "a")
     follower = Follower(rig)
@@ -297,7 +299,7 @@ def test_a_position_of_a_lost_branch_is_answered_with_a_snapshot(rig: Rig, owner
     assert kinds(follower) == ["snapshot"]
 
 
-def test_the_end_of_a_session_is_one_change_per_service(rig: Rig, owner: Session) -> None:
+def test_the_end_of_a_session_is_one_change_per_service(rig: Rig, owner: ServerSession) -> None:
     """However many instances go at once, each service is told once."""
     register(rig, owner, *(f"i{n}" for n in range(50)))
     follower = Follower(rig)

@@ -16,7 +16,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.service import checks
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import FrameReader, Kind, MessageType
@@ -32,7 +32,7 @@ def request_of(
     return request
 
 
-def register(rig: Rig, session: Session, *ids: str, key: ServiceKey = ORDERS) -> Answer:
+def register(rig: Rig, session: ServerSession, *ids: str, key: ServiceKey = ORDERS) -> Answer:
     answer = Answer()
     rig.register(session, request_of(*(instance(i) for i in ids), key=key), answer)
     return answer

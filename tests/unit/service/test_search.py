@@ -8,7 +8,7 @@ from rig import Answer, Rig
 
 from ssgovern import limits
 from ssgovern.model import Reach, ServiceKey
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.service.search import SearchText, find
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
@@ -26,7 +26,7 @@ THERE = {
 
 
 @pytest.fixture
-def filled(rig: Rig, owner: Session) -> Rig:
+def filled(rig: Rig, owner: ServerSession) -> Rig:
     for service, instances in THERE.items():
         request = native_pb2.RegisterRequest()
         key = key_to_wire(ServiceKey("prod", "default", service))

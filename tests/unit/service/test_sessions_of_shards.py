@@ -9,7 +9,7 @@ from rig import Answer, RetryEnds, Rig, Wire
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, ShardMovedError, ShardUnavailableError
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 
@@ -17,7 +17,7 @@ SHARD = shard_of(*ORDERS)
 OTHER = shard_of(*BILLING)
 
 
-def register(rig: Rig, session: Session, *ids: str, key: ServiceKey = ORDERS) -> None:
+def register(rig: Rig, session: ServerSession, *ids: str, key: ServiceKey = ORDERS) -> None:
     """Register and commit."""
     request = native_pb2.RegisterRequest()
     for instance_id in ids:
@@ -26,7 +26,7 @@ def register(rig: Rig, session: Session, *ids: str, key: ServiceKey = ORDERS) ->
     rig.commit()
 
 
-def claimed(rig: Rig, session: Session, *ids: str) -> list[str]:
+def claimed(rig: Rig, session: ServerSession, *ids: str) -> list[str]:
     request = native_pb2.ClaimRequest()
     request.claimed.add(service=key_to_wire(ORDERS), instance_ids=ids)
     response = rig.registry.claim(session, request)

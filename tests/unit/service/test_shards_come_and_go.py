@@ -11,7 +11,7 @@ from rig import Answer, Follower, Rig
 from ssgovern.errors import ShardMovedError
 from ssgovern.model import SHARDS, LogPosition, Pattern, ServiceKey, ShardId, shard_of
 from ssgovern.registry.entries import Service
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.subscriptions import MaskedPattern, Target
@@ -25,7 +25,7 @@ SHARD = shard_of(*ORDERS)
 OTHER = shard_of(*BILLING)
 
 
-def register(rig: Rig, session: Session, *ids: str, key: ServiceKey = ORDERS) -> None:
+def register(rig: Rig, session: ServerSession, *ids: str, key: ServiceKey = ORDERS) -> None:
     """Register and commit."""
     request = native_pb2.RegisterRequest()
     for instance_id in ids:
@@ -34,7 +34,9 @@ def register(rig: Rig, session: Session, *ids: str, key: ServiceKey = ORDERS) ->
     rig.commit()
 
 
-def deregister(rig: Rig, session: Session, instance_id: str, *, key: ServiceKey = ORDERS) -> None:
+def deregister(
+    rig: Rig, session: ServerSession, instance_id: str, *, key: ServiceKey = ORDERS
+) -> None:
     """Deregister and commit."""
     request = native_pb2.DeregisterRequest(service=key_to_wire(key), instance_id=instance_id)
     rig.registry.deregister(session, request, Answer())
@@ -83,7 +85,9 @@ def told(follower: Follower) -> list[str]:
 
 
 @pytest.mark.parametrize("target", [ORDERS, ALL, MaskedPattern(ALL, 1 << SHARD)])
-def test_a_shard_that_leaves_empties_nobodys_list(rig: Rig, owner: Session, target: Target) -> None:
+def test_a_shard_that_leaves_empties_nobodys_list(
+    rig: Rig, owner: ServerSession, target: Target
+) -> None:
     """When a shard leaves, its followers are told nothing and keep what they know."""
     register(rig, owner, "a", "b")
     follower = followed(rig, target)
@@ -98,7 +102,7 @@ def test_a_shard_that_leaves_empties_nobodys_list(rig: Rig, owner: Session, targ
 
 @pytest.mark.parametrize("target", [ORDERS, ALL, MaskedPattern(ALL, 1 << SHARD)])
 def test_a_shard_that_returns_brings_its_followers_up_to_date(
-    rig: Rig, owner: Session, target: Target
+    rig: Rig, owner: ServerSession, target: Target
 ) -> None:
     """What changed while the shard was away is told when it is back, and then goes on."""
     register(rig, owner, "a", "b")
@@ -117,7 +121,7 @@ def test_a_shard_that_returns_brings_its_followers_up_to_date(
     assert follower.agrees(ORDERS)
 
 
-def test_a_shard_that_returns_unchanged_costs_no_list(rig: Rig, owner: Session) -> None:
+def test_a_shard_that_returns_unchanged_costs_no_list(rig: Rig, owner: ServerSession) -> None:
     """Followers of a service that did not change are told that they have it."""
     register(rig, owner, "a")
     follower = followed(rig)
@@ -128,7 +132,7 @@ def test_a_shard_that_returns_unchanged_costs_no_list(rig: Rig, owner: Session) 
 
 
 def test_a_shard_that_leaves_costs_what_is_in_it(
-    rig: Rig, owner: Session, monkeypatch: pytest.MonkeyPatch
+    rig: Rig, owner: ServerSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Many may leave at one moment: what was encoded of all others is not looked through."""
     keys = [ServiceKey("prod", "default", f"s{number}") for number in range(100)]
@@ -147,7 +151,7 @@ def test_a_shard_that_leaves_costs_what_is_in_it(
     assert asked < len(keys) / 2
 
 
-def test_a_shard_that_leaves_leaves_no_memory_behind(rig: Rig, owner: Session) -> None:
+def test_a_shard_that_leaves_leaves_no_memory_behind(rig: Rig, owner: ServerSession) -> None:
     """Its state goes when nobody refers to it: a node's collector looks at young objects only."""
 
     def services() -> int:
@@ -164,7 +168,7 @@ def test_a_shard_that_leaves_leaves_no_memory_behind(rig: Rig, owner: Session) -
         gc.enable()
 
 
-def test_a_service_that_vanished_meanwhile(rig: Rig, owner: Session) -> None:
+def test_a_service_that_vanished_meanwhile(rig: Rig, owner: ServerSession) -> None:
     """A service that the returned shard has never heard of is told as empty: now that is true."""
     register(rig, owner, "a")
     follower = followed(rig, ALL)
@@ -177,7 +181,7 @@ def test_a_service_that_vanished_meanwhile(rig: Rig, owner: Session) -> None:
     assert follower.lists[ORDERS] == {}
 
 
-def test_nothing_is_told_before_the_shard_is_fit(rig: Rig, owner: Session) -> None:
+def test_nothing_is_told_before_the_shard_is_fit(rig: Rig, owner: ServerSession) -> None:
     """A state that is still being filled is told to nobody, whatever happens in it."""
     register(rig, owner, "a")
     follower = followed(rig)
@@ -200,7 +204,7 @@ def test_nothing_is_told_before_the_shard_is_fit(rig: Rig, owner: Session) -> No
         assert each.agrees(ORDERS)
 
 
-def test_a_replaced_state_carries_on_from_what_was_told(rig: Rig, owner: Session) -> None:
+def test_a_replaced_state_carries_on_from_what_was_told(rig: Rig, owner: ServerSession) -> None:
     """Installing a snapshot over a state that lagged tells followers the difference."""
     register(rig, owner, "a")
     behind = copied(rig.states[SHARD])
@@ -220,7 +224,7 @@ def test_a_replaced_state_carries_on_from_what_was_told(rig: Rig, owner: Session
 
 @pytest.mark.parametrize("later", [False, True])
 def test_what_waits_to_be_told_is_not_lost_by_a_replaced_state(
-    rig: Rig, owner: Session, later: bool
+    rig: Rig, owner: ServerSession, later: bool
 ) -> None:
     """A change that was committed, offered or being told when its state was replaced arrives."""
     register(rig, owner, "a", "z")
@@ -231,12 +235,12 @@ def test_what_waits_to_be_told_is_not_lost_by_a_replaced_state(
     telling = rig.push.next_change()
     assert telling is not None
     change, frames, audience = telling
-    rig.push.tell(audience[0], change, frames)
+    rig.push.deliver(audience[0], change, frames)
     if later:
         deregister(rig, owner, "a")
     rig.registry.adopt_shard(SHARD, copied(rig.states[SHARD]))
     for subscriber in audience[1:]:
-        rig.push.tell(subscriber, change, frames)
+        rig.push.deliver(subscriber, change, frames)
     rig.tell()
     for each in followers:
         each.catch_up()
@@ -244,7 +248,7 @@ def test_what_waits_to_be_told_is_not_lost_by_a_replaced_state(
 
 
 def test_a_change_that_was_not_offered_is_told_after_a_replaced_state(
-    rig: Rig, owner: Session
+    rig: Rig, owner: ServerSession
 ) -> None:
     """What a state applied last before it was replaced is in the lists of its followers."""
     register(rig, owner, "a")
@@ -260,7 +264,7 @@ def test_a_change_that_was_not_offered_is_told_after_a_replaced_state(
     begin_epoch(rig, SHARD)
 
 
-def test_another_branch_takes_the_list_again(rig: Rig, owner: Session) -> None:
+def test_another_branch_takes_the_list_again(rig: Rig, owner: ServerSession) -> None:
     """Who was told of entries that the returned log does not have gets the list whole."""
     register(rig, owner, "a")
     other_branch = copied(rig.states[SHARD])
@@ -276,7 +280,7 @@ def test_another_branch_takes_the_list_again(rig: Rig, owner: Session) -> None:
     assert sorted(follower.lists[ORDERS]) == ["a"]
 
 
-def test_another_branch_while_a_change_is_told(rig: Rig, owner: Session) -> None:
+def test_another_branch_while_a_change_is_told(rig: Rig, owner: ServerSession) -> None:
     """Who had heard of a change that the returned log does not have does not keep it."""
     register(rig, owner, "a", "z")
     other_branch = copied(rig.states[SHARD])
@@ -285,11 +289,11 @@ def test_another_branch_while_a_change_is_told(rig: Rig, owner: Session) -> None
     telling = rig.push.next_change()
     assert telling is not None
     change, frames, audience = telling
-    rig.push.tell(audience[0], change, frames)
+    rig.push.deliver(audience[0], change, frames)
     leave(rig)
-    rig.push.tell(audience[1], change, frames)
+    rig.push.deliver(audience[1], change, frames)
     come_back(rig, other_branch)
-    rig.push.tell(audience[2], change, frames)
+    rig.push.deliver(audience[2], change, frames)
     for _ in range(3):
         begin_epoch(rig, SHARD)
     register(rig, owner, "c")
@@ -298,7 +302,7 @@ def test_another_branch_while_a_change_is_told(rig: Rig, owner: Session) -> None
         assert each.agrees(ORDERS), each.story
 
 
-def test_a_list_that_was_encoded_before_an_epoch_began(rig: Rig, owner: Session) -> None:
+def test_a_list_that_was_encoded_before_an_epoch_began(rig: Rig, owner: ServerSession) -> None:
     """Who was told of entries that are lost gets a list that is newer than what it was told."""
     register(rig, owner, "a")
     followed(rig)
@@ -313,7 +317,7 @@ def test_a_list_that_was_encoded_before_an_epoch_began(rig: Rig, owner: Session)
     assert follower.agrees(ORDERS)
 
 
-def test_unsubscribing_from_a_shard_that_is_away(rig: Rig, owner: Session) -> None:
+def test_unsubscribing_from_a_shard_that_is_away(rig: Rig, owner: ServerSession) -> None:
     """A subscription ends as usual while its shard is away, and nothing comes after."""
     register(rig, owner, "a")
     follower = followed(rig)
@@ -326,7 +330,7 @@ def test_unsubscribing_from_a_shard_that_is_away(rig: Rig, owner: Session) -> No
     assert rig.push.subscriptions.count == 0
 
 
-def test_a_slow_follower_of_a_shard_that_leaves(rig: Rig, owner: Session) -> None:
+def test_a_slow_follower_of_a_shard_that_leaves(rig: Rig, owner: ServerSession) -> None:
     """One that could not take what it lacked gets it when the shard is back, and nothing false."""
     register(rig, owner, "a", "z")
     follower = followed(rig)
@@ -343,7 +347,7 @@ def test_a_slow_follower_of_a_shard_that_leaves(rig: Rig, owner: Session) -> Non
     assert follower.agrees(ORDERS)
 
 
-def test_a_follower_that_is_slow_all_the_while(rig: Rig, owner: Session) -> None:
+def test_a_follower_that_is_slow_all_the_while(rig: Rig, owner: ServerSession) -> None:
     """One that could not take what it lacked before the shard left still gets that after."""
     register(rig, owner, "a", "z")
     follower = followed(rig)
@@ -356,7 +360,7 @@ def test_a_follower_that_is_slow_all_the_while(rig: Rig, owner: Session) -> None
     assert follower.agrees(ORDERS)
 
 
-def test_an_epoch_that_begins_costs_followers_no_list(rig: Rig, owner: Session) -> None:
+def test_an_epoch_that_begins_costs_followers_no_list(rig: Rig, owner: ServerSession) -> None:
     """Positions told around a change of primary lie on the log, so that they can be resumed."""
     register(rig, owner, *(f"i{n}" for n in range(5)))
     follower = followed(rig)
@@ -371,7 +375,7 @@ def test_an_epoch_that_begins_costs_followers_no_list(rig: Rig, owner: Session) 
     assert [line.split()[0] for line in told(follower)] == ["current"]
 
 
-def test_a_list_of_some_shards(rig: Rig, owner: Session) -> None:
+def test_a_list_of_some_shards(rig: Rig, owner: ServerSession) -> None:
     """A list with a mask has the services of these shards and no others."""
     register(rig, owner, "a")
     register(rig, owner, "x", key=BILLING)
@@ -402,7 +406,7 @@ def test_what_is_not_here_cannot_be_followed(rig: Rig, target: Target) -> None:
     assert rig.push.subscriptions.count == 0
 
 
-def test_a_mask_narrows_a_pattern(rig: Rig, owner: Session) -> None:
+def test_a_mask_narrows_a_pattern(rig: Rig, owner: ServerSession) -> None:
     """A pattern in some shards is told of these only, and needs no other shard to be here."""
     leave(rig, ShardId((SHARD + 1) % SHARDS))
     register(rig, owner, "a")
@@ -415,7 +419,7 @@ def test_a_mask_narrows_a_pattern(rig: Rig, owner: Session) -> None:
     assert follower.agrees(ORDERS)
 
 
-def test_masks_of_one_subscriber_overlap(rig: Rig, owner: Session) -> None:
+def test_masks_of_one_subscriber_overlap(rig: Rig, owner: ServerSession) -> None:
     """Two masks of one pattern tell of a service once, and of both until each has ended."""
     both, one = MaskedPattern(ALL, 1 << SHARD | 1 << OTHER), MaskedPattern(ALL, 1 << SHARD)
     follower = Follower(rig)

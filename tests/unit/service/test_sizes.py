@@ -9,7 +9,7 @@ from rig import Answer, Rig, Wire
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
 
@@ -22,7 +22,7 @@ def small(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def register(
-    rig: Rig, session: Session, name: str, text: str = TEXT, key: ServiceKey = ORDERS
+    rig: Rig, session: ServerSession, name: str, text: str = TEXT, key: ServiceKey = ORDERS
 ) -> None:
     request = native_pb2.RegisterRequest()
     request.registrations.add(
@@ -32,7 +32,7 @@ def register(
     rig.commit()
 
 
-def change(rig: Rig, session: Session, name: str, **fields: object) -> None:
+def change(rig: Rig, session: ServerSession, name: str, **fields: object) -> None:
     request = native_pb2.UpdateRequest(
         service=key_to_wire(ORDERS),
         instance_id=name,
@@ -42,7 +42,7 @@ def change(rig: Rig, session: Session, name: str, **fields: object) -> None:
     rig.commit()
 
 
-def test_a_service_that_is_full_keeps_working(rig: Rig, owner: Session) -> None:
+def test_a_service_that_is_full_keeps_working(rig: Rig, owner: ServerSession) -> None:
     """One instance more is refused with a way out; those there come back, are changed and go, and
     other services are not affected."""
     for name in "abc":
@@ -68,7 +68,7 @@ def test_a_service_that_is_full_keeps_working(rig: Rig, owner: Session) -> None:
     register(rig, owner, "d")
 
 
-def test_owners_of_one_instance_count_each(rig: Rig, owner: Session) -> None:
+def test_owners_of_one_instance_count_each(rig: Rig, owner: ServerSession) -> None:
     """Many sessions that register the same id cannot make a service longer than it may be."""
     register(rig, owner, "a")
     for number in range(3):
@@ -80,7 +80,7 @@ def test_owners_of_one_instance_count_each(rig: Rig, owner: Session) -> None:
             register(rig, session, "a")
 
 
-def test_a_service_is_as_long_after_a_restart(rig: Rig, owner: Session) -> None:
+def test_a_service_is_as_long_after_a_restart(rig: Rig, owner: ServerSession) -> None:
     """What is stored counts, and stays."""
     for name in "abc":
         register(rig, owner, name)

@@ -10,13 +10,13 @@ from rig import Answer, Rig, Wire
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import shard_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.service.hosts import Hosts
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 
-def register(rig: Rig, session: Session, host: str, *, restored: bool = False) -> Answer:
+def register(rig: Rig, session: ServerSession, host: str, *, restored: bool = False) -> Answer:
     condition = native_pb2.Condition(none=True) if restored else None
     request = native_pb2.RegisterRequest()
     request.registrations.add(

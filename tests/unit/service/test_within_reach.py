@@ -18,7 +18,7 @@ from ssgovern.api.native.services import changes_of, page_of_namespaces
 from ssgovern.controller.state import Record, RowsChanged
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import NodeId, Pattern, Reach, ServiceKey, shard_of
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.registry.subscriptions import within
 from ssgovern.service import checks
 from ssgovern.service.events import EventReads
@@ -33,7 +33,7 @@ def key_of(service: str, namespace: str = "prod") -> ServiceKey:
     return ServiceKey(namespace, "default", service)
 
 
-def register(rig: Rig, owner: Session, *services: str, namespace: str = "prod") -> None:
+def register(rig: Rig, owner: ServerSession, *services: str, namespace: str = "prod") -> None:
     for service in services:
         request = native_pb2.RegisterRequest()
         key = key_to_wire(key_of(service, namespace))
@@ -42,7 +42,7 @@ def register(rig: Rig, owner: Session, *services: str, namespace: str = "prod") 
     rig.commit()
 
 
-def deregister(rig: Rig, owner: Session, service: str) -> None:
+def deregister(rig: Rig, owner: ServerSession, service: str) -> None:
     key = key_to_wire(key_of(service))
     request = native_pb2.DeregisterRequest(service=key, instance_id="a")
     rig.registry.deregister(owner, request, Answer())
@@ -85,7 +85,7 @@ def test_pages_are_those_of_a_registry_without_the_others(size: int, rig: Rig) -
     assert pages(rig, PAY, page_size=size) == pages(only, None, page_size=size)
 
 
-def test_pages_look_at_each_name_once(rig: Rig, owner: Session) -> None:
+def test_pages_look_at_each_name_once(rig: Rig, owner: ServerSession) -> None:
     """However many services there are and however many pages, for as long as nothing changes."""
     looked_at = count()
 
@@ -105,7 +105,7 @@ def test_pages_look_at_each_name_once(rig: Rig, owner: Session) -> None:
     assert next(looked_at) == 601
 
 
-def test_lists_are_kept_for_a_bounded_number_of_reaches(rig: Rig, owner: Session) -> None:
+def test_lists_are_kept_for_a_bounded_number_of_reaches(rig: Rig, owner: ServerSession) -> None:
     """Who comes again is told the same, kept or not."""
     register(rig, owner, "pay-1", "hidden")
     for number in range(limits.REACHES_KEPT_MAX + 3):
@@ -114,7 +114,7 @@ def test_lists_are_kept_for_a_bounded_number_of_reaches(rig: Rig, owner: Session
     assert pages(rig, Reach([key_of("pay-1")])) == [(["pay-1"], "")]
 
 
-def test_namespaces_are_those_with_something_to_read(rig: Rig, owner: Session) -> None:
+def test_namespaces_are_those_with_something_to_read(rig: Rig, owner: ServerSession) -> None:
     """One in which there are only services of others is not there."""
     for namespace in ("a-hidden", "b", "c-hidden", "d"):
         register(rig, owner, "pay-1" if "hidden" not in namespace else "x", namespace=namespace)
@@ -131,7 +131,7 @@ def test_namespaces_are_those_with_something_to_read(rig: Rig, owner: Session) -
     assert len(page_of_namespaces(directory, native_pb2.NamespacesRequest(), None).namespaces) == 4
 
 
-def test_changes_are_those_of_services_that_may_be_read(rig: Rig, owner: Session) -> None:
+def test_changes_are_those_of_services_that_may_be_read(rig: Rig, owner: ServerSession) -> None:
     """From the beginning, when a shard is told whole, and from a position on."""
     register(rig, owner, "pay-1", "hidden-1")
     pattern = native_pb2.Pattern(namespace="prod", group="default")
@@ -145,7 +145,7 @@ def test_changes_are_those_of_services_that_may_be_read(rig: Rig, owner: Session
         register(rig, owner, later, f"hidden-{later}")
 
 
-def test_events_are_those_of_services_that_may_be_read(rig: Rig, owner: Session) -> None:
+def test_events_are_those_of_services_that_may_be_read(rig: Rig, owner: ServerSession) -> None:
     """The newest, those behind a number and those waited for; and nothing about the cluster,
     which also says who was given what right."""
     reads = EventReads(rig.registry.events, b"life", NodeId(1))
@@ -166,7 +166,7 @@ def test_events_are_those_of_services_that_may_be_read(rig: Rig, owner: Session)
     assert len(reads.read(request, None).events) == 12
 
 
-def test_who_follows_a_pattern_is_told_what_it_may_read(rig: Rig, owner: Session) -> None:
+def test_who_follows_a_pattern_is_told_what_it_may_read(rig: Rig, owner: ServerSession) -> None:
     """What there is, what comes, what changes and what goes; others that follow the same pattern
     are told everything."""
     register(rig, owner, "pay-1", "hidden-1")
@@ -187,7 +187,7 @@ def test_who_follows_a_pattern_is_told_what_it_may_read(rig: Rig, owner: Session
     assert rig.push.subscriptions.count == 0
 
 
-def test_what_may_be_read_no_more_is_gone_for_who_knew_it(rig: Rig, owner: Session) -> None:
+def test_what_may_be_read_no_more_is_gone_for_who_knew_it(rig: Rig, owner: ServerSession) -> None:
     """Who comes back with less rights has nothing of it any more, and learns nothing of it."""
     register(rig, owner, "pay-1", "hidden-1", "hidden-2")
     reader = Follower(rig)
@@ -210,7 +210,7 @@ def test_what_may_be_read_no_more_is_gone_for_who_knew_it(rig: Rig, owner: Sessi
     ]
 
 
-def test_a_shard_that_comes_back_is_told_within_the_reach(rig: Rig, owner: Session) -> None:
+def test_a_shard_that_comes_back_is_told_within_the_reach(rig: Rig, owner: ServerSession) -> None:
     """Also what changed while it was away."""
     register(rig, owner, "pay-1", "hidden-1")
     reader = Follower(rig)

@@ -165,7 +165,7 @@ def test_two_that_are_written_at_once_do_not_mix() -> None:
         second.end_shard(1)
         with pytest.raises(ConfigError, match="already exists"):
             await second.finish(manifest(second))
-        await second.give_up()
+        await second.abort()
         assert (image.names(), read(image)) == ([NAME], {})
 
     run(program())

@@ -9,7 +9,7 @@ from ssgovern.errors import CorruptionError
 from ssgovern.sim.world.disk import DiskImage
 from ssgovern.storage import epoch_promise
 from ssgovern.storage.format import SEGMENT_HEADER_BYTES
-from ssgovern.storage.inspect import EndSeen, RecordSeen, SegmentSeen, Verdict, inspect_wal
+from ssgovern.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 
 
 def log_of(image: DiskImage) -> None:
@@ -48,7 +48,7 @@ def test_segments_and_records_are_told_in_order() -> None:
         ("mark", 0, 0),
     ]
     assert records[0].offset == SEGMENT_HEADER_BYTES
-    assert end_of(image).verdict is Verdict.CLEAN
+    assert end_of(image).verdict is LogEnding.CLEAN
 
 
 def test_an_empty_directory_has_no_log() -> None:
@@ -62,7 +62,7 @@ def test_the_verdict_is_that_of_recovery(segment: int) -> None:
     pristine = DiskImage()
     log_of(pristine)
     name = pristine.names()[segment]
-    verdicts: list[Verdict] = []
+    verdicts: list[LogEnding] = []
     for offset in range(pristine.size(name)):
         image = DiskImage()
         for each in pristine.names():
@@ -70,11 +70,11 @@ def test_the_verdict_is_that_of_recovery(segment: int) -> None:
         image.flip_bit(name, offset, 3)
         end = end_of(image)
         verdicts.append(end.verdict)
-        if end.verdict is Verdict.CORRUPT:
+        if end.verdict is LogEnding.CORRUPT:
             with pytest.raises(CorruptionError) as caught:
                 recover(image)
             assert (caught.value.segment, caught.value.offset) == (end.segment, end.offset)
         else:
             recover(image)
-    assert Verdict.CORRUPT in verdicts
-    assert (Verdict.TORN in verdicts) == (segment == 1)
+    assert LogEnding.CORRUPT in verdicts
+    assert (LogEnding.TORN in verdicts) == (segment == 1)

@@ -199,7 +199,7 @@ def test_giving_up_what_is_gone_is_harmless() -> None:
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         peer.abort()
         assert await channel.wait_lost(5)
-        channel.give_up(ClosedError("enough"))
+        channel.fail(ClosedError("enough"))
         channel.abort()
         assert not channel.is_open
         assert channel.local_host == ""
@@ -213,7 +213,7 @@ def test_given_up_it_says_why() -> None:
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         answer = channel.send_request(GET, b"", now() + 50)
-        channel.give_up(ClosedError("enough"))
+        channel.fail(ClosedError("enough"))
         with pytest.raises(ClosedError, match="enough"):
             await answer
 

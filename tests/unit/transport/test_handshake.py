@@ -16,7 +16,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import NodeId
 from ssgovern.transport import handshake
-from ssgovern.transport.handshake import PeerIdentity, PeerSaid
+from ssgovern.transport.handshake import PeerHello, PeerIdentity
 from ssgovern.wire.pb import peer_pb2
 
 NONCE_1, NONCE_2 = b"1" * 32, b"2" * 32
@@ -31,7 +31,7 @@ def shake(
     target: int | None = None,
     *,
     older: bool = False,
-) -> tuple[PeerSaid, PeerSaid]:
+) -> tuple[PeerHello, PeerHello]:
     """Shake hands; return what each heard of the other. `older`: as the first version did."""
     target = acceptor.node_id if target is None else target
     request = handshake.hello_request(dialler, target, NONCE_1)
@@ -55,8 +55,8 @@ def test_both_hear_what_the_other_said() -> None:
     one = identity_of(1, cluster_id=A, candidates=THREE)
     two = replace(identity_of(2, candidates=THREE, boot_id=b"again"), single_node_cluster_id=B)
     said, heard = shake(one, two)
-    assert said == PeerSaid(NodeId(2), "node-2", b"again", b"", THREE, B, b"directory-2")
-    assert heard == PeerSaid(NodeId(1), "node-1", b"boot", A, THREE, b"", b"directory-1")
+    assert said == PeerHello(NodeId(2), "node-2", b"again", b"", THREE, B, b"directory-2")
+    assert heard == PeerHello(NodeId(1), "node-1", b"boot", A, THREE, b"", b"directory-1")
 
 
 @pytest.mark.parametrize(

@@ -13,10 +13,10 @@ from ssgovern.transport.shares import Shares
 def filled(room: int, *everybody: str) -> Shares[str]:
     """Return a room in which these took, in turns, as much as each may have."""
     shares: Shares[str] = Shares(room)
-    while wanting := [who for who in everybody if shares.may_take(who)]:
+    while wanting := [who for who in everybody if shares.may_acquire(who)]:
         for who in wanting:
-            if shares.may_take(who):
-                shares.take(who)
+            if shares.may_acquire(who):
+                shares.acquire(who)
     return shares
 
 
@@ -43,14 +43,14 @@ def test_nothing_is_kept_of_who_has_nothing(steps: list[tuple[str, bool]], room:
     shares: Shares[str] = Shares(room)
     held: list[str] = []
     for who, takes in steps:
-        if takes and shares.may_take(who):
-            shares.take(who)
+        if takes and shares.may_acquire(who):
+            shares.acquire(who)
             held.append(who)
         elif who in held:
-            shares.give_back(who)
+            shares.release(who)
             held.remove(who)
         assert len(shares) == len(held) <= room
         assert all(shares.of(who) == held.count(who) for who in "abcd")
     for who in held:
-        shares.give_back(who)
+        shares.release(who)
     assert shares._of == {}

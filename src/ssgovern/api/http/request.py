@@ -28,7 +28,7 @@ from ssgovern.model import Reach
 from ssgovern.model.hosts import counted_as
 from ssgovern.service.access import Principal
 from ssgovern.service.audit import Changed
-from ssgovern.text import as_meant, decode_text
+from ssgovern.text import coerce, decode_text
 
 M = TypeVar("M", bound=BaseModel)
 
@@ -208,7 +208,7 @@ def _coerced(kind: type[BaseModel], given: Mapping[str, object]) -> dict[str, ob
     fields = kind.model_fields
     drops_null = getattr(kind, "null_is_absent", False)
     return {
-        name: as_meant(value, *_wanted(fields[name].annotation)) if name in fields else value
+        name: coerce(value, *_wanted(fields[name].annotation)) if name in fields else value
         for name, value in given.items()
         if not (value is None and drops_null)
     }

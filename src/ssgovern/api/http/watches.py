@@ -31,11 +31,11 @@ class WaitingRequests:
         """Count a request during the block; `stop` sets `wakeup`. Raises like `check_room`."""
         self.check_room(caller)
         self._waiting[wakeup] = None
-        self._shares.take(caller)
+        self._shares.acquire(caller)
         try:
             yield
         finally:
-            self._shares.give_back(caller)
+            self._shares.release(caller)
             del self._waiting[wakeup]
 
     def check_room(self, caller: str) -> None:

@@ -18,7 +18,7 @@ from ssgovern.errors import (
     UnauthenticatedError,
 )
 from ssgovern.model import Pattern, ServiceKey
-from ssgovern.registry.sessions import Session, SessionTable
+from ssgovern.registry.sessions import ServerSession, SessionTable
 from ssgovern.registry.subscriptions import MaskedPattern, Target
 from ssgovern.service.access import TO_READ, TOKEN, Access, Principal
 from ssgovern.wire.codec import decode, key_from_wire
@@ -39,7 +39,7 @@ def guarded(handlers: Mapping[int, Handler]) -> dict[int, Handler]:
 
 def _guarded(type_: int, handler: Handler, guard: Guard) -> Handler:
     def answer(
-        connection: NativeConnection, session: Session, request_id: int, body: bytes
+        connection: NativeConnection, session: ServerSession, request_id: int, body: bytes
     ) -> None:
         try:
             guard(connection.host.access, connection.principal, body)
@@ -243,7 +243,9 @@ def _check_followed(access: Access, principal: Principal | None, target: Target)
 # --- requests about access ----------------------------------------------------------------------
 
 
-def _access(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
+def _access(
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
+) -> None:
     request = decode(native_pb2.AccessRequest, body)
     access = connection.host.access
     if request.question.uses:
@@ -251,7 +253,7 @@ def _access(connection: NativeConnection, _session: Session, request_id: int, bo
         connection.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         return
     if request.question.secrets:
-        response = native_pb2.AccessResponse(secrets=access.secrets_told())
+        response = native_pb2.AccessResponse(secrets=access.describe_secrets())
         connection.reply(MessageType.ACCESS, request_id, response.SerializeToString())
         return
     if request.WhichOneof("command") == "question":

@@ -14,7 +14,7 @@ from ssgovern import limits
 from ssgovern.api.native.connection import Handler, NativeConnection
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model import NodeId
-from ssgovern.registry.sessions import Connection, Session
+from ssgovern.registry.sessions import Connection, ServerSession
 from ssgovern.service.events import EventReads
 from ssgovern.service.registry import RegistryService
 from ssgovern.service.session_reads import ConnectionSummary, SessionReads
@@ -75,7 +75,7 @@ class ActivityRequests:
         connection.in_flight += 1
         waiting = _Waiting(connection, request_id, request, until_ms)
         self._waiting[waiting] = None
-        self._shares.take(waiting.asker)
+        self._shares.acquire(waiting.asker)
         self._set_timer()
 
     def _set_timer(self) -> None:
@@ -102,7 +102,7 @@ class ActivityRequests:
 
     def _forget(self, waiting: _Waiting) -> None:
         del self._waiting[waiting]
-        self._shares.give_back(waiting.asker)
+        self._shares.release(waiting.asker)
 
     def _maybe_answer(self, waiting: _Waiting, *, over: bool) -> bool:
         """Respond if a long poll has events or has timed out; return whether it was answered."""
@@ -135,17 +135,19 @@ def _describe(connection: Connection) -> ConnectionSummary:
 
 
 def _sessions(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
-    if not connection.has_turn(MessageType.SESSIONS, request_id, body):
+    if not connection.try_admit(MessageType.SESSIONS, request_id, body):
         return
     request = decode(native_pb2.SessionsRequest, body)
     response = connection.host.read_sessions(request)
     connection.reply(MessageType.SESSIONS, request_id, response.SerializeToString())
 
 
-def _events(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
-    if not connection.has_turn(MessageType.EVENTS, request_id, body):
+def _events(
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
+) -> None:
+    if not connection.try_admit(MessageType.EVENTS, request_id, body):
         return
     request = decode(native_pb2.EventsRequest, body)
     connection.host.read_events(connection, request_id, request)

@@ -10,7 +10,7 @@ from ssgovern import limits
 from ssgovern.api.native.connection import Handler, NativeConnection
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import LogPosition
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.service import checks
 from ssgovern.wire.codec import decode
 from ssgovern.wire.frames import MessageType
@@ -18,9 +18,9 @@ from ssgovern.wire.pb import applied_pb2
 
 
 def _subscribers(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
-    if not connection.has_turn(MessageType.SUBSCRIBERS, request_id, body):
+    if not connection.try_admit(MessageType.SUBSCRIBERS, request_id, body):
         return
     request = decode(applied_pb2.SubscribersRequest, body)
     key = checks.topic(request.service)
@@ -33,7 +33,7 @@ def _subscribers(
 
 
 def _await_applied(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(applied_pb2.AwaitAppliedRequest, body)
     key = checks.topic(request.service)

@@ -15,7 +15,7 @@ from ssgovern.api.native import replies
 from ssgovern.api.native.connection import Handler, NativeConnection
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service.audit import Changed
 from ssgovern.service.events import changes_between
@@ -59,7 +59,9 @@ def name_of(type_: int) -> str:
         return f"type {type_}"
 
 
-def _audit(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
+def _audit(
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
+) -> None:
     request = decode(native_pb2.AuditRequest, body)
     response = connection.host.audit.page(request)
     connection.reply(MessageType.AUDIT, request_id, response.SerializeToString())
@@ -124,7 +126,7 @@ def _audited(handler: Handler, type_: MessageType) -> Handler:
     """Wrap an update or deregister handler so that operators' changes are audited."""
 
     def answer(
-        connection: NativeConnection, session: Session, request_id: int, body: bytes
+        connection: NativeConnection, session: ServerSession, request_id: int, body: bytes
     ) -> None:
         request: _Change
         if type_ is MessageType.UPDATE:
@@ -142,7 +144,7 @@ def _audited(handler: Handler, type_: MessageType) -> Handler:
 
 
 def _propose(
-    connection: NativeConnection, session: Session, request_id: int, request: _Change
+    connection: NativeConnection, session: ServerSession, request_id: int, request: _Change
 ) -> None:
     connection.take_slot()
     registry = connection.host.registry
@@ -161,7 +163,7 @@ def _propose(
 
 
 def _may_read(
-    connection: NativeConnection, session: Session, request: native_pb2.UpdateRequest
+    connection: NativeConnection, session: ServerSession, request: native_pb2.UpdateRequest
 ) -> bool:
     """Whether the reply may include the instance: the client owns it or has the right `read`."""
     key = key_from_wire(request.service)

@@ -27,7 +27,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Outcome, Reach, ServiceKey
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service.audit import Changed
 from ssgovern.service.registry import RegistryService
@@ -111,7 +111,7 @@ class NativeRequest(Generic[R]):
     @property
     def gateway(self) -> Gateway:
         """The client for calls to other nodes."""
-        return self._connection.host.elsewhere.gateway
+        return self._connection.host.offloader.gateway
 
     # --- answering -------------------------------------------------------------------------
 
@@ -155,7 +155,7 @@ class NativeRequest(Generic[R]):
             return
         connection = self._connection
         connection.take_slot()
-        future = connection.host.elsewhere.aside.do(connection.asker, function, *args)
+        future = connection.host.offloader.worker_queue.do(connection.asker, function, *args)
         connection.in_flight += 1
         future.add_done_callback(partial(self._resume, then))
 
@@ -172,7 +172,7 @@ class NativeRequest(Generic[R]):
             self._resume(then, future)
 
         connection.take_slot()
-        connection.host.elsewhere.begin(run())
+        connection.host.offloader.begin(run())
         connection.in_flight += 1
 
     def _resume(self, then: Callable[[T], None], future: Future[T]) -> None:
@@ -184,9 +184,9 @@ class NativeRequest(Generic[R]):
             connection.reply_error(_CAPABILITY, self._request_id, error_to_wire(error))
         connection.flush()
 
-    def has_turn(self) -> bool:
+    def try_admit(self) -> bool:
         """Whether an expensive query may run now. If not, it is queued and dispatched again."""
-        return self._connection.has_turn(_CAPABILITY, self._request_id, self._body)
+        return self._connection.try_admit(_CAPABILITY, self._request_id, self._body)
 
     def note(
         self,
@@ -254,7 +254,9 @@ def _operations() -> Mapping[tuple[str, str], NativeOperation[Any]]:
     }
 
 
-def answer(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
+def answer(
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
+) -> None:
     """Answer a request to a capability."""
     envelope = decode(native_pb2.CapabilityRequest, body)
     names = envelope.capability, envelope.operation

@@ -7,19 +7,21 @@ this one, with its `HANDLERS` added to the server.
 from __future__ import annotations
 
 from ssgovern.api.native.connection import Handler, NativeConnection
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.wire.codec import decode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 
-def _status(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
+def _status(
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
+) -> None:
     status = connection.host.status(decode(native_pb2.StatusRequest, body))
     connection.reply(MessageType.STATUS, request_id, status.SerializeToString())
 
 
 def _shard_map(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(native_pb2.ShardMapRequest, body)
     connection.reply(
@@ -28,7 +30,7 @@ def _shard_map(
 
 
 def _cluster_status(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(native_pb2.ClusterStatusRequest, body)
     response = connection.host.cluster_status(request)
@@ -36,7 +38,7 @@ def _cluster_status(
 
 
 def _read_shard(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(native_pb2.ReadShardRequest, body)
     response = connection.host.read_shard(connection, request)
@@ -44,7 +46,7 @@ def _read_shard(
 
 
 def _cluster_command(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     connection.take_slot()
     request = decode(native_pb2.ClusterCommandRequest, body)

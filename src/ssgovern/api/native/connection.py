@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from ssgovern import limits
 from ssgovern.api.native import replies
-from ssgovern.api.native.elsewhere import Elsewhere
+from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.work_queue import WorkQueue
 from ssgovern.errors import (
     HelloRequiredError,
@@ -39,7 +39,7 @@ from ssgovern.model import (
 )
 from ssgovern.model.hosts import counted_as
 from ssgovern.model.session import SESSION_ID_BYTES, SESSION_SECRET_BYTES
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.registry.subscriptions import Target
 from ssgovern.service import checks
 from ssgovern.service.access import INTERNAL, Access, Principal
@@ -84,7 +84,7 @@ class ConnectionHost(Protocol):
     audit: Audit
     work_queue: WorkQueue
     """Spreads expensive requests over event loop iterations."""
-    elsewhere: Elsewhere
+    offloader: Offloader
     stopping: bool
     heartbeat_body: bytes
     """An encoded HeartbeatResponse."""
@@ -199,7 +199,7 @@ class NativeConnection(FrameConnection):
         self._output: list[bytes] = []
         self._output_bytes = 0
         self._reading = False
-        self.session: Session | None = None
+        self.session: ServerSession | None = None
         self.client_name = ""
         self.principal: Principal | None = None
         self.token = ""
@@ -245,7 +245,7 @@ class NativeConnection(FrameConnection):
                 return
             # Any message counts as a heartbeat.
             host = self.host
-            host.registry.sessions.hear(session, host.now_ms())
+            host.registry.sessions.touch(session, host.now_ms())
             if type_ == _HEARTBEAT:
                 host.heartbeats += 1
                 self.reply(_HEARTBEAT, request_id, host.heartbeat_body)
@@ -271,7 +271,7 @@ class NativeConnection(FrameConnection):
         if session is None or session.connection is not self or not self.is_open:
             # The client sent it before learning that its session had ended.
             return
-        host.registry.sessions.hear(session, host.now_ms())
+        host.registry.sessions.touch(session, host.now_ms())
         try:
             report = decode(applied_pb2.Applied, body)
         except InvalidArgumentError as error:
@@ -351,15 +351,15 @@ class NativeConnection(FrameConnection):
     # --- service.receiver.PushReceiver -----------------------------------------------------
 
     @property
-    def can_take(self) -> bool:
+    def can_push(self) -> bool:
         """Whether pushes may be sent now."""
         return not self._write_paused and self.is_open
 
-    def take(self, frame: bytes) -> None:
+    def send_push(self, frame: bytes) -> None:
         """Send one push frame."""
         self.send(frame)
 
-    def lacks(self) -> None:
+    def schedule_catch_up(self) -> None:
         """Schedule the pushes that this connection has missed."""
         self.host.wants_catch_up(self)
 
@@ -493,7 +493,7 @@ class NativeConnection(FrameConnection):
                 limit=limits.IN_FLIGHT_PER_CONNECTION_MAX,
             )
 
-    def has_turn(self, type_: int, request_id: int, body: bytes) -> bool:
+    def try_admit(self, type_: int, request_id: int, body: bytes) -> bool:
         """Whether an expensive request may run now. If not, it is queued and dispatched again.
 
         Raises OverloadedError if this connection has too many requests in flight.
@@ -505,16 +505,16 @@ class NativeConnection(FrameConnection):
             self.flush()
 
         self.take_slot()
-        if self.host.work_queue.take(again):
+        if self.host.work_queue.try_acquire(again):
             return True
         self.in_flight += 1
         return False
 
-    def _on_register(self, session: Session, request_id: int, body: bytes) -> None:
+    def _on_register(self, session: ServerSession, request_id: int, body: bytes) -> None:
         self.take_slot()
         request = decode(native_pb2.RegisterRequest, body)
         of_one = len(request.registrations) == 1
-        reply = replies.RegisterReply if of_one else replies.RegisterBatchReply
+        reply = replies.SingleRegisterReply if of_one else replies.RegisterBatchReply
         waiter = reply(self, request_id, request.tell_before)
         host = self.host
         if request.HasField("lease"):
@@ -526,35 +526,35 @@ class NativeConnection(FrameConnection):
             waiter.expect(proposals)
         self.in_flight += 1
 
-    def _on_deregister(self, session: Session, request_id: int, body: bytes) -> None:
+    def _on_deregister(self, session: ServerSession, request_id: int, body: bytes) -> None:
         self.take_slot()
         request = decode(native_pb2.DeregisterRequest, body)
         waiter = replies.DeregisterReply(self, request_id, tell_before=request.tell_before)
         self.host.registry.deregister(session, request, waiter)
         self.in_flight += 1
 
-    def _on_update(self, session: Session, request_id: int, body: bytes) -> None:
+    def _on_update(self, session: ServerSession, request_id: int, body: bytes) -> None:
         self.take_slot()
         request = decode(native_pb2.UpdateRequest, body)
         waiter = replies.UpdateReply(self, request_id, tell_before=request.tell_before)
         self.host.registry.update(session, request, waiter)
         self.in_flight += 1
 
-    def _on_goodbye(self, session: Session, request_id: int, body: bytes) -> None:
+    def _on_goodbye(self, session: ServerSession, request_id: int, body: bytes) -> None:
         decode(native_pb2.GoodbyeRequest, body)
         self.in_flight += 1
         waiter = replies.GoodbyeReply(self, request_id, self.host.session_end_refused())
         waiter.expect(self.host.registry.end_session(session, log_pb2.SESSION_END_GOODBYE, waiter))
         self.host.leaving(self)
 
-    def _on_get(self, session: Session, request_id: int, body: bytes) -> None:
+    def _on_get(self, session: ServerSession, request_id: int, body: bytes) -> None:
         request = decode(native_pb2.GetRequest, body)
         self.reply(MessageType.GET, request_id, self.host.registry.get(request))
 
-    def _on_subscribe(self, session: Session, request_id: int, body: bytes) -> None:
+    def _on_subscribe(self, session: ServerSession, request_id: int, body: bytes) -> None:
         request = decode(native_pb2.SubscribeRequest, body)
         # A pattern may scan every service, even if it matches none.
-        if request.HasField("pattern") and not self.has_turn(
+        if request.HasField("pattern") and not self.try_admit(
             MessageType.SUBSCRIBE, request_id, body
         ):
             return
@@ -568,7 +568,7 @@ class NativeConnection(FrameConnection):
         self.reply(MessageType.SUBSCRIBE, request_id, response.SerializeToString())
         self.host.wants_catch_up(self)
 
-    def _on_unsubscribe(self, session: Session, request_id: int, body: bytes) -> None:
+    def _on_unsubscribe(self, session: ServerSession, request_id: int, body: bytes) -> None:
         number = decode(native_pb2.UnsubscribeRequest, body).subscription_id
         target = self.subscriptions.pop(number, None)
         if target is None:
@@ -577,7 +577,7 @@ class NativeConnection(FrameConnection):
         self.reply(MessageType.UNSUBSCRIBE, request_id, b"")
 
 
-Handler = Callable[[NativeConnection, Session, int, bytes], None]
+Handler = Callable[[NativeConnection, ServerSession, int, bytes], None]
 """Responds to a request, now or later, or raises the error to send."""
 
 HANDLERS: dict[int, Handler] = {

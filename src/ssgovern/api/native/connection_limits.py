@@ -2,7 +2,7 @@
 
 Invariants: one address cannot use up all connections, even if the configured total or the file
 descriptor limit is below the per-address limit; a rejected client receives the limit; rejections
-are logged at most once per `FULL_TOLD_MS`.
+are logged at most once per `REJECTIONS_LOG_MS`.
 """
 
 from __future__ import annotations
@@ -47,16 +47,16 @@ class ConnectionLimits:
         return (
             len(self._shares) < self._most + self._spare
             and self._shares.of(client) < self._most_per_address + self._spare
-            and self._shares.may_take(client, self._spare)
+            and self._shares.may_acquire(client, self._spare)
         )
 
     def open(self, address: str) -> None:
         """Count a connection."""
-        self._shares.take(counted_as(address))
+        self._shares.acquire(counted_as(address))
 
     def close(self, address: str) -> None:
         """Stop counting a connection."""
-        self._shares.give_back(counted_as(address))
+        self._shares.release(counted_as(address))
 
     def check(self, address: str, now_ms: float) -> None:
         """Raise OverloadedError if an already counted client exceeds a limit."""
@@ -72,7 +72,7 @@ class ConnectionLimits:
         """Log a rejection and return the error for the client."""
         client = counted_as(address)
         share = f"{self._shares.of(client)} of them from {client}"
-        if now_ms - self._logged_ms >= limits.FULL_TOLD_MS:
+        if now_ms - self._logged_ms >= limits.REJECTIONS_LOG_MS:
             self._logged_ms = now_ms
             log.error(
                 "The native port is rejecting clients: it has %d connections, %s. Raise "

@@ -19,10 +19,10 @@ class MapReceiver(Protocol):
     """A client connection that receives map updates."""
 
     @property
-    def can_take(self) -> bool:
+    def can_push(self) -> bool:
         """Whether pushes may be sent now."""
 
-    def take(self, frame: bytes) -> None:
+    def send_push(self, frame: bytes) -> None:
         """Send one frame to it."""
 
 
@@ -86,14 +86,14 @@ class MapFollowers(Generic[F]):
             if number and number % limits.FAN_OUT_SLICE == 0:
                 await asyncio.sleep(0)
             since = self._sent.get(follower)
-            if since is None or since >= self._placement.map_version or not follower.can_take:
+            if since is None or since >= self._placement.map_version or not follower.can_push:
                 continue
             update = updates.get(since)
             if update is None:
                 update = updates[since] = self._encode(since)
             self._sent[follower], frames = update
             for frame in frames:
-                follower.take(frame)
+                follower.send_push(frame)
 
     def _encode(self, since: int) -> tuple[int, list[bytes]]:
         version, body = self.update(since)

@@ -26,7 +26,7 @@ from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
-from ssgovern.transport.handshake import Challenge, PeerIdentity, PeerSaid, Proven
+from ssgovern.transport.handshake import Challenge, PeerHello, PeerIdentity, Proven
 from ssgovern.wire.codec import decode, encode, error_to_wire
 from ssgovern.wire.frames import (
     Frame,
@@ -68,7 +68,7 @@ class PeerHandler(Protocol):
     def on_peer_lost(self, source: NodeId) -> None:
         """Handle the loss of an incoming link. Transfers in progress on it will not complete."""
 
-    def said_hello(self, said: PeerSaid, address: str) -> None:
+    def on_peer_hello(self, hello: PeerHello, address: str) -> None:
         """Handle a completed handshake. `address` is the peer's advertised address.
 
         Raise PeerRefusedError to reject the peer anyway.
@@ -86,10 +86,10 @@ class PeerConnection(FrameConnection):
         "_written",
         "advertised_address",
         "has_received",
+        "hello",
         "in_flight",
         "is_link",
         "proven",
-        "said",
         "silent_ticks",
         "stalled_ticks",
         "taken",
@@ -98,7 +98,7 @@ class PeerConnection(FrameConnection):
     def __init__(
         self,
         acceptor: PeerAcceptor,
-        said: PeerSaid,
+        hello: PeerHello,
         advertised_address: str,
         challenge: Challenge,
         *,
@@ -110,7 +110,7 @@ class PeerConnection(FrameConnection):
         self._challenge = challenge
         self._handed_over = False
         self._written = 0
-        self.said = said
+        self.hello = hello
         """The peer's hello. Untrusted until `is_proven`."""
         self.advertised_address = advertised_address
         self.is_link = is_link
@@ -129,7 +129,7 @@ class PeerConnection(FrameConnection):
 
     def __repr__(self) -> str:
         state = "proven" if self.is_proven else "unproven"
-        return f"<PeerConnection {self.peer} node={self.said.node_id} {state}>"
+        return f"<PeerConnection {self.peer} node={self.hello.node_id} {state}>"
 
     # --- FrameConnection -------------------------------------------------------------------
 
@@ -152,9 +152,9 @@ class PeerConnection(FrameConnection):
         if kind == _PUSH and self.is_proven:
             self._handed_over = True
             try:
-                self._acceptor.handler.on_peer_push(self.said.node_id, type_, body)
+                self._acceptor.handler.on_peer_push(self.hello.node_id, type_, body)
             except SsGovernError as error:
-                log.error("rejected a message from node %d: %s", self.said.node_id, error)
+                log.error("rejected a message from node %d: %s", self.hello.node_id, error)
                 self.refuse(error)
         elif kind == _REQUEST:
             try:
@@ -192,7 +192,7 @@ class PeerConnection(FrameConnection):
         proof = decode(peer_pb2.PeerProofRequest, body)
         try:
             proven, answer = handshake.answer_proof(
-                self._acceptor.me, self._challenge, proof, self.said.node_id
+                self._acceptor.me, self._challenge, proof, self.hello.node_id
             )
             self._acceptor.proven(self)
         except PeerRefusedError as error:
@@ -294,7 +294,7 @@ class PeerAcceptor:
         finally:
             self.close_all()
 
-    def hears(self, node: NodeId) -> bool:
+    def has_link_from(self, node: NodeId) -> bool:
         """Whether a node has a link to this one."""
         return node in self._links
 
@@ -315,17 +315,17 @@ class PeerAcceptor:
             raise UnavailableError("this node is stopping")
         request = decode(peer_pb2.PeerHelloRequest, body)
         nonce = self._runtime.random_bytes(handshake.NONCE_BYTES)
-        said, response = handshake.answer_hello(self.me, request, nonce)
-        before = self._links.get(said.node_id)
-        if before is not None and before.said.directory_id != said.directory_id:
+        hello, response = handshake.answer_hello(self.me, request, nonce)
+        before = self._links.get(hello.node_id)
+        if before is not None and before.hello.directory_id != hello.directory_id:
             raise PeerRefusedError(
-                f"node {said.node_id} is here already, from {before.advertised_address}, with "
+                f"node {hello.node_id} is here already, from {before.advertised_address}, with "
                 "another data directory: give one of the two another node.id"
             )
         self._make_room()
         connection = PeerConnection(
             self,
-            said,
+            hello,
             request.address,
             handshake.challenge_of(request, response),
             is_link=request.target_id != 0,
@@ -343,21 +343,21 @@ class PeerAcceptor:
 
         The handler runs first, so that a rejected peer cannot close an existing link.
         """
-        said = connection.said
-        self.handler.said_hello(said, connection.advertised_address)
-        self._refusals.pop(said.node_id, None)
+        hello = connection.hello
+        self.handler.on_peer_hello(hello, connection.advertised_address)
+        self._refusals.pop(hello.node_id, None)
         if connection.is_link:
-            before = self._links.get(said.node_id)
-            self._links[said.node_id] = connection
+            before = self._links.get(hello.node_id)
+            self._links[hello.node_id] = connection
             if before is not None:
                 # The peer has abandoned the old link; messages still on it would arrive out of
                 # order.
                 before.abort()
-                self.handler.on_peer_lost(said.node_id)
+                self.handler.on_peer_lost(hello.node_id)
 
     def refused(self, connection: PeerConnection, error: PeerRefusedError) -> None:
         """Log a failed handshake, unless it repeats that node's last failure."""
-        node = connection.said.node_id
+        node = connection.hello.node_id
         if self._refusals.get(node) != error.message:
             log.warning("%s is refused: %s", connection, error)
         self._refusals[node] = error.message
@@ -367,9 +367,9 @@ class PeerAcceptor:
     def closed(self, connection: PeerConnection) -> None:
         """Handle a closed connection."""
         self._connections.pop(connection, None)
-        if self._links.get(connection.said.node_id) is connection:
-            del self._links[connection.said.node_id]
-            self.handler.on_peer_lost(connection.said.node_id)
+        if self._links.get(connection.hello.node_id) is connection:
+            del self._links[connection.hello.node_id]
+            self.handler.on_peer_lost(connection.hello.node_id)
 
     def on_request(
         self, connection: PeerConnection, type_: int, request_id: int, body: bytes
@@ -388,14 +388,14 @@ class PeerAcceptor:
         self._in_flight += 1
         self._group.create_task(
             self._answer(connection, type_, request_id, body),
-            name=f"request {type_} of node {connection.said.node_id}",
+            name=f"request {type_} of node {connection.hello.node_id}",
         )
 
     async def _answer(
         self, connection: PeerConnection, type_: int, request_id: int, body: bytes
     ) -> None:
         try:
-            answer = await self.handler.on_peer_request(connection.said.node_id, type_, body)
+            answer = await self.handler.on_peer_request(connection.hello.node_id, type_, body)
             connection.reply(type_, request_id, answer)
         except SsGovernError as error:
             connection.reply_error(type_, request_id, error)

@@ -56,7 +56,7 @@ class _WriteReply(_Reply):
         return model_pb2.Instance.FromString(outcome.before)
 
 
-class RegisterReply(_WriteReply):
+class SingleRegisterReply(_WriteReply):
     """Answers a registration of one instance, the common case."""
 
     __slots__ = ()

@@ -19,8 +19,8 @@ from ssgovern.api.native import activity, applied, capabilities, cluster
 from ssgovern.api.native import audit as auditing
 from ssgovern.api.native.connection import HANDLERS, Handler, NativeConnection
 from ssgovern.api.native.connection_limits import ConnectionLimits
-from ssgovern.api.native.elsewhere import Elsewhere
 from ssgovern.api.native.map_followers import MapFollowers
+from ssgovern.api.native.offloader import Offloader
 from ssgovern.api.native.peer import PeerAcceptor
 from ssgovern.api.native.replies import RetryEnd
 from ssgovern.api.native.work_queue import WorkQueue
@@ -85,7 +85,7 @@ class NativeServer:
         status: Status,
         end_refused: RetryEnd,
         wake_push: Callable[[], None],
-        elsewhere: Elsewhere,
+        offloader: Offloader,
         connections_max: int = limits.CONNECTIONS_MAX,
         connections_per_address_max: int = limits.CONNECTIONS_MAX,
         peers: PeerAcceptor | None = None,
@@ -124,7 +124,7 @@ class NativeServer:
         self._guard()
         self._loop = asyncio.get_running_loop()
         self.work_queue = WorkQueue()
-        self.elsewhere = elsewhere
+        self.offloader = offloader
         self._server: Listening | None = None
         self._tls: TlsListener | None = None
         self.address = ("", 0)
@@ -168,11 +168,11 @@ class NativeServer:
         Both occur only in a cluster.
         """
         async with TaskGroup() as tasks:
-            self._commands = self.elsewhere.tasks = tasks
+            self._commands = self.offloader.tasks = tasks
             try:
                 await self._map_followers.run()
             finally:
-                self._commands = self.elsewhere.tasks = None
+                self._commands = self.offloader.tasks = None
 
     def push_map(self) -> None:
         """Announce a new shard map in heartbeat responses and push it to its followers."""
@@ -221,7 +221,7 @@ class NativeServer:
     def sweep(self) -> None:
         """Close connections that sent no hello or stopped reading. Call about once a second."""
         now_ms = self.now_ms()
-        self.access.look()
+        self.access.expire_tokens()
         if self._rights_due:
             self._rights_due = False
             changed, self._rights_changed = list(self._rights_changed), {}

@@ -12,7 +12,7 @@ from ssgovern.api.native.connection import Handler, NativeConnection
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import SHARDS, LogPosition, Reach, ShardId, check_prefix
 from ssgovern.registry.directory import Directory
-from ssgovern.registry.sessions import Session
+from ssgovern.registry.sessions import ServerSession
 from ssgovern.service import checks
 from ssgovern.service.changes import read_changes
 from ssgovern.service.registry import RegistryService
@@ -22,16 +22,18 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2, raw_pb2
 
 
-def _claim(connection: NativeConnection, session: Session, request_id: int, body: bytes) -> None:
+def _claim(
+    connection: NativeConnection, session: ServerSession, request_id: int, body: bytes
+) -> None:
     request = decode(native_pb2.ClaimRequest, body)
     response = connection.host.registry.claim(session, request)
     connection.reply(MessageType.CLAIM, request_id, response.SerializeToString())
 
 
 def _list_services(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
-    if not connection.has_turn(MessageType.LIST_SERVICES, request_id, body):
+    if not connection.try_admit(MessageType.LIST_SERVICES, request_id, body):
         return
     request = decode(native_pb2.ListServicesRequest, body)
     reach = connection.reach(request.reach, like=request.group)
@@ -40,9 +42,9 @@ def _list_services(
 
 
 def _find_instances(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
-    if not connection.has_turn(MessageType.FIND_INSTANCES, request_id, body):
+    if not connection.try_admit(MessageType.FIND_INSTANCES, request_id, body):
         return
     request = decode(native_pb2.FindInstancesRequest, body)
     response = find(connection.host.registry, request, connection.reach(request.reach))
@@ -65,7 +67,7 @@ def page_of_namespaces(
 
 
 def _namespaces(
-    connection: NativeConnection, _session: Session, request_id: int, body: bytes
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(native_pb2.NamespacesRequest, body)
     directory = connection.host.registry.directory
@@ -109,14 +111,18 @@ def changes_of(
     )
 
 
-def _changes(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
+def _changes(
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
+) -> None:
     request = decode(native_pb2.ChangesRequest, body)
     reach = connection.reach(request.reach)
     response = changes_of(connection.host.registry, request, reach)
     connection.reply(MessageType.CHANGES, request_id, response.SerializeToString())
 
 
-def _renew(connection: NativeConnection, _session: Session, request_id: int, body: bytes) -> None:
+def _renew(
+    connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
+) -> None:
     request = decode(native_pb2.RenewRequest, body)
     host = connection.host
     response = host.registry.leases.renew(request, host.now_ms())

@@ -25,10 +25,10 @@ class WorkQueue:
     def __repr__(self) -> str:
         return f"<WorkQueue waiting={len(self._waiting)}>"
 
-    def take(self, later: Callable[[], None]) -> bool:
+    def try_acquire(self, later: Callable[[], None]) -> bool:
         """Take a slot in this iteration, or return False and call `later` when one is free.
 
-        A `take` from within `later` succeeds.
+        A `try_acquire` from within `later` succeeds.
         """
         if self._is_given:
             self._is_given = False
@@ -49,7 +49,7 @@ class WorkQueue:
             if not turn.done():
                 turn.set_result(None)
 
-        if not self.take(begin):
+        if not self.try_acquire(begin):
             await turn
 
     def _next(self) -> None:

@@ -197,7 +197,7 @@ class Item(Topic[PushedVersion]):
 
 def pushed_version(version: pb.ConfigVersion, encoded: bytes) -> PushedVersion:
     """Return a version as followers receive it: without its content if that is long or secret."""
-    if version.size_bytes <= limits.CONFIG_TOLD_BYTES_MAX and not version.secret:
+    if version.size_bytes <= limits.CONFIG_PUSH_BYTES_MAX and not version.secret:
         return PushedVersion(version.version, encoded)
     pushed = without_content(version)
     pushed.content_elsewhere = True

@@ -164,7 +164,7 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
 
 
 def _proposals(call: NativeRequest[pb.ConfigProposalsRequest]) -> None:
-    if call.has_turn():
+    if call.try_admit():
         request = call.request
         reach = call.reach(list(request.reach), request.group)
         call.reply(call.service.proposals(request, reach))
@@ -175,7 +175,7 @@ def _proposal(call: NativeRequest[pb.ReadConfigProposalRequest]) -> None:
     found = call.service.proposal(request)
     if not call.is_node:
         _reveal_or_mask(call, request.item, found.version, requested=request.secret)
-    call.reply(found, long=len(found.version.content) > limits.CONFIG_TOLD_BYTES_MAX)
+    call.reply(found, long=len(found.version.content) > limits.CONFIG_PUSH_BYTES_MAX)
 
 
 def _read(call: NativeRequest[pb.ReadConfigRequest]) -> None:
@@ -185,7 +185,7 @@ def _read(call: NativeRequest[pb.ReadConfigRequest]) -> None:
         for version in response.versions:
             _reveal_or_mask(call, request.item, version, requested=request.secret)
     size = sum(len(each.content) for each in response.versions)
-    call.reply(response, long=size > limits.CONFIG_TOLD_BYTES_MAX)
+    call.reply(response, long=size > limits.CONFIG_PUSH_BYTES_MAX)
 
 
 def _reveal_or_mask(
@@ -208,7 +208,7 @@ def _reveal_or_mask(
 
 def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
     """Re-encrypt one batch of versions, and reply once it is committed."""
-    if not call.has_turn():
+    if not call.try_admit():
         return
     found = call.service.next_resealing(call.request)
     if found is None:
@@ -226,7 +226,7 @@ def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
 
 
 def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
-    if call.has_turn():
+    if call.try_admit():
         request = call.request
         reach = call.reach(list(request.reach), request.group)
         call.reply(call.service.list_items(request, reach))

@@ -13,7 +13,7 @@ from typing import NamedTuple, Protocol
 from ssgovern.capabilities.configuration.item import CONFIG, PREPARED, PRESENT, Item, topics_of
 from ssgovern.capabilities.configuration.releases import (
     Attempt,
-    Release,
+    ReleaseAttempt,
     Releases,
     attempt_from_wire,
     attempt_to_wire,
@@ -175,7 +175,7 @@ class FrozenReleases(NamedTuple):
 
     prepared: tuple[tuple[ServiceKey, int, Prepared], ...]
     """Topic, item revision and prepared version."""
-    releases: tuple[tuple[ServiceKey, Release], ...]
+    releases: tuple[tuple[ServiceKey, ReleaseAttempt], ...]
 
     def pieces(self) -> Iterator[bytes]:
         """Yield the encoded snapshot pieces."""

@@ -40,7 +40,7 @@ def attempt_to_wire(attempt: Attempt) -> pb.ConfigAttempt:
     return pb.ConfigAttempt(release=attempt.release, epoch=epoch, revision=revision)
 
 
-class Release(NamedTuple):
+class ReleaseAttempt(NamedTuple):
     """An attempt and its result. `released` is None while it is undecided."""
 
     attempt: Attempt
@@ -51,13 +51,13 @@ class Releases:
     """All releases of one shard."""
 
     def __init__(self) -> None:
-        self._by_name: dict[ServiceKey, Release] = {}
+        self._by_name: dict[ServiceKey, ReleaseAttempt] = {}
         self.undecided: dict[ServiceKey, Attempt] = {}
 
     def __repr__(self) -> str:
         return f"<Releases {len(self._by_name)} undecided={len(self.undecided)}>"
 
-    def get(self, key: ServiceKey) -> Release | None:
+    def get(self, key: ServiceKey) -> ReleaseAttempt | None:
         """Return a release that has begun or was published."""
         return self._by_name.get(key)
 
@@ -70,7 +70,7 @@ class Releases:
                 f"there is a release {key.service} already: choose another name"
             )
         attempt = self.undecided[key] = Attempt(key.service, at)
-        self._by_name[key] = Release(attempt, None)
+        self._by_name[key] = ReleaseAttempt(attempt, None)
         return None
 
     def decide(self, time_ms: int, entry: pb.ConfigReleaseDecided) -> SsGovernError | None:
@@ -97,12 +97,12 @@ class Releases:
                 author=entry.author,
                 comment=entry.comment,
             )
-            self._by_name[key] = Release(attempt, released)
+            self._by_name[key] = ReleaseAttempt(attempt, released)
         return None
 
     # --- snapshots -------------------------------------------------------------------------
 
-    def freeze(self) -> tuple[tuple[ServiceKey, Release], ...]:
+    def freeze(self) -> tuple[tuple[ServiceKey, ReleaseAttempt], ...]:
         """Return a point-in-time view for a snapshot."""
         return tuple(self._by_name.items())
 
@@ -110,7 +110,7 @@ class Releases:
         """Restore a release from a snapshot."""
         key, attempt = key_from_wire(saved.key), attempt_from_wire(saved.attempt)
         released = saved.released if saved.HasField("released") else None
-        self._by_name[key] = Release(attempt, released)
+        self._by_name[key] = ReleaseAttempt(attempt, released)
         if released is None:
             self.undecided[key] = attempt
 

@@ -19,7 +19,7 @@ from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.model.topics import split_group, topic_of
-from ssgovern.replication.primary import NOBODY_WAITS
+from ssgovern.replication.primary import NO_WAITER
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -63,7 +63,7 @@ def _abandon(service: ConfigService, key: ServiceKey, attempt: Attempt) -> None:
     _logger.warning("release %s is abandoned: it was not decided in time", attempt)
     abandoned = pb.ConfigReleaseDecided(release=key_to_wire(key), attempt=attempt_to_wire(attempt))
     try:
-        service.releases.decide(abandoned, "", NOBODY_WAITS)
+        service.releases.decide(abandoned, "", NO_WAITER)
     except SsGovernError as error:
         _logger.info("release %s cannot be abandoned yet: %s", attempt, error)
 
@@ -91,4 +91,4 @@ async def _settle(
             return
         settled.release.name = attempt.release
         settled.release.members.extend(found.released.members)
-    service.releases.settle(settled, NOBODY_WAITS)
+    service.releases.settle(settled, NO_WAITER)

@@ -186,7 +186,7 @@ async def events(
     if count and not follow:
         raise InvalidArgumentError("--events requires --follow", field="events")
     connection = ConnectionReport("events may be missing")
-    async with connected(target, connection.tell if follow else None) as registry:
+    async with connected(target, connection.on_state_change if follow else None) as registry:
         if follow:
             with connection.while_needed():
                 async with registry.follow_events(

@@ -50,7 +50,7 @@ async def audit(target: Target, who: str, limit: int, follow: bool, count: int |
     """Show the audit log: operator changes, changes over HTTP, and denied requests."""
     if follow:
         connection = ConnectionReport("entries resume after reconnecting")
-        async with connected(target, connection.tell) as registry:
+        async with connected(target, connection.on_state_change) as registry:
             reader = AuditTail(registry._session, who)
             with connection.while_needed():
                 return await until_stopped(_follow(reader, target, limit, count))

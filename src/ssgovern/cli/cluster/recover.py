@@ -17,7 +17,12 @@ from ssgovern.cli.output import counted, print_json
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.model import NodeId
 from ssgovern.node.config.topology import parse_address
-from ssgovern.node.offline.raft_recovery import CandidateState, Recovery, look_at, recover_alone
+from ssgovern.node.offline.raft_recovery import (
+    CandidateState,
+    Recovery,
+    inspect_candidate,
+    recover_alone,
+)
 from ssgovern.node.offline.repair import Repaired, forget_votes
 
 _ANSWER_S = 2.0
@@ -57,7 +62,7 @@ def recover(
     """Last resort: rebuild a permanently lost quorum from one candidate."""
     with Stopped() as stopped:
         stopped.open_existing(data_dir)
-        known = asyncio.run(look_at(stopped.open, str(data_dir)))
+        known = asyncio.run(inspect_candidate(stopped.open, str(data_dir)))
         voters = [known.me] if candidates is None else _ids(candidates)
         asyncio.run(_refuse_if_any_answers(known))
         click.echo(_warning(known), err=True)

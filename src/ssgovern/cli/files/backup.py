@@ -19,7 +19,7 @@ from ssgovern.cli.output import Cell, bytes_text, counted, print_facts, print_js
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.registry import Registry
 from ssgovern.client.values import ClusterStatus
-from ssgovern.controller.access import NOBODY_YET
+from ssgovern.controller.access import EMPTY_ACCESS
 from ssgovern.controller.access_codec import change_from_wire
 from ssgovern.errors import (
     ConfigError,
@@ -153,7 +153,7 @@ async def _write(
             async with connected(target) as registry:
                 manifest = await back_up(registry, writer, runtime.wall_ms(), line.show)
     except (SsGovernError, asyncio.CancelledError):
-        await writer.give_up()
+        await writer.abort()
         raise
     return manifest, writer.size_bytes
 
@@ -229,7 +229,7 @@ async def _access(registry: Registry) -> AccessFound:
         return AccessFound(None, "that takes the right to administer, as the role admin has it")
     if not answer.for_backup:
         return AccessFound(None, "the node that was asked is of an older version")
-    return AccessFound(NOBODY_YET.changed(change_from_wire(answer.state)))
+    return AccessFound(EMPTY_ACCESS.changed(change_from_wire(answer.state)))
 
 
 async def _cluster(registry: Registry) -> ClusterStatus | None:

@@ -15,7 +15,7 @@ from ssgovern.cli.output import Cell, bytes_text, print_facts, print_json, print
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.registry.parts import Described, is_known, make_part
 from ssgovern.runtime.real import RealDisk
-from ssgovern.storage.inspect import EndSeen, RecordSeen, SegmentSeen, Verdict, inspect_wal
+from ssgovern.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 from ssgovern.wire.codec import MALFORMED, key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2
 
@@ -29,9 +29,9 @@ Works on the log of a running node, on a copy and on a damaged log. Exit code 1 
 log, or if it is corrupt; a torn tail is normal after a crash and is not an error.
 """
 
-_NO_LOG = EndSeen(Verdict.CLEAN, "", 0, "there is no log")
+_NO_LOG = EndSeen(LogEnding.CLEAN, "", 0, "there is no log")
 _SESSION_ENDS = {log_pb2.SESSION_END_EXPIRED: "expired", log_pb2.SESSION_END_GOODBYE: "goodbye"}
-_TONES = {Verdict.CLEAN: "good", Verdict.TORN: "warn", Verdict.CORRUPT: "bad"}
+_TONES = {LogEnding.CLEAN: "good", LogEnding.TORN: "warn", LogEnding.CORRUPT: "bad"}
 
 
 @click.group()
@@ -79,7 +79,7 @@ def inspect(
         print_json(seen.document())
     else:
         _show_summary(seen)
-    return EXIT_OK if seen.segments and seen.end.verdict is not Verdict.CORRUPT else EXIT_FAILED
+    return EXIT_OK if seen.segments and seen.end.verdict is not LogEnding.CORRUPT else EXIT_FAILED
 
 
 _OTHER_STORIES = {

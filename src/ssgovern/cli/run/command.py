@@ -146,7 +146,7 @@ async def run(
 
     report = ConnectionReport("the program keeps running", announce)
     place["group"] = target.group_name
-    registry = connected(target, report.tell)
+    registry = connected(target, report.on_state_change)
     presence = Presence(
         registry,
         service,

@@ -142,7 +142,7 @@ async def drain(
             deregister=deregister,
             grace=grace,
             timeout=wait_s,
-            on_progress=None if target.json else tell_missing,
+            on_progress=None if target.json else print_unconfirmed,
         )
     code = report(target, release)
     if deregister and release.complete and release.gone is None:
@@ -162,7 +162,7 @@ async def release_instance(
         group=target.group_name,
         any_owner=True,
         timeout=wait_s,
-        on_progress=None if target.json else tell_missing,
+        on_progress=None if target.json else print_unconfirmed,
     )
     return report(target, release)
 
@@ -226,7 +226,7 @@ def _delivery_document(delivery: Delivery | None) -> dict[str, object] | None:
     }
 
 
-def tell_missing(delivery: Delivery) -> None:
+def print_unconfirmed(delivery: Delivery) -> None:
     """Print the subscribers and nodes that have not confirmed yet."""
     if delivery.lacking_total or delivery.unanswered:
         click.echo(f"waiting: {missing(delivery)}", err=True)

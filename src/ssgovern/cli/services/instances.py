@@ -112,7 +112,7 @@ def instance_options(function: Callable[..., T]) -> Callable[..., T]:
 async def register(target: Target, service: str, port: int, place: Place, persistent: bool) -> int:
     """Register an instance of SERVICE and keep it alive until Ctrl-C."""
     connection = ConnectionReport("it is registered again when the server is back")
-    async with connected(target, connection.tell) as registry:
+    async with connected(target, connection.on_state_change) as registry:
         with connection.while_needed():
             place["group"], place["ephemeral"] = target.group_name, not persistent
             registration = await registry.register(service, port=port, **place)

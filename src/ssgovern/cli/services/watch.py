@@ -42,7 +42,7 @@ async def watch(target: Target, pattern: str, changes: int | None) -> int:
     if rest:
         raise InvalidArgumentError(f"{pattern!r}: a '*' may only be at the end", field="pattern")
     connection = ConnectionReport("the list may be out of date")
-    async with connected(target, connection.tell) as registry:
+    async with connected(target, connection.on_state_change) as registry:
         with connection.while_needed():
             if star:
                 async with registry.subscribe_prefix(name, group=target.group_name) as many:

@@ -274,7 +274,7 @@ class NodeLinks:
             link.urgent.set()
             link.leads.set()
             if link.open is not None:
-                link.open.give_up(error)
+                link.open.fail(error)
 
     # --- dialling --------------------------------------------------------------------------
 
@@ -410,7 +410,7 @@ class NodeLinks:
             cause = _first_of(errors)
         finally:
             ended = cause or ClosedError("the client was closed")
-            channel.give_up(ended)
+            channel.fail(ended)
             if link is None:
                 owner.on_unreachable(expected, address, channel.cause or ended)
             elif link.open is channel:
@@ -438,7 +438,7 @@ class NodeLinks:
         self._unanswered[address] = meant_for, channel
         self._hello_request.token = token
         body = await channel.send_request(MessageType.HELLO, encode(self._hello_request), deadline)
-        hello = decode_or_give_up(channel, native_pb2.HelloResponse, body)
+        hello = decode_or_fail(channel, native_pb2.HelloResponse, body)
         latest = self._unanswered.get(address)
         if lost is None and latest is not None and latest[1] is channel:
             # Otherwise another task has dialled the same address and may still be waiting.
@@ -473,7 +473,7 @@ class NodeLinks:
         unanswered.pop(address, None)
         link.unsure = not (hello.resumed and sure)
         if link.open is not None:
-            link.open.give_up(UnavailableError(f"replaced by a new connection to {address}"))
+            link.open.fail(UnavailableError(f"replaced by a new connection to {address}"))
             self._owner.on_lost(link, address, None)
         link.open = channel
         link.ready = None
@@ -521,7 +521,7 @@ class NodeLinks:
                 applied = link.feeder.applied.next_frame(loop.time())
                 answer = await channel.send_request(MessageType.HEARTBEAT, body, due, ahead=applied)
                 silent = 0
-                beat = decode_or_give_up(channel, native_pb2.HeartbeatResponse, answer)
+                beat = decode_or_fail(channel, native_pb2.HeartbeatResponse, answer)
                 link.map_version = beat.map_version
                 self._owner.on_map_version(link, beat.map_version)
             except DeadlineExceededError:
@@ -555,13 +555,13 @@ class NodeLinks:
             await link.urgent.wait(pause_s)
 
 
-def decode_or_give_up(channel: Channel, kind: type[M], body: bytes) -> M:
+def decode_or_fail(channel: Channel, kind: type[M], body: bytes) -> M:
     """Decode a response; drop the connection if it is malformed."""
     try:
         return decode(kind, body)
     except InvalidArgumentError as error:
         fault = RemoteProtocolError(f"{channel.peer}: {error.message}")
-        channel.give_up(fault)
+        channel.fail(fault)
         raise fault from None
 
 

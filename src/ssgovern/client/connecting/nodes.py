@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 
 from ssgovern.client.connecting.addresses import Address
 from ssgovern.client.connecting.credentials import Credential
-from ssgovern.client.connecting.links import HELLO_TIMEOUT_S, NodeLink, NodeLinks, decode_or_give_up
+from ssgovern.client.connecting.links import HELLO_TIMEOUT_S, NodeLink, NodeLinks, decode_or_fail
 from ssgovern.client.connecting.shard_map import MAP_GAP, ClientMap, MapChange, MapGap
 from ssgovern.client.connecting.spread import Spread
 from ssgovern.client.following.feeds import Feeder
@@ -164,7 +164,7 @@ class Nodes:
                 self._assume_single(link)
                 return
             link.follows = link.follows or follow
-            update = decode_or_give_up(channel, native_pb2.ShardMapUpdate, body)
+            update = decode_or_fail(channel, native_pb2.ShardMapUpdate, body)
             if not update.rows and not known and not self.map.version:
                 # A standalone node, or one whose cluster is not founded yet; the latter pushes the
                 # map later.

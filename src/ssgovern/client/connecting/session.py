@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from ssgovern import limits
 from ssgovern.client.connecting.addresses import Address
 from ssgovern.client.connecting.credentials import Credential, TokenSource
-from ssgovern.client.connecting.links import NodeLink, decode_or_give_up
+from ssgovern.client.connecting.links import NodeLink, decode_or_fail
 from ssgovern.client.connecting.nodes import Nodes
 from ssgovern.client.connecting.retries import RetrySchedule
 from ssgovern.client.connecting.shard_map import NOBODY
@@ -154,7 +154,7 @@ class ClientSession:
                 assert channel is not None, "the link was ready, with no await since"
                 try:
                     reply = await channel.request(type_, body, deadline)
-                    return decode_or_give_up(channel, answer, reply)
+                    return decode_or_fail(channel, answer, reply)
                 except ConnectionLostError as error:
                     if error.sent and not repeatable:
                         raise UnavailableError(
@@ -225,9 +225,7 @@ class ClientSession:
             channel = link.ready
             assert channel is not None, "the link was ready, with no await since"
             try:
-                return decode_or_give_up(
-                    channel, answer, await channel.request(type_, body, deadline)
-                )
+                return decode_or_fail(channel, answer, await channel.request(type_, body, deadline))
             except SsGovernError as error:
                 self._refresh(link, channel, error)
                 raise
@@ -290,7 +288,7 @@ class ClientSession:
                 link.map_version = max(link.map_version, int(reported))
             self._nodes.want_map()
         elif link.open is channel:
-            channel.give_up(error)
+            channel.fail(error)
 
     async def _wait_for_slot(self, deadline: float) -> None:
         try:

@@ -19,7 +19,7 @@ from typing import TypeAlias
 
 from ssgovern import limits
 from ssgovern.client.connecting.backoff import Backoff
-from ssgovern.client.connecting.links import NodeLink, decode_or_give_up
+from ssgovern.client.connecting.links import NodeLink, decode_or_fail
 from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.client.registering.holdings import Holdings, in_batches
 from ssgovern.errors import DeadlineExceededError, ErrorCode, Retry, SsGovernError
@@ -205,7 +205,7 @@ class ShardClaims:
                 raise
             missing = claimed
         else:
-            answer = decode_or_give_up(channel, native_pb2.ClaimResponse, body)
+            answer = decode_or_fail(channel, native_pb2.ClaimResponse, body)
             missing = [
                 (key_from_wire(item.service), instance_id)
                 for item in answer.missing
@@ -272,7 +272,7 @@ class ShardClaims:
             if error.retry is not Retry.SAME_NODE:
                 raise
             return held
-        response = decode_or_give_up(channel, native_pb2.RegisterResponse, body)
+        response = decode_or_fail(channel, native_pb2.RegisterResponse, body)
         refused: list[Held] = []
         for item, result in zip(batch, response.results, strict=False):
             if not result.HasField("error"):

@@ -60,7 +60,7 @@ class PrimaryCaller(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Lease:
+class LeaseGrant:
     """A lease on instances of one shard. Knowing the secret proves ownership.
 
     `ttl_ms`, the lifetime without a renewal, is used only when registering.
@@ -90,7 +90,7 @@ class InstanceRef(NamedTuple):
 
     key: ServiceKey
     id: str
-    lease: Lease | None = None
+    lease: LeaseGrant | None = None
     """The owner's lease; None: an operator makes the request."""
     revision: int = 0
     """The revision that the instance must have; 0: any."""
@@ -121,7 +121,7 @@ class Registrar:
         self,
         key: ServiceKey,
         instance: model_pb2.Instance,
-        lease: Lease | None,
+        lease: LeaseGrant | None,
         condition: native_pb2.Condition | None = None,
     ) -> native_pb2.RegisterResult:
         """Register an instance, replacing one with the same id; the result has that as `before`.
@@ -146,7 +146,7 @@ class Registrar:
             raise error_from_message(result.error)
         return result
 
-    async def renew(self, key: ServiceKey, lease: Lease) -> int:
+    async def renew(self, key: ServiceKey, lease: LeaseGrant) -> int:
         """Restart a lease's time to live and return it, in milliseconds.
 
         0: the lease has expired or has no instances left; the owner must register again.
@@ -157,7 +157,7 @@ class Registrar:
         return outcome
 
     async def renew_all(
-        self, leases: Sequence[tuple[ServiceKey, Lease]]
+        self, leases: Sequence[tuple[ServiceKey, LeaseGrant]]
     ) -> list[int | SsGovernError]:
         """Renew leases, batched by shard; return for each the result of `renew`, or its error."""
         outcomes: list[int | SsGovernError] = [0] * len(leases)
@@ -293,7 +293,7 @@ class _Renewals(NamedTuple):
     indices: list[int]
 
 
-def _batched(leases: Sequence[tuple[ServiceKey, Lease]]) -> list[_Renewals]:
+def _batched(leases: Sequence[tuple[ServiceKey, LeaseGrant]]) -> list[_Renewals]:
     batches: list[_Renewals] = []
     filling: dict[ShardId, _Renewals] = {}
     for index, (key, lease) in enumerate(leases):

@@ -10,7 +10,7 @@ import asyncio
 
 from google.protobuf.message import Message
 
-from ssgovern.controller.access import NOBODY_YET, AccessState
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.node.access.setup import check_set_up, warn_if_open
 from ssgovern.node.access.store import load
@@ -35,7 +35,7 @@ def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) 
     Raises ConfigError if an admin is required and missing. For an empty node the check is deferred
     to the founding, because its cluster may already have an admin.
     """
-    brought = NOBODY_YET if identity.clustered else load(root)
+    brought = EMPTY_ACCESS if identity.clustered else load(root)
     access.replace(brought)
     if config.is_clustered:
         check_strength(config, founds=config.is_candidate and not identity.is_member)
@@ -50,7 +50,7 @@ def follow(access: Access, metadata: Metadata) -> None:
 
     def on_change(_change: MetadataChange) -> None:
         state = metadata.state
-        if state.cluster_id and state.access is not NOBODY_YET:
+        if state.cluster_id and state.access is not EMPTY_ACCESS:
             access.replace(state.access)
 
     metadata.listeners.append(on_change)
@@ -72,7 +72,7 @@ def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> Non
         )
 
     secrets.on_change = on_change
-    access.secrets_told = describe
+    access.describe_secrets = describe
     assert access.nodes is not None, "`open_access` gives them to every node"
     access.nodes.accepts_older = lambda: me.accepts_older
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import binascii
 
-from ssgovern.controller.access import NOBODY_YET, AccessState
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.access_codec import change_from_wire, change_to_wire
 from ssgovern.errors import (
     CorruptionError,
@@ -35,7 +35,7 @@ def load(disk: Disk) -> AccessState:
     everyone or lock everyone out.
     """
     if FILE not in disk.names():
-        return NOBODY_YET
+        return EMPTY_ACCESS
     content = disk.read(FILE)
     head, _, rest = content.partition(b"\n")
     if not head.startswith(_MAGIC):
@@ -48,7 +48,7 @@ def load(disk: Disk) -> AccessState:
     if checksum != _checksum(body):
         raise _corrupt("its checksum is wrong")
     try:
-        return NOBODY_YET.changed(change_from_wire(decode(access_pb2.AccessChanged, body)))
+        return EMPTY_ACCESS.changed(change_from_wire(decode(access_pb2.AccessChanged, body)))
     except InvalidArgumentError as error:
         raise _corrupt(error.message) from error
 

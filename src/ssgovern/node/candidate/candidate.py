@@ -184,5 +184,5 @@ class Candidate:
 
     def _claims(self) -> Mapping[NodeId, Claim]:
         me = self._me
-        hellos = {node: self._links.said(node) for node, _ in me.candidates}
+        hellos = {node: self._links.hello(node) for node, _ in me.candidates}
         return claims_of(me, {node: hello for node, hello in hellos.items() if hello is not None})

@@ -429,7 +429,7 @@ class ControllerDriver:
             for tail in heartbeat.positions[: limits.NODE_POSITIONS_MAX]
             if tail.shard < len(controller.state.rows)
         }
-        controller.hear(node, heartbeat.session, now_ms, positions)
+        controller.record_heartbeat(node, heartbeat.session, now_ms, positions)
         controller.note_full(node, full=heartbeat.disk_full)
         controller.note_known(node, heartbeat.format_max, heartbeat.capabilities)
         lease_ms = limits.NODE_LEASE_MS if self._may_grant(node, now_ms) else 0

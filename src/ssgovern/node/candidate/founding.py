@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ssgovern.model import NodeId
-from ssgovern.transport.handshake import PeerIdentity, PeerSaid
+from ssgovern.transport.handshake import PeerHello, PeerIdentity
 
 
 class Claim(NamedTuple):
@@ -44,7 +44,7 @@ class Waits(NamedTuple):
     """Only an operator can change it."""
 
 
-def claims_of(me: PeerIdentity, said: Mapping[NodeId, PeerSaid]) -> dict[NodeId, Claim]:
+def claims_of(me: PeerIdentity, said: Mapping[NodeId, PeerHello]) -> dict[NodeId, Claim]:
     """Return the claims of this node and its connected peers."""
     claims = {
         node: Claim(hello.cluster_id, hello.single_node_cluster_id) for node, hello in said.items()

@@ -460,7 +460,7 @@ class RaftDriver:
         heard = [
             node
             for node, peer in leader.progress.items()
-            if peer.heard_tick >= since and self._raft.log.config.is_voter(node)
+            if peer.acked_tick >= since and self._raft.log.config.is_voter(node)
         ]
         if heard:
             self._raft.transfer(heard[self._runtime.rng.randrange(len(heard))])

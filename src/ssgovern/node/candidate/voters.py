@@ -60,7 +60,7 @@ async def _add(
     known = _known(state, node)
     if node in members.candidates:
         return f"Node {node} is a candidate already."
-    if not known.takes_shards:
+    if not known.accepts_shards:
         raise InvalidArgumentError(
             f"node {node} is {'leaving' if known.leaving else 'away'}: it cannot become a "
             "candidate",

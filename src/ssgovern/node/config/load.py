@@ -27,7 +27,7 @@ from ssgovern.node.config.keys import (
     numbered_name,
 )
 from ssgovern.node.config.topology import is_loopback
-from ssgovern.node.config.values import BACKSLASHES, as_meant, why_typographic
+from ssgovern.node.config.values import BACKSLASHES, coerce, why_typographic
 from ssgovern.node.membership.cluster_secrets import read_file
 from ssgovern.text import decode_text
 
@@ -106,7 +106,7 @@ def load_config(
 def _coerced(item: SourcedValue, key: ConfigKey) -> SourcedValue:
     """Convert a value from any source to its key's type, if possible."""
     return SourcedValue(
-        as_meant(item.value, key.kind, key.choices, several=key.several, secret=key.is_secret),
+        coerce(item.value, key.kind, key.choices, several=key.several, secret=key.is_secret),
         item.source,
     )
 

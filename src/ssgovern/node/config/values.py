@@ -15,7 +15,7 @@ from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.hosts import is_url, port_in, without_brackets
 from ssgovern.model.origins import origin_of
 from ssgovern.node.config.topology import parse_address, parse_candidates, parse_seeds
-from ssgovern.service.lost import Keeping
+from ssgovern.service.lost import RetentionRule
 from ssgovern.transport.handshake import SECRETS_MAX
 
 DURABILITY = re.compile(r"interval\(\s*([0-9]{1,6})\s*ms\s*\)")
@@ -27,7 +27,7 @@ _QUOTE = re.compile(r"[“”„‟«»‘’‚‛＂]")
 _SPACE = re.compile(r"[\u00a0\u2000-\u200b\u202f\u3000\ufeff]")
 
 
-def as_meant(
+def coerce(
     value: object, kind: type, choices: Sequence[str], *, several: bool, secret: bool
 ) -> object:
     """Convert a value to its key's type if possible; otherwise return it unchanged.
@@ -42,9 +42,9 @@ def as_meant(
     if secret:
         return value
     if isinstance(value, str) and (kind is not str or choices):
-        meant = text.as_meant(bare(value), kind, choices)
+        meant = text.coerce(bare(value), kind, choices)
         return value if isinstance(meant, str) and meant not in choices else meant
-    return text.as_meant(value, kind)
+    return text.coerce(value, kind)
 
 
 def bare(text: str) -> str:
@@ -143,7 +143,7 @@ _KEEPING = re.compile(r"([^=\s]+)\s*=\s*([0-9]{1,6})\s*([smhd])")
 _UNIT_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
-def parse_keeping(text: str) -> tuple[Keeping, ...]:
+def parse_keeping(text: str) -> tuple[RetentionRule, ...]:
     """Parse the retention rules for lost instances, keeping their order."""
     found = []
     for item in filter(None, map(str.strip, text.split(","))):
@@ -155,7 +155,7 @@ def parse_keeping(text: str) -> tuple[Keeping, ...]:
         *group, service = rest or ["*"]
         ms = int(matched[2]) * _UNIT_MS[matched[3]]
         services = Reach([ServiceKey(namespace, group[0] if group else "*", service)])
-        found.append(Keeping(services, ms))
+        found.append(RetentionRule(services, ms))
     return tuple(found)
 
 

@@ -48,7 +48,7 @@ from ssgovern.node.space import when_it_fits
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.service.access import Access
-from ssgovern.transport.handshake import PeerIdentity, PeerSaid
+from ssgovern.transport.handshake import PeerHello, PeerIdentity
 from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -118,7 +118,7 @@ class ClusterMembership:
             on_lost=self._on_link_lost,
             on_refused=self._on_refused,
             check=self.metadata.check_directory,
-            hears=lambda node: self.acceptor.hears(node),
+            has_link_from=lambda node: self.acceptor.has_link_from(node),
             tls=tls,
         )
         self.acceptor = PeerAcceptor(self._me, self._runtime, self)
@@ -375,9 +375,9 @@ class ClusterMembership:
     def on_peer_lost(self, source: NodeId) -> None:
         self._host.on_peer_lost(source)
 
-    def said_hello(self, said: PeerSaid, address: str) -> None:
+    def on_peer_hello(self, said: PeerHello, address: str) -> None:
         self.metadata.check_directory(said)
-        dialled = self.links.said(said.node_id)
+        dialled = self.links.hello(said.node_id)
         if dialled is not None and dialled.boot_id != said.boot_id:
             # A link to a dead process closes immediately, or soon after a power failure.
             raise PeerRefusedError(

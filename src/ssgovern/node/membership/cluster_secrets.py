@@ -87,7 +87,7 @@ class ClusterSecrets:
     async def run(self) -> None:
         """Poll the file until cancelled."""
         while True:
-            await asyncio.sleep(limits.TLS_LOOK_MS / 1000.0)
+            await asyncio.sleep(limits.TLS_POLL_MS / 1000.0)
             self.poll()
 
     def poll(self) -> None:

@@ -33,7 +33,7 @@ from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.transport.handshake import PeerSaid
+from ssgovern.transport.handshake import PeerHello
 from ssgovern.transport.signal import Signal
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.frames import MessageType
@@ -54,7 +54,7 @@ class RequestLinks(Protocol):
 
     async def ask(
         self, address: str, type_: int, body: bytes, deadline: float
-    ) -> tuple[PeerSaid, bytes]: ...
+    ) -> tuple[PeerHello, bytes]: ...
 
 
 class _Target(NamedTuple):

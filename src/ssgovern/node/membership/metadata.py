@@ -16,12 +16,12 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.controller.codec import decode_snapshot, decode_timed_entry, encode_snapshot
 from ssgovern.controller.log import MetadataEntry
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.rules import unavailable
 from ssgovern.controller.state import ClusterState, NodeRow, Record
 from ssgovern.errors import PeerRefusedError
 from ssgovern.model import SHARDS, NodeId, ShardId
-from ssgovern.transport.handshake import PeerSaid
+from ssgovern.transport.handshake import PeerHello
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.pb import native_pb2, peer_pb2
 
@@ -36,7 +36,7 @@ class MetadataChange(NamedTuple):
 
 OnChange = Callable[[MetadataChange], None]
 OnRecords = Callable[[Sequence[Record]], None]
-OnEntry = Callable[[int, int, Sequence[Record], Mapping[ShardId, ShardRow]], None]
+OnEntry = Callable[[int, int, Sequence[Record], Mapping[ShardId, PlacementRow]], None]
 
 
 class Metadata:
@@ -73,7 +73,7 @@ class Metadata:
     def map_version(self) -> int:
         return self.state.map_version
 
-    def check_directory(self, said: PeerSaid) -> None:
+    def check_directory(self, said: PeerHello) -> None:
         """Reject a peer, inbound or outbound, that has a known id but another data directory.
 
         It lacks the votes and entries acknowledged under that id. Raises PeerRefusedError.
@@ -105,7 +105,7 @@ class Metadata:
             return False
         time_ms, records = decode_timed_entry(body) if body else (0, [])
         nodes_version = self.state.nodes_version
-        before: dict[ShardId, ShardRow] = {}
+        before: dict[ShardId, PlacementRow] = {}
         for record in records:
             for shard, _ in record.rows:
                 before.setdefault(shard, self.state.rows[shard])
@@ -297,7 +297,7 @@ def _map_node(node: NodeRow, me: NodeId) -> native_pb2.MapNode:
     )
 
 
-def _map_row(shard: int, row: ShardRow) -> native_pb2.MapRow:
+def _map_row(shard: int, row: PlacementRow) -> native_pb2.MapRow:
     return native_pb2.MapRow(
         shard=shard,
         epoch=row.epoch,
@@ -307,7 +307,7 @@ def _map_row(shard: int, row: ShardRow) -> native_pb2.MapRow:
     )
 
 
-def _node_status(node: NodeRow, rows: Sequence[ShardRow]) -> native_pb2.ClusterNodeStatus:
+def _node_status(node: NodeRow, rows: Sequence[PlacementRow]) -> native_pb2.ClusterNodeStatus:
     return native_pb2.ClusterNodeStatus(
         node_id=node.id,
         name=node.name,
@@ -324,7 +324,7 @@ def _node_status(node: NodeRow, rows: Sequence[ShardRow]) -> native_pb2.ClusterN
     )
 
 
-def _shard_status(shard: int, row: ShardRow) -> native_pb2.ShardStatus:
+def _shard_status(shard: int, row: PlacementRow) -> native_pb2.ShardStatus:
     return native_pb2.ShardStatus(
         shard=shard,
         epoch=row.epoch,

@@ -15,7 +15,7 @@ from ssgovern.api.native.server import NativeServer
 from ssgovern.capability import with_entries
 from ssgovern.controller.access import AccessState, decide_access
 from ssgovern.controller.access_codec import command_from_wire
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.state import FORMAT_VERSION_MAX, ClusterSettings, ClusterState, NodeRow
 from ssgovern.model import (
     NodeId,
@@ -71,7 +71,7 @@ class SoleMembership:
         )
         state.access = access
         state.nodes[me] = NodeRow(me, name, "", "", identity.node_uuid, b"", _SESSION)
-        state.rows = [ShardRow(row.epoch, 0, me, (me,), (me,)) for row in shard_map.shards]
+        state.rows = [PlacementRow(row.epoch, 0, me, (me,), (me,)) for row in shard_map.shards]
         state.map_version = shard_map.version
         self._metadata.install(state)
 

@@ -1,7 +1,7 @@
 """A node's metrics for the last few minutes, by period, for the console's charts.
 
 Reads existing counters. Pure: each tick supplies the time. Keeps at most
-`limits.LATELY_PERIODS_MAX` periods.
+`limits.CHART_PERIODS_MAX` periods.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class RecentMetrics:
     def __init__(self, entries: Callable[[], int], delays: Histogram) -> None:
         self._entries = entries
         self._delays = delays
-        self._periods: deque[_Period] = deque(maxlen=limits.LATELY_PERIODS_MAX)
+        self._periods: deque[_Period] = deque(maxlen=limits.CHART_PERIODS_MAX)
         self._began_s: float | None = None
         self._entries_then = 0
         self._pushes_then: list[int] = []
@@ -47,7 +47,7 @@ class RecentMetrics:
             return
         self._stall_ms = max(self._stall_ms, late_ms)
         took_s = now_s - self._began_s
-        if took_s * 1000.0 < limits.LATELY_PERIOD_MS:
+        if took_s * 1000.0 < limits.CHART_PERIOD_MS:
             return
         self._periods.append(
             _Period(

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ssgovern.controller.access import NOBODY_YET, AccessState
+from ssgovern.controller.access import EMPTY_ACCESS, AccessState
 from ssgovern.controller.access_codec import change_from_wire, change_to_wire
 from ssgovern.errors import (
     ConfigError,
@@ -20,7 +20,7 @@ from ssgovern.errors import (
 )
 from ssgovern.node.access import store as access_store
 from ssgovern.node.membership import identity as identities
-from ssgovern.node.offline.raft_recovery import look_at
+from ssgovern.node.offline.raft_recovery import inspect_candidate
 from ssgovern.node.offline.repair import OpenDisk
 from ssgovern.storage.backup import Backup, BackupWriter
 from ssgovern.storage.overlay import OverlayDisk
@@ -48,7 +48,7 @@ async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
             return AccessFound(access_store.load(open_disk(data_dir)))
         if not identity.candidate:
             return AccessFound(None, "only the directories of candidates have them")
-        known = await look_at(lambda path: OverlayDisk(open_disk(path)), data_dir)
+        known = await inspect_candidate(lambda path: OverlayDisk(open_disk(path)), data_dir)
     except (ConfigError, CorruptionError, StorageFailedError, UnsupportedVersionError) as error:
         return AccessFound(None, f"they cannot be read: {error.message}")
     entries = known.recovered.entries
@@ -80,7 +80,7 @@ def access_in(backup: Backup) -> AccessState | None:
     if encoded is None:
         return None
     try:
-        return NOBODY_YET.changed(change_from_wire(decode(access_pb2.AccessChanged, encoded)))
+        return EMPTY_ACCESS.changed(change_from_wire(decode(access_pb2.AccessChanged, encoded)))
     except InvalidArgumentError as error:
         raise CorruptionError(
             f"not users, tokens and roles: {error.message}", segment="backup", offset=0, shard=None

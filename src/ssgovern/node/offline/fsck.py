@@ -19,7 +19,7 @@ from ssgovern.node.offline import markers
 from ssgovern.node.offline.repair import METADATA
 from ssgovern.node.shards.recovery import OnRecovered, recover
 from ssgovern.runtime import Disk
-from ssgovern.storage.inspect import EndSeen, Verdict, inspect_wal
+from ssgovern.storage.inspect import EndSeen, LogEnding, inspect_wal
 from ssgovern.storage.overlay import OverlayDisk
 from ssgovern.storage.salvage import Salvage, ShardSalvaged, salvage
 
@@ -248,11 +248,11 @@ async def _check_metadata(log: Disk, snapshots: Disk, report: Report) -> None:
 
 
 def _describe_log(wal: Disk, left: Salvage) -> str:
-    end = EndSeen(Verdict.CLEAN, "", 0, "there is no log")
+    end = EndSeen(LogEnding.CLEAN, "", 0, "there is no log")
     for item in inspect_wal(wal):
         if isinstance(item, EndSeen):
             end = item
-    torn = f", {end.message} (never acknowledged)" if end.verdict is Verdict.TORN else ""
+    torn = f", {end.message} (never acknowledged)" if end.verdict is LogEnding.TORN else ""
     return f"{len(left.segments)} segments, all readable{torn}"
 
 

@@ -3,7 +3,7 @@
 Works on a stopped candidate's directory. Its whole metadata log is treated as committed and
 rewritten as a snapshot, in a new term, with the given voters. The lost majority may have committed
 entries that this node never received, so every monotonic counter is raised by
-`limits.EPOCHS_PER_LIFE`, more than they can have used: term, log index, map version, shard epochs
+`limits.EPOCH_JUMP`, more than they can have used: term, log index, map version, shard epochs
 and versions, and node sessions. New decisions thus supersede anything that a node or client has
 seen. All nodes are fenced and register again.
 
@@ -33,7 +33,7 @@ from ssgovern.node.offline.repair import METADATA, OpenDisk, copy_file
 from ssgovern.raft import HardState, RaftConfig, Ready, Snapshot
 from ssgovern.runtime import Runtime
 
-_RAISED = limits.EPOCHS_PER_LIFE
+_RAISED = limits.EPOCH_JUMP
 
 
 class KnownVoter(NamedTuple):
@@ -67,7 +67,7 @@ class Recovery:
     """Shards with no copy known to be complete; they need `cluster unclean`."""
 
 
-async def look_at(open_disk: OpenDisk, data_dir: str) -> CandidateState:
+async def inspect_candidate(open_disk: OpenDisk, data_dir: str) -> CandidateState:
     """Read a stopped candidate's state. Raises ConfigError (no candidate), CorruptionError."""
     _, known = await _open(open_disk, data_dir)
     return known

@@ -209,7 +209,7 @@ def _snapshots_to_go(disk: Disk, found: Salvage) -> list[str]:
 def _new_log(found: Salvage, identity: Identity) -> Iterator[bytes]:
     """Yield a segment with the salvaged entries and the epoch promises."""
     new_life = bool(found.in_doubt()) and not identity.clustered
-    least = found.epoch_max + limits.EPOCHS_PER_LIFE if new_life else 0
+    least = found.epoch_max + limits.EPOCH_JUMP if new_life else 0
     records: list[LogEntry] = []
     for shard in range(SHARDS):
         epoch = max(found.promises.get(shard, 0), least)

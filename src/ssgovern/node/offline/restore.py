@@ -3,7 +3,7 @@
 The original cluster may have run on after the backup, so clients' revisions, epochs and cached
 lists must not be mistaken for current ones:
 - The directory gets a **new cluster id**, so clients drop their positions and fetch whole lists.
-- Every shard starts a **new epoch**, `limits.EPOCHS_PER_LIFE` (more than a cluster ever uses) above
+- Every shard starts a **new epoch**, `limits.EPOCH_JUMP` (more than a cluster ever uses) above
   both the backup's highest epoch and that of a log created now. No epoch is reused, even by two
   nodes restored from one backup. Its start counts as an entry, so each shard advances one revision.
 
@@ -69,8 +69,8 @@ async def restore_backup(
     if the backup is damaged (nothing is written), DiskFullError, StorageFailedError.
     """
     manifest = backup.manifest
-    epoch = max(manifest.epoch_max, first_epoch(runtime.wall_ms())) + limits.EPOCHS_PER_LIFE
-    if epoch > limits.EPOCH_MAX - limits.EPOCHS_PER_LIFE:
+    epoch = max(manifest.epoch_max, first_epoch(runtime.wall_ms())) + limits.EPOCH_JUMP
+    if epoch > limits.EPOCH_MAX - limits.EPOCH_JUMP:
         raise ConfigError("the epochs of this backup cannot be raised any further")
     backup.verify()
     access = access_in(backup)

@@ -124,7 +124,7 @@ class Applier:
         ended = [shard for shard, serves in self._changed.items() if not serves]
         sessions = 0
         for shard, serves in self._changed.items():
-            if serves and sessions < limits.SESSIONS_CLAIMED_AT_ONCE:
+            if serves and sessions < limits.SESSION_CLAIM_BATCH_MAX:
                 began.append(shard)
                 sessions += len(self._states[shard].owned)
         for shard in (*ended, *began):

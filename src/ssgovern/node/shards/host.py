@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterable, Sequence
 from ssgovern import limits
 from ssgovern.controller.codec import in_sync_to_wire, resigned_to_wire
 from ssgovern.controller.replicas import InSyncRequest, Resigned
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.errors import FencedError, InvalidArgumentError, OutcomeUnknownError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, Outcome, ShardId
 from ssgovern.node.shards.applier import Applier
@@ -59,7 +59,7 @@ from ssgovern.replication.messages import (
     SendSnapshot,
     StepDown,
 )
-from ssgovern.replication.primary import NOBODY_WAITS, Proposal
+from ssgovern.replication.primary import NO_WAITER, Proposal
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.runtime.tasks import TaskGroup
@@ -410,7 +410,7 @@ class ShardHost:
                 entry.revision,
                 entry.body,
                 entry.record if isinstance(entry, Proposal) else decode_record(entry.body),
-                NOBODY_WAITS,
+                NO_WAITER,
             )
             for entry in hosted.log.between(committed, hosted.log.tail_revision)
         ]
@@ -552,7 +552,7 @@ class ShardHost:
             refused,
         )
 
-    def _maybe_resign(self, hosted: HostedShard, row: ShardRow) -> None:
+    def _maybe_resign(self, hosted: HostedShard, row: PlacementRow) -> None:
         """Notify the controller if this node is the row's primary but has stopped leading.
 
         In a hand-over it stops once all its proposals are committed, or none can be. It also

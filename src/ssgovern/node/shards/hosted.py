@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from ssgovern import limits
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.standalone import decide_shard_map
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId, ShardMap
 from ssgovern.node.membership.metadata import Metadata
@@ -151,7 +151,7 @@ class HostedShards:
         self.stopping = False
         """The shards are being handed over: new writes are rejected."""
 
-    def row(self, shard: ShardId) -> ShardRow:
+    def row(self, shard: ShardId) -> PlacementRow:
         """Return a shard's row of the shard map."""
         return self.metadata.state.rows[shard]
 

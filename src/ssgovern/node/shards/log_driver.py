@@ -32,7 +32,7 @@ from ssgovern.errors import (
 from ssgovern.model import ORIGIN, LogPosition, NodeId, Outcome, ShardId
 from ssgovern.node.metrics.histogram import Histogram
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.primary import NOBODY_WAITS, Proposal, Waiter
+from ssgovern.replication.primary import NO_WAITER, Proposal, Waiter
 from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.storage.format import LogEntry, committed_record
 from ssgovern.storage.wal import Wal
@@ -197,7 +197,7 @@ class LogDriver:
     def begin_epoch(self, shard: ShardId, record: Record) -> None:
         """Queue the first entry of a new primary's epoch."""
         self._epoch_starts.pop(shard, None)
-        self.propose(shard, record, NOBODY_WAITS)
+        self.propose(shard, record, NO_WAITER)
         self._epoch_starts[shard] = record
 
     def retry_epochs(self) -> None:
@@ -208,7 +208,7 @@ class LogDriver:
             if primary is None or primary.deposed:
                 del self._epoch_starts[shard]
             elif not primary.has_begun:
-                self.propose(shard, record, NOBODY_WAITS)
+                self.propose(shard, record, NO_WAITER)
 
     def write(self, write: Write) -> None:
         """Queue records; `completions` later yields one of the write's two continuations."""

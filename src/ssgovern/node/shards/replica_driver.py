@@ -99,7 +99,7 @@ class ReplicaDriver:
             return
         replica = hosted.replica
         assert replica is not None, f"{hosted!r} has effects of a replica"
-        self._queue(_Work(group, hosted, replica, replica.asked, effects))
+        self._queue(_Work(group, hosted, replica, replica.persist_mark, effects))
 
     def on_link(self, node: NodeId, shards: Iterable[HostedShard]) -> None:
         """Resend each replica's last message to a reconnected node, which may have missed it."""

@@ -95,7 +95,7 @@ class ControllerRequests:
         self._timeout_s = timeout_s
         self._waiting: dict[_Key, _Request] = {}
         self._in_flight: dict[_Key, bytes] = {}
-        self._slots = asyncio.Semaphore(limits.REPLICATION_ASKS_AT_ONCE)
+        self._slots = asyncio.Semaphore(limits.REPLICATION_REQUESTS_MAX)
         self._loop = asyncio.get_running_loop()
 
     def ask(

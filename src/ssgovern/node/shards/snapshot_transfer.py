@@ -34,7 +34,7 @@ class SnapshotSender:
     def __init__(self, links: ReplicationLinks, states: Sequence[ShardState]) -> None:
         self._links = links
         self._states = states
-        self._sending = asyncio.Semaphore(limits.SHARD_SNAPSHOTS_AT_ONCE)
+        self._sending = asyncio.Semaphore(limits.SHARD_TRANSFERS_MAX)
         self._to_send: dict[tuple[ShardId, NodeId], SendSnapshot] = {}
         """Active and queued transfers, at most one per shard and target."""
         self.sent = 0

@@ -137,7 +137,7 @@ class NodeTls:
         """Poll the files until `stop` is called."""
         self.poll()
         loop = asyncio.get_running_loop()
-        self._timer = loop.call_later(limits.TLS_LOOK_MS / 1000.0, self.start)
+        self._timer = loop.call_later(limits.TLS_POLL_MS / 1000.0, self.start)
 
     def stop(self) -> None:
         """Stop polling, and close connections that have not completed the handshake."""
@@ -181,10 +181,10 @@ class NodeTls:
         # Short-lived certificates are renewed with a third or half of their lifetime left, so warn
         # only in the last quarter.
         life = facts.not_after - facts.not_before
-        warn_ms = min(limits.TLS_EXPIRY_TOLD_DAYS * 86_400.0, life.total_seconds() / 4) * 1000.0
+        warn_ms = min(limits.TLS_EXPIRY_WARN_DAYS * 86_400.0, life.total_seconds() / 4) * 1000.0
         if left_ms > warn_ms:
             return
-        if self._warned_ms and now_ms - self._warned_ms < limits.TLS_EXPIRY_TOLD_MS:
+        if self._warned_ms and now_ms - self._warned_ms < limits.TLS_EXPIRY_WARN_MS:
             return
         self._warned_ms = now_ms
         verb = "ends" if left_ms > 0 else "ended"

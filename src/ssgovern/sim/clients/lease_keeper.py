@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
-from ssgovern.client.registering.registrar import InstanceRef, Lease, Registrar
+from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.client.registry import connect
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import ServiceKey
@@ -34,7 +34,7 @@ _CHECK_INTERVAL_S = 0.2
 class Held:
     """One lease, and the instance it keeps."""
 
-    lease: Lease
+    lease: LeaseGrant
     key: ServiceKey
     name: str
     renew_after: float
@@ -83,7 +83,7 @@ class LeaseKeeper(RawClient):
         rng, checker = self.rng, self.checker
         name = f"{self.plan.name}.{self.runtime.process.incarnation}-{self._number}"
         key = key_of(rng.choice(self.stage.services))
-        lease = Lease(self.runtime.random_bytes(16), rng.choice(_TTLS_MS))
+        lease = LeaseGrant(self.runtime.random_bytes(16), rng.choice(_TTLS_MS))
         checker.may_register(key, name, lease.id)
         floor, sent = checker.floor(key), checker.world.now
         instance = model_pb2.Instance(id=name, host=self.plan.name, port=80, weight=100.0)

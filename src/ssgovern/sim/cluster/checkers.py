@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from ssgovern import limits
 from ssgovern.model import LogPosition, ServiceKey, ShardId
 from ssgovern.node.node import Node
-from ssgovern.registry.sessions import Session, shards_of
+from ssgovern.registry.sessions import ServerSession, shards_of
 from ssgovern.sim.judges.claims import Claims, difference
 from ssgovern.sim.judges.ledger import LedgerEntry, ShardLedger
 from ssgovern.sim.judges.sessions import SessionsJudge
@@ -343,7 +343,7 @@ class ClusterChecker(Claims):
 
     # --- sessions ----------------------------------------------------------------------------
 
-    def on_session_end(self, watch: NodeWatch, session: Session, *, expired: bool) -> None:
+    def on_session_end(self, watch: NodeWatch, session: ServerSession, *, expired: bool) -> None:
         """S1: no session expires early, even across a change of primary."""
         closed = watch.judge.closed_at(session.id)
         watch.judge.on_end(session, expired=expired)

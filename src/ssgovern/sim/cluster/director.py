@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ShardId, shard_of
 from ssgovern.node.offline.repair import METADATA
@@ -116,10 +116,10 @@ class Director:
         """Whether every shard is served and fully replicated."""
         return next(self._judge.incomplete(), None) is None
 
-    def _row(self) -> ShardRow:
+    def _row(self) -> PlacementRow:
         """Return the shard's row in the newest metadata of a living node."""
         state = self._judge.newest()
-        return ShardRow() if state is None else state.rows[self.shard]
+        return PlacementRow() if state is None else state.rows[self.shard]
 
     def in_sync(self, node: Process) -> bool:
         return self.number(node) in self._row().in_sync

@@ -92,7 +92,7 @@ class ClusterJudge:
         state = self.newest()
         if state is None:
             return
-        hosts = [node for node in state.nodes.values() if node.takes_shards]
+        hosts = [node for node in state.nodes.values() if node.accepts_shards]
         copies = min(state.settings.copies, len(hosts))
         for shard, row in enumerate(state.rows):
             if len(row.in_sync) < copies:

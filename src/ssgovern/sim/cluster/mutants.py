@@ -30,7 +30,7 @@ from ssgovern import limits
 from ssgovern.client.connecting.shard_map import NOTHING, ClientMap, MapChange
 from ssgovern.client.following.acknowledged import Acknowledged
 from ssgovern.client.registering.claims import ShardClaims
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.rules import Rules
 from ssgovern.controller.state import ClusterState
 from ssgovern.model import ORIGIN, ShardId
@@ -187,7 +187,7 @@ def unclean_election(taps: Taps) -> None:
     """If no node is eligible, the controller promotes any live holder of the shard."""
 
     def make(candidates: Method) -> object:
-        def anybody(self: Rules, state: ClusterState, row: ShardRow) -> object:
+        def anybody(self: Rules, state: ClusterState, row: PlacementRow) -> object:
             return candidates(self, state, row) or tuple(
                 node for node in row.holders if state.is_live(node)
             )

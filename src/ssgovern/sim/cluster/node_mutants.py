@@ -13,11 +13,11 @@ from ssgovern.model import LogPosition, Outcome, ServiceKey, shard_of
 from ssgovern.node.node import Node
 from ssgovern.node.shards import snapshot_driver
 from ssgovern.registry.protection import Protection
-from ssgovern.registry.sessions import Connection, Session, SessionCounts, SessionTable
+from ssgovern.registry.sessions import Connection, ServerSession, SessionCounts, SessionTable
 from ssgovern.registry.snapshot import Captured, capture
 from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import CatchUp, TopicChange
-from ssgovern.replication.primary import NOBODY_WAITS, Waiter
+from ssgovern.replication.primary import NO_WAITER, Waiter
 from ssgovern.replication.replicated import ReplicatedPrimary
 from ssgovern.service import checks
 from ssgovern.service.push import PushService
@@ -77,7 +77,7 @@ def deregister_acked_early(taps: Taps) -> None:
 
     def deregister(
         registry: RegistryService,
-        session: Session,
+        session: ServerSession,
         request: native_pb2.DeregisterRequest,
         waiter: Waiter,
     ) -> None:
@@ -86,7 +86,7 @@ def deregister_acked_early(taps: Taps) -> None:
         record.deregistered.service.CopyFrom(request.service)
         record.deregistered.instance_id = request.instance_id
         record.deregistered.session_id = session.id
-        proposal = registry._proposer.propose(shard_of(*key), record, NOBODY_WAITS)
+        proposal = registry._proposer.propose(shard_of(*key), record, NO_WAITER)
         waiter.on_outcome(proposal, Outcome(removed=True))
 
     taps.replace(RegistryService, "deregister", lambda _: deregister)
@@ -111,7 +111,7 @@ def sessions_restored_early(taps: Taps) -> None:
         now_ms = asyncio.get_running_loop().time() * 1000.0
         node.registry.sessions.start(now_ms)
         node.registry.claim_shards([state.shard for state in node.states], now_ms)
-        node.registry.sessions.doubt_all()
+        node.registry.sessions.mark_all_incomplete()
         node.registry.sessions._last_tick_ms = None
 
     taps.after(Node, "_assemble_host", restore)
@@ -124,7 +124,7 @@ def no_grace_after_close(taps: Taps) -> None:
 
     def backdated(
         table: SessionTable,
-        session: Session,
+        session: ServerSession,
         connection: Connection,
         now_ms: float,
         by_peer: bool = False,
@@ -139,8 +139,8 @@ def protection_never_ends(taps: Taps) -> None:
     judge = Protection.judge
 
     def endless(
-        self: Protection, due: Sequence[Session], counts: SessionCounts, now_ms: float
-    ) -> tuple[list[Session], list[Session]]:
+        self: Protection, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float
+    ) -> tuple[list[ServerSession], list[ServerSession]]:
         ending, holding = judge(self, due, counts, now_ms)
         held = [session for session in ending if session.held_since_ms is not None]
         return [session for session in ending if session not in held], holding + held
@@ -153,7 +153,7 @@ def ended_session_still_writes(taps: Taps) -> None:
     end = RegistryService.end_session
 
     def keeping(
-        self: RegistryService, session: Session, reason: log_pb2.SessionEnd, waiter: Waiter
+        self: RegistryService, session: ServerSession, reason: log_pb2.SessionEnd, waiter: Waiter
     ) -> int:
         connection = session.connection
         count = end(self, session, reason, waiter)
@@ -210,15 +210,15 @@ def empty_list_at_start(taps: Taps) -> None:
 
 def slow_subscriber_skips(taps: Taps) -> None:
     """A change for a congested subscriber is dropped, and not recorded as pending."""
-    tell = PushService.tell
+    deliver = PushService.deliver
 
     def dropping(
         push: PushService, subscriber: PushReceiver, change: TopicChange, frames: list[bytes]
     ) -> None:
-        if subscriber.can_take:
-            tell(push, subscriber, change, frames)
+        if subscriber.can_push:
+            deliver(push, subscriber, change, frames)
 
-    taps.replace(PushService, "tell", lambda _: dropping)
+    taps.replace(PushService, "deliver", lambda _: dropping)
 
 
 def client_holds_for_ever(taps: Taps) -> None:

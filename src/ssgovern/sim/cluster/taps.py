@@ -8,7 +8,7 @@ from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.model import SessionId
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.raft.core import Raft, Ready
-from ssgovern.registry.sessions import Connection, Session, SessionTable
+from ssgovern.registry.sessions import Connection, ServerSession, SessionTable
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary
@@ -35,7 +35,7 @@ class ClusterTaps:
         taps.after(Metadata, "apply", self._metadata)
         taps.after(Metadata, "restore", self._metadata_restored)
         taps.after(SessionTable, "open", self._session_opened)
-        taps.after(SessionTable, "hear", self._session_touched)
+        taps.after(SessionTable, "touch", self._session_touched)
         taps.before(SessionTable, "detach", self._session_detached)
         taps.before(RegistryService, "end_session", self._session_ends)
         taps.after(ClientMap, "apply", self._client_map)
@@ -126,7 +126,7 @@ class ClusterTaps:
             watch.judge.on_heard(session)
 
     def _session_touched(
-        self, process: Process, table: SessionTable, session: Session, now_ms: float
+        self, process: Process, table: SessionTable, session: ServerSession, now_ms: float
     ) -> None:
         watch = self._watch(process)
         if watch is not None:
@@ -136,7 +136,7 @@ class ClusterTaps:
         self,
         process: Process,
         table: SessionTable,
-        session: Session,
+        session: ServerSession,
         connection: Connection,
         now_ms: float,
         by_peer: bool = False,
@@ -149,7 +149,7 @@ class ClusterTaps:
         self,
         process: Process,
         registry: RegistryService,
-        session: Session,
+        session: ServerSession,
         reason: log_pb2.SessionEnd,
         *arguments: object,
     ) -> None:

@@ -32,7 +32,7 @@ from ssgovern.sim.control.agreement import Agreement, CandidateLog
 from ssgovern.sim.world.process import Process
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
-from ssgovern.transport.handshake import PeerSaid
+from ssgovern.transport.handshake import PeerHello
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
 
@@ -116,12 +116,12 @@ class BusLinks:
 
     async def ask(
         self, address: str, type_: int, body: bytes, deadline: float
-    ) -> tuple[PeerSaid, bytes]:
+    ) -> tuple[PeerHello, bytes]:
         target = self._bus.nodes.get(address)
         if target is None:
             raise UnavailableError(f"nobody listens at {address}")
         answer = await self._request(target, type_, body, deadline)
-        return PeerSaid(target.node, "", b"", b"", (), b"", b""), answer
+        return PeerHello(target.node, "", b"", b"", (), b"", b""), answer
 
     async def _request(
         self, target: ControlNode, type_: int, body: bytes, deadline: float

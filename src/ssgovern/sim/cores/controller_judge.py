@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.state import ClusterState, NodeMarked, NodeRow, NodesFenced, Record
 from ssgovern.model import NodeId, ShardId
 from ssgovern.sim.cores.walks import ViolationError
@@ -25,7 +25,7 @@ class ControllerJudge:
     def __init__(self, counts: Counter[str]) -> None:
         self.counts = counts
         self.moves = 0
-        self.maps: dict[int, tuple[ShardRow, ...]] = {}
+        self.maps: dict[int, tuple[PlacementRow, ...]] = {}
         self._primaries: dict[tuple[int, int], NodeId] = {}
         self._fenced_at: dict[NodeId, float] = {}
 
@@ -42,7 +42,7 @@ class ControllerJudge:
             )
 
     def after(
-        self, state: ClusterState, record: Record, before: tuple[ShardRow, ...], version: int
+        self, state: ClusterState, record: Record, before: tuple[PlacementRow, ...], version: int
     ) -> None:
         """Check the invariants after a record is replayed."""
         state.validate()
@@ -61,7 +61,7 @@ class ControllerJudge:
             f"{flying} moves under way, {state.settings.moves_max} allowed",
         )
 
-    def _check_row(self, shard: ShardId, old: ShardRow, new: ShardRow) -> None:
+    def _check_row(self, shard: ShardId, old: PlacementRow, new: PlacementRow) -> None:
         must(new.version > old.version, f"shard {shard}: version did not rise: {new}")
         must(new.epoch >= old.epoch, f"shard {shard}: epoch fell: {new}")
         if new.primary != NOBODY:
@@ -94,7 +94,7 @@ class ControllerJudge:
 
     def at_rest(self, state: ClusterState, moves: int) -> None:
         """Check availability and balance once the controller has no more work."""
-        takers = [node for node in state.sorted_nodes() if node.takes_shards]
+        takers = [node for node in state.sorted_nodes() if node.accepts_shards]
         away = [node.id for node in state.sorted_nodes() if node.stays and not node.live]
         must(not away, f"nodes {away} are neither live nor marked lost")
         if len(takers) < state.settings.nodes_initial and not state.map_version:

@@ -7,29 +7,31 @@ from dataclasses import replace
 from typing import Final
 
 from ssgovern.controller import rows
-from ssgovern.controller.rows import ShardRow
+from ssgovern.controller.rows import PlacementRow
 from ssgovern.controller.rules import Rules
 from ssgovern.controller.state import ClusterSettings, ClusterState, NodeRow
 from ssgovern.model import NodeId
 
 
 class _EpochNotRaised(Rules):
-    def promoted(self, row: ShardRow, node: NodeId, min_in_sync: int) -> ShardRow:
+    def promoted(self, row: PlacementRow, node: NodeId, min_in_sync: int) -> PlacementRow:
         return replace(rows.promoted(row, node, min_in_sync), epoch=row.epoch)
 
 
 class _AnyHolderPromoted(Rules):
-    def candidates(self, state: ClusterState, row: ShardRow) -> tuple[NodeId, ...]:
+    def candidates(self, state: ClusterState, row: PlacementRow) -> tuple[NodeId, ...]:
         return tuple(node for node in row.holders if state.is_live(node))
 
 
 class _NobodyEligible(Rules):
-    def candidates(self, state: ClusterState, row: ShardRow) -> tuple[NodeId, ...]:
+    def candidates(self, state: ClusterState, row: PlacementRow) -> tuple[NodeId, ...]:
         return tuple(node for node in row.in_sync if state.is_live(node))
 
 
 class _EligibleThoughWritesWentOn(Rules):
-    def with_in_sync(self, row: ShardRow, in_sync: Iterable[NodeId], min_in_sync: int) -> ShardRow:
+    def with_in_sync(
+        self, row: PlacementRow, in_sync: Iterable[NodeId], min_in_sync: int
+    ) -> PlacementRow:
         now = tuple(in_sync)
         changed = rows.with_in_sync(row, now, min_in_sync)
         # Misbehave only when the in-sync set is empty, or row validation alone would catch it.
@@ -47,7 +49,7 @@ class _BalanceIgnored(Rules):
 
 
 class _DropBeforeCatchUp(Rules):
-    def caught_up(self, row: ShardRow, node: NodeId) -> bool:
+    def caught_up(self, row: PlacementRow, node: NodeId) -> bool:
         return True
 
 

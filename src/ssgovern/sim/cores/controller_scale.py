@@ -101,9 +101,9 @@ class TameCluster:
         self.now_ms += ms
         for node in self.state.sorted_nodes():
             if node.live and node.id not in self.away:
-                self.controller.hear(node.id, node.session, self.now_ms)
+                self.controller.record_heartbeat(node.id, node.session, self.now_ms)
 
-    def look(self) -> Decision:
+    def run_pass(self) -> Decision:
         """Run and time one controller pass."""
         began = time.process_time()
         decision = self.controller.decide_pass(self.now_ms)
@@ -123,7 +123,7 @@ class TameCluster:
     def settle(self, passes_max: int = 1000) -> None:
         """Run controller passes until nothing changes."""
         for _ in range(passes_max):
-            decided = bool(self.look().records)
+            decided = bool(self.run_pass().records)
             if not self._follow_map() and not decided:
                 return
         raise AssertionError(f"not stable after {passes_max} passes: {self.sentences[-3:]}")
@@ -181,7 +181,7 @@ def measure(nodes: int, zones: int) -> list[tuple[str, str]]:
 
     def first() -> float:
         cluster.begin()
-        cluster.look()
+        cluster.run_pass()
         return cluster.spent_s
 
     first_s = first()
@@ -197,7 +197,7 @@ def measure(nodes: int, zones: int) -> list[tuple[str, str]]:
     decode_snapshot(snapshot)
     figures.append(("decoding it", f"{(time.process_time() - began) * 1000:.1f} ms"))
 
-    cluster.look()
+    cluster.run_pass()
     first_s = first()
     figures.append(("a pass with nothing to do", f"{first_s * 1000:.2f} ms"))
 

@@ -39,7 +39,7 @@ from ssgovern.controller.controller import Controller, decide_founding
 from ssgovern.controller.nodes import NodeRegistration
 from ssgovern.controller.replicas import InSyncRequest, Resigned
 from ssgovern.controller.requests import ChangeSettings, Leave, Request, Stay, Transfer
-from ssgovern.controller.rows import NOBODY, ShardRow
+from ssgovern.controller.rows import NOBODY, PlacementRow
 from ssgovern.controller.rules import Decision, Rules
 from ssgovern.controller.state import (
     ClusterSettings,
@@ -135,7 +135,7 @@ class ControllerWalk:
 
     STEPS: Final = {
         "beat": 40,
-        "look": 25,
+        "run_pass": 25,
         "write": 30,
         "catch_up": 30,
         "deliver": 12,
@@ -188,7 +188,7 @@ class ControllerWalk:
                 self._check_entries(ShardId(shard), row)
         return True
 
-    def _check_entries(self, shard: ShardId, row: ShardRow) -> None:
+    def _check_entries(self, shard: ShardId, row: PlacementRow) -> None:
         for node in (*row.in_sync, *row.eligible):
             process = self.processes[node]
             must(
@@ -274,7 +274,7 @@ class ControllerWalk:
             return
         positions = {ShardId(shard): LogPosition(1, n) for shard, n in enumerate(process.entries)}
         try:
-            self.controller.hear(process.id, process.session, self.now_ms, positions)
+            self.controller.record_heartbeat(process.id, process.session, self.now_ms, positions)
             self.last_heartbeat[process.id] = self.now_ms
         except FencedError:
             process.session = 0
@@ -288,7 +288,7 @@ class ControllerWalk:
             raise ViolationError("a node that left came back")
         return False
 
-    def look(self) -> None:
+    def run_pass(self) -> None:
         decision = self.controller.decide_pass(self.now_ms)
         for record in decision.records:
             if isinstance(record.change, NodesFenced):
@@ -518,7 +518,7 @@ class ControllerWalk:
                 if request is not None:
                     self.answer(request)
             self.resign()
-            self.look()
+            self.run_pass()
             quiet = quiet + 1 if len(self.log) == length and not self.late else 0
             if quiet * 1_000 > HANDOVER_PAUSE_MS and self.now_ms > until_ms:
                 break

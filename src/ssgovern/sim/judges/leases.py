@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from ssgovern.sim.judges.ledger import ShardLedger
 
 if TYPE_CHECKING:
-    from ssgovern.client.registering.registrar import Lease
+    from ssgovern.client.registering.registrar import LeaseGrant
     from ssgovern.sim.world.world import World
 
 _FAST_CLOCK = 1.03
@@ -28,20 +28,20 @@ class Promises:
         self._last_request: dict[bytes, tuple[float, float]] = {}
         """By lease id: the time of its last request, and its TTL in seconds."""
 
-    def asked(self, lease: Lease) -> None:
+    def asked(self, lease: LeaseGrant) -> None:
         """Record that a request for the lease is, or was until now, in flight."""
         self._last_request[lease.id] = self._world.now, lease.ttl_ms / 1000.0
 
-    def promised(self, lease: Lease, sent: float) -> None:
+    def promised(self, lease: LeaseGrant, sent: float) -> None:
         """Record an acknowledged request: the lease must live for its TTL from `sent`."""
         until = sent + lease.ttl_ms / 1000.0 / _FAST_CLOCK
         self._until[lease.id] = max(self._until.get(lease.id, 0.0), until)
 
-    def taken_back(self, lease: Lease) -> None:
+    def taken_back(self, lease: LeaseGrant) -> None:
         """Record that the holder released the lease."""
         self._until.pop(lease.id, None)
 
-    def is_unknown(self, lease: Lease) -> None:
+    def is_unknown(self, lease: LeaseGrant) -> None:
         """Check that a lease reported as unknown or empty was due to expire."""
         until = self._until.pop(lease.id, 0.0)
         if self._world.now < until:

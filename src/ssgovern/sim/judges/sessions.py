@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.node import SESSION_TICK_MS
-from ssgovern.registry.sessions import Session, SessionTable
+from ssgovern.registry.sessions import ServerSession, SessionTable
 from ssgovern.sim.world.process import Process
 
 # The node may underestimate a pause by up to two ticks.
@@ -66,18 +66,18 @@ class SessionsJudge:
         for session_id in table._sessions:
             self._last_seen[session_id] = now
 
-    def on_heard(self, session: Session) -> None:
+    def on_heard(self, session: ServerSession) -> None:
         self._last_seen[session.id] = self.running_ms()
         self._closed.pop(session.id, None)
 
-    def on_detached(self, session: Session) -> None:
+    def on_detached(self, session: ServerSession) -> None:
         self._closed[session.id] = self.running_ms()
 
     def closed_at(self, session_id: bytes) -> float | None:
         """Return when the session disconnected (in `running_ms`), or None. Call before `on_end`."""
         return self._closed.get(session_id)
 
-    def on_end(self, session: Session, *, expired: bool) -> None:
+    def on_end(self, session: ServerSession, *, expired: bool) -> None:
         last_seen = self._last_seen.pop(session.id, None)
         closed = self._closed.pop(session.id, None)
         self._held.pop(session.id, None)
@@ -101,7 +101,7 @@ class SessionsJudge:
                 + ("" if closed is None else f", {closed_ms:.0f} ms after its connection closed")
             )
 
-    def _ttl_ms(self, session: Session) -> float:
+    def _ttl_ms(self, session: ServerSession) -> float:
         return session.ttl_ms if session.is_lease else self._session.ttl_ms
 
     # --- overdue sessions ------------------------------------------------------------------

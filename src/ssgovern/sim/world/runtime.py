@@ -57,7 +57,7 @@ class SimRuntime:
             path = f"/{self.process.name}/{path}"
         return _ProcessDisk(self._loop, self.process.machine, path)
 
-    def beside(self, function: Callable[[*Ts], T], *args: *Ts) -> Future[T]:
+    def run_in_worker(self, function: Callable[[*Ts], T], *args: *Ts) -> Future[T]:
         """Simulate the worker process: call the function inline after a fixed delay."""
         answer: Future[T] = self._loop.create_future()
         self._loop.call_later(_BESIDE_S, _answer, answer, partial(function, *args))

@@ -13,7 +13,7 @@ from starlette.types import Scope
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.http.console.texts import Language, say
-from ssgovern.api.http.endpoints.draining import take_out
+from ssgovern.api.http.endpoints.draining import drain_via_gateway
 from ssgovern.api.http.endpoints.writes import change
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import CHANGED, WANTED, noted
@@ -49,7 +49,9 @@ async def on_instance(
             return say(language, f"did_{action}", id=id_)
         case "drain":
             patience_ms = limits.CONSOLE_DRAIN_MS
-            delivery, removed = await take_out(gateway, scope, target, patience_ms, deregister=True)
+            delivery, removed = await drain_via_gateway(
+                gateway, scope, target, patience_ms, deregister=True
+            )
             if removed:
                 return say(language, "did_drain", id=id_)
             if delivery.complete:

@@ -52,7 +52,7 @@ from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.api.http.problems import RefusedError, refusal
 from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.client.registering.registrar import InstanceRef
-from ssgovern.controller.access import ACTIONS, BUILT_IN, NOBODY_YET, AccessState
+from ssgovern.controller.access import ACTIONS, BUILT_IN, EMPTY_ACCESS, AccessState
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
@@ -510,7 +510,7 @@ class Console:
         return Response(status_code=204)
 
     def _access_state(self) -> AccessState:
-        return NOBODY_YET if self._gate is None else self._gate.access.state
+        return EMPTY_ACCESS if self._gate is None else self._gate.access.state
 
     # --- rights ----------------------------------------------------------------------------
 

@@ -67,7 +67,7 @@ class Streams:
         """
         self._shares.check(asker, "pages of the console are kept live by this node")
         shown = self._shown.pop(token, None)
-        self._shares.take(asker)
+        self._shares.acquire(asker)
         loop = asyncio.get_running_loop()
         making = loop.create_task(_made(make), name="a console's first view")
         leaving = loop.create_task(left(receive), name="a console's page")
@@ -79,7 +79,7 @@ class Streams:
             await self._send_changes(make, making, shown, leaving, send)
             await send({"type": "http.response.body", "body": b"", "more_body": False})
         finally:
-            self._shares.give_back(asker)
+            self._shares.release(asker)
             leaving.cancel()
             making.cancel()
 

@@ -2,7 +2,7 @@
 
 Pure. Nodes measure over unaligned periods; a point is the sum of all nodes' rates at one instant.
 Invariants: a finished point never changes, so pages receive only new ones; memory is bounded by
-`limits.LATELY_PERIODS_MAX`, regardless of the number of nodes.
+`limits.CHART_PERIODS_MAX`, regardless of the number of nodes.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from ssgovern import limits
 from ssgovern.model import NodeId
 from ssgovern.wire.pb import native_pb2
 
-_PERIOD_MS = limits.LATELY_PERIOD_MS
-_WHOLE_MS = _PERIOD_MS * limits.LATELY_PERIODS_MAX
+_PERIOD_MS = limits.CHART_PERIOD_MS
+_WHOLE_MS = _PERIOD_MS * limits.CHART_PERIODS_MAX
 _PATIENCE_MS = 3 * _PERIOD_MS
 """A point is finished without the nodes that have not reported within this time."""
 
@@ -45,7 +45,7 @@ class Rates:
     """A cluster's rates over the last few minutes. Node reports may arrive in any order."""
 
     def __init__(self) -> None:
-        self.points: deque[Point] = deque(maxlen=limits.LATELY_PERIODS_MAX)
+        self.points: deque[Point] = deque(maxlen=limits.CHART_PERIODS_MAX)
         self._sums: dict[int, _Sum] = {}
         """Unfinished points by timestamp, which is a multiple of the period."""
         self._known_ms: dict[NodeId, int] = {}

@@ -20,7 +20,7 @@ from ssgovern.client.operating.observed import Event, SessionStatus
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.wire.pb import native_pb2
 
-_CHECK_INTERVAL_S = limits.HTTP_WATCH_LOOK_MS / 1000.0
+_CHECK_INTERVAL_S = limits.HTTP_WATCH_POLL_MS / 1000.0
 _BEAT_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
 
 

@@ -66,7 +66,7 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.DrainAsk), "the operation declares this type"
     request.give_time(body.timeout_ms + 4 * limits.HTTP_FORWARD_MS)
-    delivery, removed = await take_out(
+    delivery, removed = await drain_via_gateway(
         context.backend.gateway,
         request.scope,
         writes.target_of(request),
@@ -90,7 +90,7 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     )
 
 
-async def take_out(
+async def drain_via_gateway(
     gateway: Gateway, scope: Scope, target: InstanceRef, timeout_ms: int, *, deregister: bool
 ) -> tuple[Delivery, bool]:
     """Take an instance out of service and wait until its subscribers know.
@@ -108,9 +108,9 @@ async def take_out(
 
     caller = caller_of(scope)
     gateway.drains.check(caller, "requests to drain an instance wait at this node")
-    gateway.drains.take(caller)
+    gateway.drains.acquire(caller)
     try:
         with writes.changing(gateway, scope, target) as registrar:
             return await registrar.drain(target, wait, deregister=deregister)
     finally:
-        gateway.drains.give_back(caller)
+        gateway.drains.release(caller)

@@ -50,7 +50,7 @@ from ssgovern.model import (
 )
 from ssgovern.model.topics import topic_of
 from ssgovern.registry.subscriptions import within
-from ssgovern.service.changes import Changes, ServiceChange, read_changes
+from ssgovern.service.changes import ChangeBatch, TopicDelta, read_changes
 from ssgovern.service.placement import ALL_SHARDS
 from ssgovern.wire.codec import key_from_wire, pattern_to_wire, reach_to_wire
 from ssgovern.wire.frames import MessageType
@@ -77,7 +77,7 @@ class _Source(Protocol):
     def has_more(self) -> bool:
         """Whether the last answer left changes out."""
 
-    async def read(self, known: Known) -> Changes:
+    async def read(self, known: Known) -> ChangeBatch:
         """Return the changes since `known`. Raises if all shards stay unreadable for long."""
 
     def following(self) -> AbstractAsyncContextManager[None]:
@@ -105,7 +105,7 @@ class _Here:
     def is_good(self) -> bool:
         return held_shards(self._backend.registry.placement) == ALL_SHARDS
 
-    async def read(self, known: Known) -> Changes:
+    async def read(self, known: Known) -> ChangeBatch:
         found = read_changes(self._backend.registry, self._pattern, known, self._reach)
         self.has_more = len(found.told) < len(known)
         return found
@@ -156,7 +156,7 @@ class _Primaries:
     def has_more(self) -> bool:
         return not self._unread.keys() <= self._failing.keys()
 
-    async def read(self, known: Known) -> Changes:
+    async def read(self, known: Known) -> ChangeBatch:
         now_s = self._loop.time()
         is_current = self._notifications is not None and self._notifications.is_current
         if now_s - self._all_read_s >= _REFRESH_S or (is_current and not self._was_current):
@@ -165,7 +165,7 @@ class _Primaries:
             self._unread = dict.fromkeys(known)
             self._all_read_s = now_s
         self._was_current = is_current
-        found = Changes({}, [], [])
+        found = ChangeBatch({}, [], [])
         failed = await self._ask_nodes(known, found)
         self._unread = {shard: None for shard in self._unread if shard not in found.told}
         if not self._failing:
@@ -179,7 +179,7 @@ class _Primaries:
             self._unread = {each: None for each in self._unread if each not in self._failing}
         return found
 
-    async def _ask_nodes(self, known: Known, found: Changes) -> SsGovernError | None:
+    async def _ask_nodes(self, known: Known, found: ChangeBatch) -> SsGovernError | None:
         """Read unread shards until an answer is full; return the error of a node that failed."""
         failed: SsGovernError | None = None
         by_node = await self._gateway.primaries_of(self._unread)
@@ -219,7 +219,7 @@ class _Primaries:
             MessageType.CHANGES,
             request,
             raw_pb2.RawChangesResponse,
-            timeout_ms=limits.HTTP_CHANGES_ASK_MS,
+            timeout_ms=limits.HTTP_CHANGES_TIMEOUT_MS,
         )
 
     @asynccontextmanager
@@ -244,17 +244,17 @@ class _Primaries:
             self._unread |= self._notifications.take()
 
 
-def _size_of(found: Changes) -> int:
+def _size_of(found: ChangeBatch) -> int:
     return sum(len(each.upserted) for each in found.services)
 
 
-def _add(found: Changes, answer: raw_pb2.RawChangesResponse) -> None:
+def _add(found: ChangeBatch, answer: raw_pb2.RawChangesResponse) -> None:
     found.told.update((ShardId(at.shard), LogPosition(at.epoch, at.revision)) for at in answer.told)
     found.whole.extend(ShardId(shard) for shard in answer.whole)
     for encoded in answer.services:
         each = raw_pb2.RawDelta.FromString(encoded)
         found.services.append(
-            ServiceChange(
+            TopicDelta(
                 key_from_wire(each.service),
                 LogPosition(each.epoch, each.revision),
                 each.since,
@@ -267,10 +267,10 @@ def _add(found: Changes, answer: raw_pb2.RawChangesResponse) -> None:
 class ChangeRenderer(Protocol):
     """Renders the changes of a capability's topics."""
 
-    def answer(self, found: Changes, position: str, *, more: bool) -> BaseModel:
+    def answer(self, found: ChangeBatch, position: str, *, more: bool) -> BaseModel:
         """Return the response body for a set of changes."""
 
-    def events(self, change: ServiceChange, id_: str) -> Iterable[bytes]:
+    def events(self, change: TopicDelta, id_: str) -> Iterable[bytes]:
         """Yield the events for one change; only the last carries the id."""
 
 
@@ -304,7 +304,7 @@ class _Reader:
         """The position token from which a later request can resume."""
         return position_of(self._cluster_id, self._reach, self._pattern, self._known)
 
-    async def read(self) -> Changes:
+    async def read(self) -> ChangeBatch:
         """Return new changes and advance the position. Raises if permissions have changed."""
         found = await self.source.read(self._known)
         check_reach(self._request, self._reach_then)
@@ -353,7 +353,7 @@ async def follow(
     return Answer(renderer.answer(found, reader.position, more=more))
 
 
-async def _next(context: ApiContext, reader: _Reader, wait_s: float, caller: str) -> Changes:
+async def _next(context: ApiContext, reader: _Reader, wait_s: float, caller: str) -> ChangeBatch:
     """Wait for the next changes; the result is empty on timeout."""
     loop = asyncio.get_running_loop()
     until_s = loop.time() + wait_s
@@ -372,7 +372,7 @@ async def _next(context: ApiContext, reader: _Reader, wait_s: float, caller: str
 class _Services:
     """Renders the changes of services."""
 
-    def answer(self, found: Changes, position: str, *, more: bool) -> bodies.Changes:
+    def answer(self, found: ChangeBatch, position: str, *, more: bool) -> bodies.Changes:
         return bodies.Changes(
             reset=[int(shard) for shard in found.whole],
             services=[_change(each) for each in found.services],
@@ -380,14 +380,14 @@ class _Services:
             more=more,
         )
 
-    def events(self, change: ServiceChange, id_: str) -> Iterable[bytes]:
+    def events(self, change: TopicDelta, id_: str) -> Iterable[bytes]:
         kind = "delta" if change.since else "snapshot"
         now = change.position
         since = LogPosition(now.epoch, change.since)
         return service_events(kind, change.key, since, now, change.upserted, change.removed, id_)
 
 
-def _change(each: ServiceChange) -> bodies.ServiceChange:
+def _change(each: TopicDelta) -> bodies.ServiceChange:
     return bodies.ServiceChange(
         namespace=each.key.namespace,
         group=each.key.group,
@@ -441,7 +441,7 @@ async def _events(
         yield failure(ShuttingDownError("this node is stopping: ask another"))
 
 
-def _batch(found: Changes, reader: _Reader, renderer: ChangeRenderer) -> Iterator[bytes]:
+def _batch(found: ChangeBatch, reader: _Reader, renderer: ChangeRenderer) -> Iterator[bytes]:
     """Yield the events for a set of changes; the last carries the resulting position."""
     if found.whole:
         id_ = "" if found.services else reader.position

@@ -18,7 +18,7 @@ from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.reads import is_here, key_of
 from ssgovern.api.http.problems import problem_of
 from ssgovern.api.http.request import ApiRequest
-from ssgovern.client.registering.registrar import Lease, Registrar
+from ssgovern.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     SessionUnknownError,
@@ -79,7 +79,7 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
     secret = shown(request.headers)
     if secret is None:
         raise InvalidArgumentError("the Lease header is required to renew a lease", field=HEADER)
-    ttl_ms = await _registrar(context).renew(key, Lease(secret))
+    ttl_ms = await _registrar(context).renew(key, LeaseGrant(secret))
     if not ttl_ms:
         raise await _why_unknown(context, key, request.path["id"])
     return Answer(bodies.Renewed(ttl_ms=ttl_ms, expires_at_ms=_expires_at_ms(context, ttl_ms)))
@@ -108,7 +108,7 @@ async def renew_many(context: ApiContext, request: ApiRequest) -> Answer:
     body = request.body
     assert isinstance(body, parameters.RenewalsAsk), "the operation declares this type"
     wanted = [
-        (valid_key(each.namespace, each.group, each.service), Lease(secret_of(each.lease)))
+        (valid_key(each.namespace, each.group, each.service), LeaseGrant(secret_of(each.lease)))
         for each in body.leases
     ]
     outcomes = await _registrar(context).renew_all(wanted)

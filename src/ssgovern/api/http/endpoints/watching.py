@@ -35,7 +35,7 @@ from ssgovern.service.receiver import SubscriberIdentity
 from ssgovern.wire.codec import instance_to_wire
 from ssgovern.wire.pb import model_pb2
 
-CHECK_INTERVAL_S = limits.HTTP_WATCH_LOOK_MS / 1000.0
+CHECK_INTERVAL_S = limits.HTTP_WATCH_POLL_MS / 1000.0
 BEAT_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
 _PAUSE_S = 0.02
 BEAT = b": still here\n\n"
@@ -92,13 +92,13 @@ class Waker:
         self.applied: dict[ServiceKey, LogPosition] | None = None
 
     @property
-    def can_take(self) -> bool:
+    def can_push(self) -> bool:
         return True
 
-    def take(self, frame: bytes) -> None:
+    def send_push(self, frame: bytes) -> None:
         self.wakeup.set()
 
-    def lacks(self) -> None:
+    def schedule_catch_up(self) -> None:
         self.behind.clear()
         self.wakeup.set()
 

@@ -24,7 +24,7 @@ from ssgovern.api.http.endpoints.reads import (
 )
 from ssgovern.api.http.problems import RefusedError
 from ssgovern.api.http.request import ApiRequest, note_changed, wanted_revision, wants_absent
-from ssgovern.client.registering.registrar import InstanceRef, Lease, Registrar
+from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -74,7 +74,7 @@ async def _register(
         metadata=body.metadata,
         persistent=not body.ephemeral,
     )
-    lease = Lease(secret, body.ttl_ms) if body.ephemeral else None
+    lease = LeaseGrant(secret, body.ttl_ms) if body.ephemeral else None
     try:
         result = await Registrar(context.backend.gateway).register(key, instance, lease, condition)
     except RevisionConflictError as error:
@@ -166,7 +166,7 @@ def target_of(request: ApiRequest) -> InstanceRef:
     return InstanceRef(
         key,
         name,
-        None if secret is None else Lease(secret),
+        None if secret is None else LeaseGrant(secret),
         wanted_revision(request.headers),
         "if-match" in request.headers,
     )

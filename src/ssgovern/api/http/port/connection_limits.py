@@ -80,7 +80,7 @@ class ConnectionTable(Generic[T]):
         if connection in self.receiving:
             del self.receiving[connection]
             self.busy[connection] = address
-            self._shares.take(address)
+            self._shares.acquire(address)
 
     def on_answered(self, connection: T) -> None:
         """Mark a connection as idle again."""
@@ -106,7 +106,7 @@ class ConnectionTable(Generic[T]):
     def _unlist(self, connection: T) -> None:
         self.receiving.pop(connection, None)
         if connection in self.busy:
-            self._shares.give_back(self.busy.pop(connection))
+            self._shares.release(self.busy.pop(connection))
         elif connection in self.idle:
             del self.idle[connection]
             address = self._addresses[connection]

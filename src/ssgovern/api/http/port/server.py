@@ -219,7 +219,7 @@ class HttpServer:
 
     def _log_full(self, address: str) -> None:
         now_s = asyncio.get_running_loop().time()
-        if now_s - self._full_logged_s >= limits.FULL_TOLD_MS / 1000.0:
+        if now_s - self._full_logged_s >= limits.REJECTIONS_LOG_MS / 1000.0:
             self._full_logged_s = now_s
             log.error(
                 "HTTP is rejecting clients, such as %s: %d connections are busy, %d of them for "

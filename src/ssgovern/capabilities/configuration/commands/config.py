@@ -42,7 +42,7 @@ from ssgovern.cli.output import (
     toned,
     visible,
 )
-from ssgovern.cli.services.drain import missing, show_subscribers, tell_missing
+from ssgovern.cli.services.drain import missing, print_unconfirmed, show_subscribers
 from ssgovern.client.registry import Registry
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 
@@ -287,7 +287,7 @@ async def _wait(target: Target, registry: Registry, name: str, wait_s: float) ->
         name,
         group=target.group_name,
         timeout=wait_s,
-        on_progress=None if target.json else tell_missing,
+        on_progress=None if target.json else print_unconfirmed,
     )
     if not delivery.complete:
         click.echo(f"Not every program has it: {missing(delivery)}.", err=True)
@@ -506,7 +506,7 @@ async def watch(target: Target, name: str) -> int:
     if rest:
         raise InvalidArgumentError(f"{name!r}: a '*' may only be at the end", field="name")
     connection = ConnectionReport("it may be out of date")
-    async with connected(target, connection.tell) as registry:
+    async with connected(target, connection.on_state_change) as registry:
         with connection.while_needed():
             showing = _show_all(registry, target, prefix) if star else _show(registry, target, name)
             return await until_stopped(showing)

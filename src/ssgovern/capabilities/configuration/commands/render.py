@@ -127,7 +127,7 @@ async def render(target: Target, template: str, out: str, command: str | None, o
     made = _template(Path(template))
     path = Path(out)
     connection = ConnectionReport("the file stays as it is")
-    async with connected(target, connection.tell) as registry:
+    async with connected(target, connection.on_state_change) as registry:
         sources = Sources(registry, target.group_name)
         try:
             with connection.while_needed():

@@ -56,7 +56,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.service.access import person_of
-from ssgovern.transport.aside import WorkerQueue
+from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
@@ -101,7 +101,7 @@ class ConfigPages:
         self._site = site
         self._backend = site.backend
         self._access = site.access
-        self._aside = WorkerQueue(site.backend.runtime)
+        self._worker_queue = WorkerQueue(site.backend.runtime)
 
     # --- the list --------------------------------------------------------------------------
 
@@ -347,7 +347,7 @@ class ConfigPages:
         return action_response(call.renderer.say(done, name=key.service, n=answer.version.version))
 
     async def _compare(self, old: str, new: str) -> Diff:
-        return await self._aside.do(_ASKER, shown_difference, old, new)
+        return await self._worker_queue.do(_ASKER, shown_difference, old, new)
 
     async def _present(self, call: ConsoleCall, key: ServiceKey) -> pb.ConfigVersion:
         """Return the version to edit, or an empty version 0 for a new item.
@@ -458,5 +458,5 @@ def _number(text: str) -> int:
 
 def _content_of(version: pb.ConfigVersion) -> Content:
     """Truncate a version's content, because live updates may send it repeatedly."""
-    text, most = text_of(version), limits.CONFIG_TOLD_BYTES_MAX
+    text, most = text_of(version), limits.CONFIG_PUSH_BYTES_MAX
     return Content(None if text is None else text[:most], text is not None and len(text) > most)

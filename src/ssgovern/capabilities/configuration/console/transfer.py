@@ -33,7 +33,7 @@ from ssgovern.capabilities.configuration.zips import Unpacked, unpack, write_arc
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.model.topics import SCHEMA
-from ssgovern.transport.aside import WorkerQueue
+from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
@@ -63,7 +63,7 @@ class Transfers:
         self._site = site
         self._backend = site.backend
         self._access = site.access
-        self._aside = WorkerQueue(site.backend.runtime)
+        self._worker_queue = WorkerQueue(site.backend.runtime)
         site.on("GET", "/config/export", self.export)
         site.on("GET", "/config/import", self.form)
         site.on("POST", "/review/config/import", self.review)
@@ -147,7 +147,7 @@ class Transfers:
         if not raw:
             raise InvalidArgumentError(call.renderer.say("zip_missing"), field="file")
         most = limits.CONFIG_CONSOLE_ZIP_BYTES_MAX
-        items = await self._aside.do(_ASKER, unpack, raw, form.get("env", "").strip(), most)
+        items = await self._worker_queue.do(_ASKER, unpack, raw, form.get("env", "").strip(), most)
         namespace, into = form.get("ns") or DEFAULT_NAMESPACE, form.get("group", "").strip()
         found: dict[ServiceKey, ImportPreview] = {}
         present: dict[str, dict[str, ConfigItem]] = {}
@@ -183,7 +183,7 @@ class Transfers:
         old, new = (
             each.decode("utf-8", "replace") for each in (present.content, change_.item.content)
         )
-        return await self._aside.do(_ASKER, shown_difference, old, new)
+        return await self._worker_queue.do(_ASKER, shown_difference, old, new)
 
 
 async def _form(call: ConsoleCall) -> Form:

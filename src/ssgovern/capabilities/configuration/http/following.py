@@ -30,7 +30,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
-from ssgovern.service.changes import Changes, ServiceChange
+from ssgovern.service.changes import ChangeBatch, TopicDelta
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
@@ -42,7 +42,7 @@ async def changes(context: ApiContext, request: ApiRequest) -> Answer | Stream:
 class _Items:
     """Formats item changes as a response or as stream events."""
 
-    def answer(self, found: Changes, position: str, *, more: bool) -> bodies.ConfigChanges:
+    def answer(self, found: ChangeBatch, position: str, *, more: bool) -> bodies.ConfigChanges:
         return bodies.ConfigChanges(
             reset=[int(shard) for shard in found.whole],
             items=[each for change in found.services for each in _present_in(change)],
@@ -50,12 +50,12 @@ class _Items:
             more=more,
         )
 
-    def events(self, change: ServiceChange, id_: str) -> Iterable[bytes]:
+    def events(self, change: TopicDelta, id_: str) -> Iterable[bytes]:
         for each in _present_in(change):
             yield event_bytes("item", each.model_dump(), id_)
 
 
-def _present_in(change: ServiceChange) -> Iterator[bodies.ConfigChange]:
+def _present_in(change: TopicDelta) -> Iterator[bodies.ConfigChange]:
     """Yield the change to the current version; nothing if only a trial version changed."""
     told = (pb.ConfigVersion.FromString(each) for each in change.upserted)
     present = next((each for each in told if each.id == PRESENT), None)
@@ -67,7 +67,7 @@ def _change_body(topic: ServiceKey, present: pb.ConfigVersion | None) -> bodies.
     name = topic.service
     version = None
     if present is not None:
-        is_here = len(present.content) == present.size_bytes <= limits.CONFIG_TOLD_BYTES_MAX
+        is_here = len(present.content) == present.size_bytes <= limits.CONFIG_PUSH_BYTES_MAX
         fields = items.version_body(name, present).model_dump()
         content = items.text_of(present) if is_here else None
         version = bodies.ConfigTold(**fields, content=content)

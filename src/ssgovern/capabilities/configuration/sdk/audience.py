@@ -9,7 +9,7 @@ from typing import NamedTuple
 from ssgovern.capabilities.configuration.sdk.values import Audience
 
 
-class Identity(NamedTuple):
+class AudienceIdentity(NamedTuple):
     """The attributes of a program that audiences select on."""
 
     key: str
@@ -19,7 +19,7 @@ class Identity(NamedTuple):
     labels: Mapping[str, str]
 
 
-def is_in(audience: Audience, identity: Identity, item: str) -> bool:
+def is_in(audience: Audience, identity: AudienceIdentity, item: str) -> bool:
     """Whether a program is in an audience."""
     if audience.names and not set(audience.names) & {identity.key, *identity.names}:
         return False

@@ -108,7 +108,7 @@ class Configuration(Wrapper[AsyncConfiguration]):
     wait_applied = waits(AsyncConfiguration.wait_applied)
 
 
-class Configuring(ABC):
+class BlockingConfigCalls(ABC):
     """The configuration calls of the blocking `Registry`."""
 
     @abstractmethod

@@ -11,7 +11,7 @@ from typing import Any, TypeVar, cast, overload
 
 from ssgovern.capabilities.configuration.sdk.approving import Approving
 from ssgovern.capabilities.configuration.sdk.atomicity import ItemState
-from ssgovern.capabilities.configuration.sdk.audience import Identity
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
 from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.capabilities.configuration.sdk.content import bytes_of, type_of
 from ssgovern.capabilities.configuration.sdk.documents import (
@@ -409,7 +409,7 @@ class Configuration(Approving, ReleaseCalls):
         return version_from_wire(response.version)
 
 
-class Configuring(RegistryBase):
+class ConfigCalls(RegistryBase):
     """The part of `Registry` that knows the configuration."""
 
     @property
@@ -560,7 +560,7 @@ class Configuring(RegistryBase):
     ) -> ItemSource:
         """Return the source of a group's items for a program with these labels and key."""
         host = socket.gethostname()
-        identity = Identity(
+        identity = AudienceIdentity(
             arguments.text("key", key) or host,
             (host, client.client_name),
             client.zone,

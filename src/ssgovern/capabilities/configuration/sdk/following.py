@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import NamedTuple, cast
 
 from ssgovern.capabilities.configuration.sdk.atomicity import ItemState, missing_members, usable
-from ssgovern.capabilities.configuration.sdk.audience import Identity, is_in
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
 from ssgovern.capabilities.configuration.sdk.documents import (
     prepared_in,
     versions_in,
@@ -53,7 +53,7 @@ class ItemSource(NamedTuple):
     """The client's access to items, and the identity that trial audiences are matched against."""
 
     watches: Watches
-    identity: Identity
+    identity: AudienceIdentity
     fetch: Fetch
     find: Find
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.capabilities.configuration.sdk.audience import Identity, is_in
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
 from ssgovern.capabilities.configuration.sdk.config import Config
 from ssgovern.capabilities.configuration.sdk.prefix import ConfigPrefix
 from ssgovern.capabilities.configuration.sdk.values import Audience, ConfigVersion
@@ -217,7 +217,7 @@ class Publisher(RawClient):
             versions = ledger.items.get(_key(name), [])
             if not versions or versions[-1].content is None:
                 continue
-            identity = Identity(self.plan.name, (), "", {})
+            identity = AudienceIdentity(self.plan.name, (), "", {})
             is_in_trial = versions[-1].is_trial and is_in(TRIAL_AUDIENCE, identity, name)
             number = len(versions) if is_in_trial else ledger.present(_key(name))
             version = config.version

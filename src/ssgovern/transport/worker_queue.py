@@ -1,4 +1,4 @@
-"""A fair queue for CPU-heavy calls that `Runtime.beside` runs off the event loop.
+"""A fair queue for CPU-heavy calls that `Runtime.run_in_worker` runs off the event loop.
 
 Calls run one at a time, round-robin across clients, so a busy client mostly delays itself. At most
 `limits.WORKER_QUEUE_MAX` calls are pending.
@@ -43,7 +43,7 @@ class WorkerQueue:
         Raises OverloadedError if the client's share of the queue is full.
         """
         self._shares.check(client, "texts are queued for checking")
-        self._shares.take(client)
+        self._shares.acquire(client)
         answer: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         begin = partial(self._begin, client, answer, function, *args)
         self._waiting.setdefault(client, deque()).append(begin)
@@ -65,7 +65,7 @@ class WorkerQueue:
         self, client: str, answer: asyncio.Future[T], function: Callable[[*Ts], T], *args: *Ts
     ) -> None:
         def on_done(done: asyncio.Future[T]) -> None:
-            self._shares.give_back(client)
+            self._shares.release(client)
             if not answer.cancelled():
                 error = done.exception()
                 if error is None:
@@ -74,4 +74,4 @@ class WorkerQueue:
                     answer.set_exception(error)
             self._next()
 
-        self._runtime.beside(function, *args).add_done_callback(on_done)
+        self._runtime.run_in_worker(function, *args).add_done_callback(on_done)

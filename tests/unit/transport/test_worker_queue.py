@@ -11,7 +11,7 @@ import pytest
 from ssgovern import limits
 from ssgovern.errors import OverloadedError
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.transport.aside import WorkerQueue
+from ssgovern.transport.worker_queue import WorkerQueue
 
 
 class Held(RealRuntime):
@@ -21,7 +21,7 @@ class Held(RealRuntime):
         super().__init__()
         self.begun: list[Callable[[], None]] = []
 
-    def beside(self, function: Any, *args: Any) -> asyncio.Future[Any]:
+    def run_in_worker(self, function: Any, *args: Any) -> asyncio.Future[Any]:
         done: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self.begun.append(lambda: done.set_result(function(*args)))
         return done
@@ -30,9 +30,9 @@ class Held(RealRuntime):
 def test_who_asks_for_much_waits_longest() -> None:
     async def main() -> None:
         runtime, order = Held(), []
-        aside = WorkerQueue(runtime)
-        asked = [aside.do("many", order.append, f"many {n}") for n in range(3)]
-        asked.append(aside.do("one", order.append, "one"))
+        worker_queue = WorkerQueue(runtime)
+        asked = [worker_queue.do("many", order.append, f"many {n}") for n in range(3)]
+        asked.append(worker_queue.do("one", order.append, "one"))
         asked[1].cancel()
         for _ in range(4):
             [begin] = runtime.begun
@@ -50,12 +50,12 @@ def test_the_room_is_shared() -> None:
 
     async def main() -> None:
         runtime = Held()
-        aside = WorkerQueue(runtime)
+        worker_queue = WorkerQueue(runtime)
         for _ in range(limits.WORKER_QUEUE_MAX * 8 // 9):
-            aside.do("many", int)
+            worker_queue.do("many", int)
         with pytest.raises(OverloadedError, match="yours"):
-            aside.do("many", int)
-        aside.do("one", int)
+            worker_queue.do("many", int)
+        worker_queue.do("one", int)
 
         real = WorkerQueue(RealRuntime())
         for _ in range(2 * limits.WORKER_QUEUE_MAX):

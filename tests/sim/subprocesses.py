@@ -7,7 +7,7 @@ import subprocess
 import sys
 
 
-def outputs_elsewhere(*arguments: str) -> list[str]:
+def subprocess_outputs(*arguments: str) -> list[str]:
     """Run Python twice, with different hash seeds and addresses; return what each run printed."""
     return [
         subprocess.run(
@@ -21,10 +21,10 @@ def outputs_elsewhere(*arguments: str) -> list[str]:
     ]
 
 
-def digests_elsewhere(*arguments: str) -> list[str]:
+def subprocess_digests(*arguments: str) -> list[str]:
     """Simulate twice in this way; return the digest of each run."""
     found = []
-    for output in outputs_elsewhere("-m", "ssgovern.sim", *arguments):
+    for output in subprocess_outputs("-m", "ssgovern.sim", *arguments):
         [line] = [line for line in output.splitlines() if line.startswith("digest ")]
         found.append(line.removeprefix("digest "))
     return found

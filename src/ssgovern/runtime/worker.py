@@ -22,7 +22,7 @@ from ssgovern import limits
 from ssgovern.errors import LimitExceededError, OverloadedError
 
 _PROGRAM = (
-    "import sys; sys.path[:] = sys.argv[1:]; from ssgovern.runtime.beside import work; work()"
+    "import sys; sys.path[:] = sys.argv[1:]; from ssgovern.runtime.worker import work; work()"
 )
 
 

@@ -12,14 +12,14 @@ from ssgovern.api.gateway import Gateway
 from ssgovern.errors import UnavailableError
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.transport.aside import WorkerQueue
+from ssgovern.transport.worker_queue import WorkerQueue
 
 
-class Elsewhere:
+class Offloader:
     """The worker, gateway and task group of one native server."""
 
     def __init__(self, runtime: Runtime, gateway: Gateway | None = None) -> None:
-        self.aside = WorkerQueue(runtime)
+        self.worker_queue = WorkerQueue(runtime)
         self._gateway = gateway
         self.tasks: TaskGroup | None = None
         """The server's task group, while it runs."""

@@ -12,8 +12,8 @@ import pytest
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, OverloadedError
-from ssgovern.runtime.beside import WorkerProcess
 from ssgovern.runtime.real import RealRuntime
+from ssgovern.runtime.worker import WorkerProcess
 from ssgovern.text import decode_text
 
 
@@ -23,13 +23,13 @@ def refuse() -> None:
 
 def test_it_answers_as_a_call_does(capfd: pytest.CaptureFixture[str]) -> None:
     """With values and errors, fields included; what is printed there is no answer."""
-    beside = WorkerProcess()
-    assert beside.call(decode_text, (b"\xef\xbb\xbfa",)) == "a"
-    assert beside.call(print, ("hello",)) is None
+    worker = WorkerProcess()
+    assert worker.call(decode_text, (b"\xef\xbb\xbfa",)) == "a"
+    assert worker.call(print, ("hello",)) is None
     with pytest.raises(UnicodeDecodeError):
-        beside.call(decode_text, (b"\xff",))
-    first = beside.call(os.getpid, ())
-    assert first == beside.call(os.getpid, ()) != os.getpid()
+        worker.call(decode_text, (b"\xff",))
+    first = worker.call(os.getpid, ())
+    assert first == worker.call(os.getpid, ()) != os.getpid()
 
 
 def test_what_computes_for_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -38,7 +38,7 @@ def test_what_computes_for_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) ->
 
     async def main() -> None:
         runtime = RealRuntime()
-        search = runtime.beside(re.search, "(a+)+$", "a" * 100 + "b")
+        search = runtime.run_in_worker(re.search, "(a+)+$", "a" * 100 + "b")
         turns = 0
         while not search.done():
             await asyncio.sleep(0.01)
@@ -46,29 +46,29 @@ def test_what_computes_for_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) ->
         assert turns > 20
         with pytest.raises(LimitExceededError, match="more than 1 s of computing"):
             await search
-        assert await runtime.beside(len, "abc") == 3
+        assert await runtime.run_in_worker(len, "abc") == 3
 
     asyncio.run(main())
 
 
 def test_it_ends_by_itself_and_comes_again() -> None:
-    beside = WorkerProcess()
-    first = beside.call(os.getpid, ())
+    worker = WorkerProcess()
+    first = worker.call(os.getpid, ())
     os.kill(first, signal.SIGALRM)
     time.sleep(0.1)
-    assert beside.call(os.getpid, ()) != first
+    assert worker.call(os.getpid, ()) != first
 
 
 def test_an_end_that_nobody_wanted_is_said() -> None:
-    beside = WorkerProcess()
+    worker = WorkerProcess()
     with pytest.raises(OverloadedError, match="ended"):
-        beside.call(os._exit, (3,))
-    assert beside.call(len, ("ab",)) == 2
+        worker.call(os._exit, (3,))
+    assert worker.call(len, ("ab",)) == 2
 
 
 def test_it_ends_with_who_started_it() -> None:
-    beside = WorkerProcess()
-    process = beside.call(os.getpid, ())
-    del beside
+    worker = WorkerProcess()
+    process = worker.call(os.getpid, ())
+    del worker
     with pytest.raises(ProcessLookupError):
         os.kill(process, 0)
