@@ -24,7 +24,7 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 
-class _Waiting:
+class _EventPoll:
     """A long poll that has found no event yet."""
 
     __slots__ = ("asker", "connection", "request", "request_id", "until_ms")
@@ -50,7 +50,7 @@ class ActivityRequests:
         self.events = EventReads(registry.events, life, node_id)
         self.sessions = SessionReads(registry, node_id, _describe)
         self._loop = asyncio.get_running_loop()
-        self._waiting: dict[_Waiting, None] = {}
+        self._waiting: dict[_EventPoll, None] = {}
         self._shares: Shares[str] = Shares(limits.EVENTS_WAITING_MAX)
         self._timer: asyncio.TimerHandle | None = None
 
@@ -73,7 +73,7 @@ class ActivityRequests:
         wait_ms = min(request.wait_ms, limits.EVENTS_WAIT_MS_MAX)
         until_ms = self._loop.time() * 1000.0 + wait_ms
         connection.in_flight += 1
-        waiting = _Waiting(connection, request_id, request, until_ms)
+        waiting = _EventPoll(connection, request_id, request, until_ms)
         self._waiting[waiting] = None
         self._shares.acquire(waiting.asker)
         self._set_timer()
@@ -84,7 +84,7 @@ class ActivityRequests:
                 limits.EVENTS_POLL_MS / 1000.0, lambda: self._poll(deque(self._waiting))
             )
 
-    def _poll(self, left: deque[_Waiting]) -> None:
+    def _poll(self, left: deque[_EventPoll]) -> None:
         """Check the remaining long polls, yielding to the event loop after each scan of events."""
         now_ms = self._loop.time() * 1000.0
         while left:
@@ -100,11 +100,11 @@ class ActivityRequests:
         self._timer = None
         self._set_timer()
 
-    def _forget(self, waiting: _Waiting) -> None:
+    def _forget(self, waiting: _EventPoll) -> None:
         del self._waiting[waiting]
         self._shares.release(waiting.asker)
 
-    def _maybe_answer(self, waiting: _Waiting, *, over: bool) -> bool:
+    def _maybe_answer(self, waiting: _EventPoll, *, over: bool) -> bool:
         """Respond if a long poll has events or has timed out; return whether it was answered."""
         connection, request = waiting.connection, waiting.request
         try:

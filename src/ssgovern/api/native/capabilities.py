@@ -139,7 +139,7 @@ class NativeRequest(Generic[R]):
         here under `action`, by default the operation's name.
         """
         self._connection.take_slot()
-        propose(_Reply(self, answer, target, action or self.operation))
+        propose(_OutcomeReply(self, answer, target, action or self.operation))
         self._connection.in_flight += 1
 
     def compute(
@@ -210,7 +210,7 @@ class NativeRequest(Generic[R]):
         readers[self._connection] = None
 
 
-class _Reply:
+class _OutcomeReply:
     """Replies with the outcome of a proposal."""
 
     __slots__ = ("_action", "_answer", "_call", "_target")

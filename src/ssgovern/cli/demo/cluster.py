@@ -146,7 +146,7 @@ class ClusterDemonstration(Demonstration):
         before = await all_instances(registry)
         loop = asyncio.get_running_loop()
         async with registry.subscribe(_SERVICE) as view:
-            seen = _Seen(view)
+            seen = _ReceivedChanges(view)
             listening = asyncio.create_task(seen.listen())
             print_result(
                 f"{victim.name} is the primary of shard {shard}; a watcher sees"
@@ -210,7 +210,7 @@ def _primary(found: ClusterStatus, shard: int) -> int:
     return next(row.primary for row in found.shards if row.shard == shard)
 
 
-class _Seen:
+class _ReceivedChanges:
     """The changes that a watcher of one service received."""
 
     def __init__(self, view: Subscription) -> None:

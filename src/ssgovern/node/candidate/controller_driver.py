@@ -75,7 +75,7 @@ _PASSES_IN_A_ROW_MAX = 16
 _RETRY_PAUSE_S = 0.05
 
 
-class _Waiting:
+class _QueuedRequest:
     """A queued request and the future for its result."""
 
     __slots__ = ("answer", "request")
@@ -113,7 +113,7 @@ class ControllerDriver:
         self._loop = asyncio.get_running_loop()
         self._controller: Controller | None = None
         self._term = 0
-        self._waiting: deque[_Waiting] = deque()
+        self._waiting: deque[_QueuedRequest] = deque()
         self._woken = Signal()
         self._last_run_ms = self._now_ms()
         self._changing_candidates = False
@@ -258,7 +258,7 @@ class ControllerDriver:
             controller = self._active()
             if controller is None:
                 return False
-            batch: list[_Waiting] = []
+            batch: list[_QueuedRequest] = []
             while self._waiting and len(batch) < limits.CONTROLLER_BATCH_MAX:
                 waiting = self._waiting.popleft()
                 if not waiting.answer.done():
@@ -459,7 +459,7 @@ class ControllerDriver:
         self._require_active()
         if len(self._waiting) >= limits.CONTROLLER_REQUESTS_MAX:
             raise OverloadedError(f"{len(self._waiting)} requests are queued at the controller")
-        waiting = _Waiting(request, self._loop.create_future())
+        waiting = _QueuedRequest(request, self._loop.create_future())
         self._waiting.append(waiting)
         self._woken.set()
         return await waiting.answer
@@ -561,7 +561,7 @@ def _check_source(source: NodeId, node: NodeId) -> None:
 
 
 def _answer_all(
-    batch: Sequence[_Waiting], outcomes: Sequence[Decision | SsGovernError], index: int
+    batch: Sequence[_QueuedRequest], outcomes: Sequence[Decision | SsGovernError], index: int
 ) -> None:
     for sentence in sentences([waiting.request for waiting in batch], outcomes):
         log.info(sentence)

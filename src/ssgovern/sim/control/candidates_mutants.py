@@ -28,14 +28,14 @@ class CandidateMutant(NamedTuple):
 HONEST: Final = CandidateMutant()
 
 
-class _VoteNotPersisted(RaftStorage):
+class _StorageDropsVote(RaftStorage):
     """Persists the term but not the vote."""
 
     def _promise(self, hard: HardState) -> LogEntry:
         return super()._promise(HardState(hard.term))
 
 
-class _AckBeforeSync(RaftDriver):
+class _DriverAcksBeforeSync(RaftDriver):
     """Sends a batch's messages before writing it."""
 
     async def _write(self, batch: Ready) -> None:
@@ -86,8 +86,8 @@ class _AppendsAnywhere(RaftDriver):
 
 
 MUTANTS: Final[dict[str, CandidateMutant]] = {
-    "vote-not-persisted": CandidateMutant(storage=_VoteNotPersisted),
-    "ack-before-sync": CandidateMutant(driver=_AckBeforeSync),
+    "vote-not-persisted": CandidateMutant(storage=_StorageDropsVote),
+    "ack-before-sync": CandidateMutant(driver=_DriverAcksBeforeSync),
     "answers-before-applying": CandidateMutant(driver=_AnswersBeforeApplying),
     "appends-anywhere": CandidateMutant(driver=_AppendsAnywhere),
     "drops-what-does-not-fit": CandidateMutant(storage=_DropsWhatDoesNotFit),

@@ -102,7 +102,7 @@ class _NoMaximalSet(ReplicatedPrimary):
         return [member for member in members if member.node != self.node]
 
 
-class _CountsItselfEarly(ReplicatedPrimary):
+class _PrimaryCountsItselfEarly(ReplicatedPrimary):
     """Counts its own proposals as persisted before the sync."""
 
     __slots__ = ()
@@ -166,7 +166,7 @@ MUTANTS: Final = {
     "majority-acknowledges": ReplicationMutant(Cores(primary=_MajorityAcknowledges)),
     "minimum-ignored": ReplicationMutant(Cores(primary=_IgnoresMinimum)),
     "no-maximal-set": ReplicationMutant(Cores(primary=_NoMaximalSet)),
-    "counts-itself-before-sync": ReplicationMutant(Cores(primary=_CountsItselfEarly)),
+    "counts-itself-before-sync": ReplicationMutant(Cores(primary=_PrimaryCountsItselfEarly)),
     "serves-before-epoch-start": ReplicationMutant(Cores(primary=_ServesEarly)),
     "joins-before-epoch-start": ReplicationMutant(Cores(primary=_JoinsEarly)),
     "unclean-election": ReplicationMutant(controller=_ElectsAnybody),

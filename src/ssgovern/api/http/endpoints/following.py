@@ -87,7 +87,7 @@ class _Source(Protocol):
         """Wait for a change notification, at most `seconds`."""
 
 
-class _Here:
+class _LocalChanges:
     """Reads changes locally, on a node that holds all shards."""
 
     is_behind = False
@@ -125,7 +125,7 @@ class _Here:
         await self._waker.woken(seconds)
 
 
-class _Primaries:
+class _PrimaryChanges:
     """Reads changes from the primaries of the shards that the node's client reports as changed.
 
     An unavailable shard never blocks the changes of other shards.
@@ -274,7 +274,7 @@ class ChangeRenderer(Protocol):
         """Yield the events for one change; only the last carries the id."""
 
 
-class _Reader:
+class _PatternReader:
     """A client that follows a pattern, and the position it has reached."""
 
     def __init__(
@@ -294,9 +294,9 @@ class _Reader:
         self.waker = Waker(context, request)
         here = held_shards(context.backend.registry.placement) == ALL_SHARDS
         self.source: _Source = (
-            _Here(context, pattern, reach, self.waker)
+            _LocalChanges(context, pattern, reach, self.waker)
             if here
-            else _Primaries(context, pattern, reach)
+            else _PrimaryChanges(context, pattern, reach)
         )
 
     @property
@@ -337,9 +337,11 @@ async def follow(
         context.watches.check_room(request.caller)
         last = request.headers.get("last-event-id", "") or query.after
         return Stream(
-            _events(context, request, _Reader(context, request, pattern, reach, last), renderer)
+            _events(
+                context, request, _PatternReader(context, request, pattern, reach, last), renderer
+            )
         )
-    reader = _Reader(context, request, pattern, reach, query.after)
+    reader = _PatternReader(context, request, pattern, reach, query.after)
     wait_s = seconds_of(query.wait or "0")
     request.give_time(int(wait_s * 1000) + 2 * limits.HTTP_REQUEST_MS)
     source = reader.source
@@ -353,7 +355,9 @@ async def follow(
     return Answer(renderer.answer(found, reader.position, more=more))
 
 
-async def _next(context: ApiContext, reader: _Reader, wait_s: float, caller: str) -> ChangeBatch:
+async def _next(
+    context: ApiContext, reader: _PatternReader, wait_s: float, caller: str
+) -> ChangeBatch:
     """Wait for the next changes; the result is empty on timeout."""
     loop = asyncio.get_running_loop()
     until_s = loop.time() + wait_s
@@ -405,7 +409,7 @@ def _change(each: TopicDelta) -> bodies.ServiceChange:
 
 
 async def _events(
-    context: ApiContext, request: ApiRequest, reader: _Reader, renderer: ChangeRenderer
+    context: ApiContext, request: ApiRequest, reader: _PatternReader, renderer: ChangeRenderer
 ) -> AsyncGenerator[bytes]:
     source = reader.source
     is_complete = False
@@ -441,7 +445,7 @@ async def _events(
         yield failure(ShuttingDownError("this node is stopping: ask another"))
 
 
-def _batch(found: ChangeBatch, reader: _Reader, renderer: ChangeRenderer) -> Iterator[bytes]:
+def _batch(found: ChangeBatch, reader: _PatternReader, renderer: ChangeRenderer) -> Iterator[bytes]:
     """Yield the events for a set of changes; the last carries the resulting position."""
     if found.whole:
         id_ = "" if found.services else reader.position

@@ -79,10 +79,10 @@ async def services(context: ApiContext, api_request: ApiRequest) -> Answer:
             return Answer(_services_page(request, [], "", complete=False))
         request.shards = b"" if complete else mask_to_wire(held)
 
-        found, token = await _filtered(_Here(context, api_request), request, query)
+        found, token = await _filtered(_LocalPages(context, api_request), request, query)
     else:
         complete = True
-        found, token = await _filtered(_Primaries(context), request, query)
+        found, token = await _filtered(_PrimaryPages(context), request, query)
     return Answer(_services_page(request, found, token, complete=complete))
 
 
@@ -154,7 +154,7 @@ def _place_of(token: str) -> tuple[str, str]:
     return group, service
 
 
-class _Here:
+class _LocalPages:
     """Reads pages from this node's shards."""
 
     def __init__(self, context: ApiContext, request: ApiRequest) -> None:
@@ -167,7 +167,7 @@ class _Here:
         return self._registry.list_services(request, self._request.reach)
 
 
-class _Primaries:
+class _PrimaryPages:
     """Reads pages from all primaries and merges them."""
 
     def __init__(self, context: ApiContext) -> None:

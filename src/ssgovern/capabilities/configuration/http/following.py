@@ -36,10 +36,10 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 async def changes(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     """Return the changes to the items of a prefix, since a position or as a stream."""
-    return await follow(context, request, CONFIG, _Items())
+    return await follow(context, request, CONFIG, _ItemFormat())
 
 
-class _Items:
+class _ItemFormat:
     """Formats item changes as a response or as stream events."""
 
     def answer(self, found: ChangeBatch, position: str, *, more: bool) -> bodies.ConfigChanges:
