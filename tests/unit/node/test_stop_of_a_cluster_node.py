@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ssgovern.model import NodeId
-from ssgovern.node.membership.hand_over import HandingOver
+from ssgovern.node.membership.hand_over import ShutdownHandOver
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.sim.world.world import World
 
@@ -28,7 +28,7 @@ def _play(lost_after_s: float) -> float:
         member: Any = SimpleNamespace(session=1)
         # What it was given last is never acknowledged.
         host: Any = SimpleNamespace(uncommitted=lambda: 1)
-        handing_over = HandingOver(NodeId(1), metadata, links, member, host)
+        handing_over = ShutdownHandOver(NodeId(1), metadata, links, member, host)
 
         def lose() -> None:
             linked.clear()
