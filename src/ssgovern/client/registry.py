@@ -373,7 +373,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
 
     def _warn_of_loopback(self, registered: Sequence[tuple[ServiceKey, Instance]]) -> None:
         """Warn once if callers on other machines cannot reach an instance."""
-        if self._session.map.is_single or self._warned_of_loopback:
+        if self._warned_of_loopback:
             return
         for host in dict.fromkeys(instance.host for _, instance in registered):
             if why := why_unreachable(host, self._session.map):

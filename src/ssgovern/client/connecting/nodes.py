@@ -289,9 +289,7 @@ class Nodes:
         if home is None or not self.map or hello.map_version > self.map.version:
             # Use the longer timeout: giving up early would only send a busy node another hello.
             await self._fetch_map(link, channel, follow=home is None, timeout_s=HELLO_TIMEOUT_S)
-        # In a cluster, a resumed session may still have expired in some of the node's shards.
-        if link.unsure or not self.map.is_single:
-            await self._claims.restore(link, channel, resumed=hello.resumed)
+        await self._claims.restore(link, channel, resumed=hello.resumed)
 
     def on_ready(self, link: NodeLink) -> None:
         """Resume the subscriptions, claims and requests that wait for this node."""

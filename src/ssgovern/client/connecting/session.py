@@ -301,12 +301,20 @@ class ClientSession:
 
     # --- routes ----------------------------------------------------------------------------
 
+    def _target_of(self, key: ServiceKey | None) -> NodeId | None:
+        """Return the node that must serve a request; None: the home node; 0: currently none.
+
+        The only node is always reached as the home node: its advertised address may be unreachable
+        from here, and it may restart with another id.
+        """
+        if key is None or self.map.is_single:
+            return None
+        return self.map.primary_of(shard_of(*key))
+
     def _route(self, key: ServiceKey | None) -> NodeLink | None:
         """Return the link for a request if it is ready."""
-        if key is None or self.map.is_single:
-            link = self._nodes.home
-        else:
-            link = self._links.by_node.get(self.primary_of(key))
+        target = self._target_of(key)
+        link = self._nodes.home if target is None else self._links.by_node.get(target)
         if link is None or link.channel is None:
             return None
         link.used = True
@@ -331,11 +339,10 @@ class ClientSession:
             link = self._route(key)
             if link is not None:
                 return link
-            node = NOBODY
-            if key is not None and not self.map.is_single:
-                node = self.primary_of(key)
-                if not node:
-                    self._nodes.want_map()
+            target = self._target_of(key)
+            if target == NOBODY:
+                self._nodes.want_map()
+            node = target or NOBODY
             if not await self._wait_for(node, deadline):
                 raise UnavailableError(self._unavailable_reason(key, node))
 
@@ -392,7 +399,7 @@ class ClientSession:
             at = ", ".join(map(str, self._nodes.addresses_of(link)))
             what = "" if key is None else f", which has shard {shard_of(*key)}"
             return f"node {node} at {at}{what}: {link.reason}"
-        if key is not None and not self.map.is_single:
+        if key is not None and self._target_of(key) is not None:
             return f"no node is primary of shard {shard_of(*key)} at present"
         addresses = ", ".join(map(str, self._addresses))
         reasons = dict.fromkeys([self.state.reason or "no answer yet", self._nodes.refusal])

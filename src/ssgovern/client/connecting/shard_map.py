@@ -72,7 +72,7 @@ class ClientMap:
         self.nodes: dict[NodeId, MapNode] = {}
         self.rows: dict[ShardId, ShardRoute] = {}
         self.is_single = True
-        """At most one node is known, so no routing is needed."""
+        """At most one node is known: there is no other node to route to or to fail over to."""
 
     def __repr__(self) -> str:
         return f"<ClientMap version={self.version} nodes={len(self.nodes)} rows={len(self.rows)}>"
@@ -151,6 +151,11 @@ class ClientMap:
         """Return the primary of a shard; 0 if there is none at present."""
         row = self.rows.get(shard)
         return NOBODY if row is None else row.primary
+
+    def is_live(self, node: NodeId) -> bool:
+        """Return whether a node is in the map and live. The only node always counts as live."""
+        known = self.nodes.get(node)
+        return known is not None and (known.live or self.is_single)
 
     def address_of(self, node: NodeId) -> Address | None:
         """Return a node's advertised address."""

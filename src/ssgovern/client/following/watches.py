@@ -398,7 +398,7 @@ class Watches:
     def _ask_others(self, feed: Feed) -> bool:
         """Move a rejected feed's shards to other copies; return False if a shard has none left."""
         host = self._host
-        if host is None or host.map.is_single:
+        if host is None:
             return False
         watch = feed.watch
         watch.refused_by[feed.feeder.node_id] = None

@@ -53,8 +53,7 @@ async def live_nodes(session: ClientSession, deadline: float) -> list[NodeId]:
 
 def known_live_nodes(session: ClientSession) -> list[NodeId]:
     """Return the live nodes of the current shard map in id order, without waiting for a map."""
-    alone = session.map.is_single
-    return sorted(node.id for node in session.map.nodes.values() if node.live or alone)
+    return sorted(filter(session.map.is_live, session.map.nodes))
 
 
 async def ask_node(

@@ -202,7 +202,7 @@ class EventFeed:
         cursor = self._cursors.setdefault(node, _Cursor())
         loop = asyncio.get_running_loop()
         try:
-            while self._is_live(node):
+            while self._session.map.is_live(node):
                 await self._room.wait()
                 try:
                     answer = await ask_node(
@@ -235,10 +235,6 @@ class EventFeed:
         """Whether every live node that has ever responded now rejects the request."""
         cursors = [self._cursors[node] for node in self._polled if node in self._cursors]
         return all(cursor.refuses for cursor in cursors if cursor.life)
-
-    def _is_live(self, node: NodeId) -> bool:
-        found = self._session.map.nodes.get(node)
-        return found is not None and (found.live or self._session.map.is_single)
 
     def _request_from(self, cursor: _Cursor) -> native_pb2.EventsRequest:
         request = native_pb2.EventsRequest()

@@ -107,15 +107,22 @@ class ShardClaims:
 
     async def restore(self, link: NodeLink, channel: Channel, *, resumed: bool) -> None:
         """Restore the session's instances on a node, before other requests are sent to it."""
-        shards = [
-            shard
-            for shard in self._holdings.shards()
-            if self._map.is_single or self._map.primary_of(shard) == link.node_id
-        ]
-        if resumed and not self._map.is_single:
-            # The resumed session may be incomplete; a claim finds the missing instances.
-            self._make_due(shards)
+        shards = list(self._holdings.shards())
+        if self._map.is_single:
+            if link.unsure:
+                same_cluster = self._map.cluster_id == self._restored_in
+                await self._restore_shards(link, channel, shards, claim_first=same_cluster)
             return
+        shards = [shard for shard in shards if self._map.primary_of(shard) == link.node_id]
+        if resumed:
+            # The session may have expired in some shards; a claim finds the missing instances.
+            self._make_due(shards)
+        else:
+            await self._restore_shards(link, channel, shards, claim_first=False)
+
+    async def _restore_shards(
+        self, link: NodeLink, channel: Channel, shards: list[ShardId], *, claim_first: bool
+    ) -> None:
         held = self._holdings.ids_in(shards)
         if held:
             _logger.info("session is new to %s: registering %d again", link.name, len(held))
@@ -124,9 +131,8 @@ class ShardClaims:
                 self._conflicts.pop(shard, None)
             # Bound the wait: a disk may stay full for long, and the node can still serve reads.
             until_s = asyncio.get_running_loop().time() + RESTORE_TIMEOUT_S
-            if self._map.is_single and self._map.cluster_id == self._restored_in:
-                # Claim first: the node may have lost only some, and the rest may have been updated
-                # since.
+            if claim_first:
+                # The node may have lost only some, and the rest may have been updated since.
                 for claimed in _in_claims(held):
                     try:
                         await self._claim_batch(channel, claimed, until_s)

@@ -149,8 +149,9 @@ class OwnHost:
 
 def why_unreachable(host: str, shard_map: ClientMap) -> str:
     """Return a warning if other machines cannot reach the host; otherwise an empty string."""
-    elsewhere = [node for node in shard_map.nodes.values() if not is_loopback(node.address.host)]
-    if shard_map.is_single or not elsewhere or not is_loopback(host):
+    if shard_map.is_single or not is_loopback(host):
+        return ""
+    if all(is_loopback(node.address.host) for node in shard_map.nodes.values()):
         return ""
     return (
         f"callers on other machines cannot reach {host}: register with host= and the address "
