@@ -1,4 +1,4 @@
-"""The configuration centre: publishes beside etcd's puts, reads, followers, memory."""
+"""Configuration benchmarks: publishes compared with etcd's puts, reads, fan-out and memory."""
 
 import asyncio
 import contextlib
@@ -77,7 +77,7 @@ class Reading(Registering):
 
 
 class PublishedTo(OurServer):
-    """A node that is asked for versions instead of instances."""
+    """A node that receives publishes instead of registrations."""
 
     def client(
         self, _address: Address, service: int, tally: Tally, in_flight: int, _value: bytes
@@ -105,7 +105,7 @@ class OurConfiguration(OurNode):
 
 
 async def publishes(bench: Bench) -> list[Result]:
-    """One durable version of 1 KB each, beside puts of as many bytes."""
+    """Measure durable publishes of 1 KB against puts of the same size."""
     others = [each for each in bench.contenders if each.name == "etcd"]
     return [
         await registering(
@@ -122,7 +122,7 @@ async def publishes(bench: Bench) -> list[Result]:
 
 
 async def reads(bench: Bench) -> list[Result]:
-    """The present version of 1 KB, from its primary."""
+    """Measure reads of a 1 KB item's current version from its primary."""
     rates, place = [], bench.place(OURS)
     for _ in range(bench.rounds):
         async with OurConfiguration().start(place) as server:
@@ -158,7 +158,7 @@ async def reads(bench: Bench) -> list[Result]:
 
 
 async def followers(bench: Bench) -> list[Result]:
-    """One version to everybody who follows an item."""
+    """Measure the delivery of one version to all subscribers of an item."""
     count = 500 if bench.quick else _FOLLOWERS
     topic = model_pb2.ServiceKey(
         namespace="prod", group="config@@default", service=_item(1).service
@@ -231,7 +231,7 @@ async def items(bench: Bench) -> list[Result]:
 
 
 async def _fill(server: OurServer, count: int) -> None:
-    """Publish all versions of all items, many at once."""
+    """Publish all versions of all items concurrently."""
     answered = asyncio.Semaphore(_AT_ONCE)
 
     class Filling(Listener):

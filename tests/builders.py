@@ -1,4 +1,4 @@
-"""Short spellings of records, keys and instances, for every test that needs some."""
+"""Builders of records, keys and instances for tests."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def deregistered(
     any_owner: bool = False,
     if_revision: int = 0,
 ) -> log_pb2.Record:
-    """A removal asked for by the session called `session`."""
+    """A deregistration by the session called `session`."""
     return log_pb2.Record(
         deregistered=log_pb2.InstanceDeregistered(
             service=key_to_wire(key),
@@ -107,7 +107,7 @@ def updated(
     if_revision: int = 0,
     **fields: Any,
 ) -> log_pb2.Record:
-    """An update asked for by the session called `session`; `fields` are those of the change."""
+    """An update of `fields` by the session called `session`."""
     return log_pb2.Record(
         updated=log_pb2.InstanceUpdated(
             service=key_to_wire(key),
@@ -139,7 +139,7 @@ class Shard:
         self.rules = rules
 
     def apply(self, *records: log_pb2.Record) -> Outcome:
-        """Apply records at the next revisions; return what became of the last."""
+        """Apply records at the next revisions; return the outcome of the last."""
         for record in records:
             record.rules = self.rules
             outcome = self.state.apply(self.epoch, self.state.position.revision + 1, record)

@@ -1,4 +1,4 @@
-"""Callers of a service under restarts: each call goes where the registry says, and is counted."""
+"""Load on a restarting service: calls are routed by the registry and counted."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _ANSWER_S = 20.0
 
 
 class Callers:
-    """Tasks that call a service without a pause; `faults` has what went wrong, and where."""
+    """Tasks that call a service continuously and record failures in `faults`."""
 
     def __init__(self, subscription: ssgovern.Subscription, path: str) -> None:
         self.answered: Counter[int] = Counter()
@@ -28,11 +28,11 @@ class Callers:
 
     @property
     def ports(self) -> set[int]:
-        """Where calls may go now."""
+        """Return the ports that may currently be called."""
         return {each.port for each in self._subscription.instances if each.available}
 
     async def until_called(self, ports: set[int], seconds: float = 60.0) -> None:
-        """Wait until these ports take calls, and each has answered one more."""
+        """Wait until these ports are in traffic and each has answered another call."""
         await until(lambda: self.ports == ports, seconds)
         before = self.answered.copy()
         await until(lambda: all(self.answered[port] > before[port] for port in ports), seconds)
@@ -64,7 +64,7 @@ class Callers:
 async def calling(
     registry: ssgovern.Registry, service: str, ports: set[int], path: str = "/"
 ) -> AsyncIterator[Callers]:
-    """Call a service from when all its ports take calls."""
+    """Start calling a service once all its ports are in traffic."""
     async with registry.subscribe(service) as subscription:
         callers = Callers(subscription, path)
         await until(lambda: callers.ports == ports, 60.0)

@@ -59,7 +59,7 @@ class Papers:
         return cert, key
 
     def replace(self, made: CertifiedKey) -> None:
-        """Let the node have another certificate."""
+        """Replace the node's certificate."""
         self.key.write_bytes(made.key)
         self.cert.write_bytes(made.cert)
 
@@ -78,7 +78,7 @@ class Papers:
         return Dialler(dialling_context(str(self.ca), self.client if shown else None))
 
     def arguments(self, client_auth: str = "none") -> tuple[str, ...]:
-        """What a node is started with."""
+        """Return the node's command-line arguments."""
         return (
             *("--tls-cert", str(self.cert), "--tls-key", str(self.key)),
             *("--tls-ca", str(self.ca), "--tls-client-auth", client_auth),
@@ -86,7 +86,7 @@ class Papers:
 
 
 class Dialler:
-    """Demands what a context does, of the name that is dialled."""
+    """Verifies the dialled name with a given TLS context."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self.context = context

@@ -1,4 +1,4 @@
-"""A cluster of real processes on one machine, and a load that knows what it was promised."""
+"""A cluster of real processes on one machine, and a load that tracks acknowledged writes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ANSWER_S_MAX = 60.0
 
 
 class Cluster:
-    """Nodes by id: some of them candidates, the rest joined to these."""
+    """Nodes by id: the candidates, and the nodes that joined them."""
 
     def __init__(
         self,
@@ -30,7 +30,7 @@ class Cluster:
         *arguments: str,
         place: Callable[[int, Path], NodeProcess] | None = None,
     ) -> None:
-        """`place` makes a node, by its id and data directory, somewhere else than usual."""
+        """`place` overrides how a node is created from its id and data directory."""
         self._root = root
         self._arguments = arguments
         self._place = place or (lambda _number, data_dir: NodeProcess(data_dir))
@@ -49,7 +49,7 @@ class Cluster:
         return (*name, *cluster, *self._arguments)
 
     def add(self, number: int) -> NodeProcess:
-        """Return a new node that joins; it is to be started."""
+        """Return a new joining node, not yet started."""
         seeds = ",".join(node.address for node in self.nodes.values())
         node = self._place(number, self._root / f"node-{number}")
         node.arguments = self._of(number, "--cluster-join", seeds)
@@ -70,7 +70,7 @@ class Cluster:
 
     def kill(self) -> None:
         for node in self.nodes.values():
-            # A stopped process hears SIGKILL all the same.
+            # SIGKILL also kills a stopped process.
             node.kill(signal.SIGKILL)
 
     def connect(self, **options: Any) -> ssgovern.Registry:
@@ -81,7 +81,7 @@ class Cluster:
 async def until_status(
     registry: ssgovern.Registry, holds: Callable[[ClusterStatus], bool], timeout_s: float = 60.0
 ) -> ClusterStatus:
-    """Wait until what a node says of the cluster is so; return it."""
+    """Wait until the cluster status meets a condition; return the status."""
     status: ClusterStatus | None = None
     try:
         async with asyncio.timeout(timeout_s):
@@ -95,7 +95,7 @@ async def until_status(
 
 
 def is_whole(nodes: int) -> Callable[[ClusterStatus], bool]:
-    """All nodes are there, every shard has its primary and all its copies, nothing moves."""
+    """Return whether all nodes are up and every shard has a primary, all copies and no move."""
 
     def holds(status: ClusterStatus) -> bool:
         return (
@@ -111,16 +111,16 @@ def is_whole(nodes: int) -> Callable[[ClusterStatus], bool]:
 
 
 class Load:
-    """Writers that note what was acknowledged, and a subscriber that must not be misled.
+    """Writers that record acknowledged writes, and a subscriber that checks its lists.
 
-    Half of what they register is persistent: a client that finds an ephemeral instance missing
-    registers it again, which would hide that it was lost.
+    Half of the instances are persistent: a client re-registers a missing ephemeral instance, which
+    would hide the loss.
     """
 
     def __init__(self, timeout_s: float = ANSWER_S_MAX) -> None:
         self._timeout_s = timeout_s
         self.counts = True
-        """Whether what is acknowledged from now on is a promise."""
+        """Whether writes acknowledged from now on must survive."""
         self.present: dict[tuple[str, str], Registration] = {}
         self.absent: dict[tuple[str, str], None] = {}
         self.errors: list[Exception] = []
@@ -131,7 +131,7 @@ class Load:
 
     @asynccontextmanager
     async def on(self, registry: ssgovern.Registry, writers: int = 8) -> AsyncIterator[Load]:
-        """Run while the body does; check in the end that nothing was lost."""
+        """Run the load during the block, then check that nothing was lost."""
         async with asyncio.TaskGroup() as group:
             follower = group.create_task(self._follow(registry))
             tasks = [group.create_task(self._write(registry, number)) for number in range(writers)]
@@ -144,7 +144,7 @@ class Load:
         await self.check(registry)
 
     async def more(self, count: int) -> None:
-        """Wait until so many more writes were acknowledged."""
+        """Wait until this many more writes are acknowledged."""
         wanted = self.acknowledged + count
         async with asyncio.timeout(ANSWER_S_MAX):
             while self.acknowledged < wanted:
@@ -188,7 +188,7 @@ class Load:
                 self.false_empties += not always.instances
 
     async def check(self, registry: ssgovern.Registry) -> None:
-        """Assert that what was acknowledged is there, and what was removed is not."""
+        """Assert that acknowledged registrations exist and removed instances do not."""
         there: set[tuple[str, str]] = set()
         for number in range(SERVICES):
             service = f"orders-{number}"

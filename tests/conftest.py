@@ -56,7 +56,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 CI_MAY_SKIP = ("this machine has no IPv6",)
-"""Accepted reasons for a skip in CI. A missing program is none: `.ci/run` installs it."""
+"""Accepted reasons to skip in CI. A missing program is not one: `.ci/run` installs them."""
 
 Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 

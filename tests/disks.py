@@ -22,7 +22,7 @@ class LoopDisk:
         self.is_on = True
 
     def format(self) -> str:
-        """Make and mount it; return why that is not possible, or nothing."""
+        """Create and mount the file system; return the reason if that fails."""
         with self._image.open("wb") as image:
             image.truncate(256 << 20)
         for command in (["mkfs.ext4", "-qF", str(self._image)], self._mount):
@@ -39,7 +39,7 @@ class LoopDisk:
         return ["mount", "-o", "loop", str(self._image), str(self.mounted)]
 
     def cut(self) -> None:
-        """Lose what is not on the disk; everything fails from now on."""
+        """Drop unsynced data and fail all further I/O."""
         self.is_on = False
         directory = os.open(self.mounted, os.O_RDONLY | os.O_DIRECTORY)
         try:
@@ -48,7 +48,7 @@ class LoopDisk:
             os.close(directory)
 
     def power_on(self) -> None:
-        """Mount again what survived."""
+        """Remount the file system."""
         subprocess.run(["umount", str(self.mounted)], check=True)
         subprocess.run(self._mount, check=True)
         self.is_on = True
@@ -66,14 +66,14 @@ class SmallDisk:
         self._filling = place / "filling"
 
     def mount(self) -> str:
-        """Make it; return why that is not possible, or nothing."""
+        """Create and mount the file system; return the reason if that fails."""
         self.place.mkdir(parents=True)
         command = ["mount", "-t", "tmpfs", "-o", f"size={self._size}", "tmpfs", str(self.place)]
         mounted = subprocess.run(command, capture_output=True, check=False)
         return "" if mounted.returncode == 0 else mounted.stderr.decode().strip()
 
     def fill(self) -> None:
-        """Leave no byte."""
+        """Use up all free space."""
         with self._filling.open("ab", buffering=0) as filling:
             for block in (b"\0" * (64 << 10), b"\0" * 4096):
                 try:
@@ -83,7 +83,7 @@ class SmallDisk:
                     continue
 
     def empty(self) -> None:
-        """Give back what `fill` took."""
+        """Free the space used by `fill`."""
         self._filling.unlink()
 
     def remove(self) -> None:

@@ -1,4 +1,4 @@
-"""A site whose access is controlled, and what its users show."""
+"""A site with access control, and its users' credentials."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ BODY = {"content-type": "application/json"}
 
 
 class PlainPasswords:
-    """Hashes that are the passwords themselves; counts how often it was asked."""
+    """A hasher that leaves passwords unchanged and counts its calls."""
 
     def __init__(self) -> None:
         self.asked = 0

@@ -1,8 +1,8 @@
-"""Machines of a small network, made of network namespaces, between which packets can be lost.
+"""A small network of namespaces that can be partitioned.
 
-A direction is cut by pointing a machine's entry for another at a hardware address that nobody
-has: its packets vanish on the way without an error, as with a broken switch, and the other
-direction is not touched. Needs no packet filter. The machine's own network is left alone.
+A direction is cut by pointing a neighbour entry at an unused MAC address: packets are silently
+dropped, as by a broken switch, and the other direction still works. This needs no packet filter and
+does not touch the host's network.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Hosts:
         self._numbers = range(1, count + 1)
 
     def build(self) -> str:
-        """Make them; return why that is not possible, or nothing."""
+        """Create the machines; return the reason if that fails."""
         bridge = self._name(0)
         commands = [f"ip netns add {bridge}", f"ip -n {bridge} link add br0 type bridge"]
         commands.append(f"ip -n {bridge} link set br0 up")
@@ -51,7 +51,7 @@ class Hosts:
         return ""
 
     def remove(self) -> None:
-        """Take all of it away again."""
+        """Remove the machines and the bridge."""
         for number in (*self._numbers, 0):
             command = ["ip", "netns", "del", self._name(number)]
             subprocess.run(command, capture_output=True, check=False)
@@ -63,18 +63,18 @@ class Hosts:
         return f"10.99.0.{number}"
 
     def launcher(self, number: int) -> tuple[str, ...]:
-        """Return the command that runs another one on a machine."""
+        """Return the prefix that runs a command on a machine."""
         return ("ip", "netns", "exec", self._name(number))
 
-    # --- what breaks -----------------------------------------------------------------------
+    # --- faults ----------------------------------------------------------------------------
 
     def cut_one_way(self, source: int, target: int) -> None:
-        """Lose all that one machine sends to another."""
+        """Drop all packets from one machine to another."""
         entry = f"neigh replace {self.address(target)} lladdr {_NOBODY} dev eth0 nud permanent"
         subprocess.run(["ip", "-n", self._name(source), *entry.split()], check=True)
 
     def cut(self, some: Iterable[int], others: Iterable[int]) -> None:
-        """Lose all that passes between two groups of machines."""
+        """Drop all packets between two groups of machines."""
         others = list(others)
         for one in some:
             for other in others:
@@ -82,19 +82,19 @@ class Hosts:
                 self.cut_one_way(other, one)
 
     def heal(self) -> None:
-        """Let everything pass again."""
+        """Undo all cuts."""
         for number in self._numbers:
             for other in self._numbers:
                 entry = f"neigh del {self.address(other)} dev eth0"
                 command = ["ip", "-n", self._name(number), *entry.split()]
-                # There is none for itself, and for those it never spoke to.
+                # A machine has no entry for itself or for peers it never contacted.
                 subprocess.run(command, capture_output=True, check=False)
 
-    # --- being there -----------------------------------------------------------------------
+    # --- running code on a machine ---------------------------------------------------------
 
     @contextmanager
     def on(self, number: int) -> Iterator[None]:
-        """Let this thread's sockets be those of a machine."""
+        """Move this thread into a machine's network namespace."""
         libc = ctypes.CDLL(None, use_errno=True)
         with (
             Path("/proc/thread-self/ns/net").open("rb") as home,
@@ -109,7 +109,7 @@ class Hosts:
     async def play(
         self, number: int, program: Callable[[], Coroutine[object, object, None]]
     ) -> None:
-        """Run a program with a loop of its own on a machine, beside whatever runs here."""
+        """Run a program on a machine, concurrently and with its own loop."""
 
         def run() -> None:
             with self.on(number):

@@ -1,8 +1,8 @@
-"""Several nodes in one loop, as clients see them: real sessions, states, pushes and connections.
+"""Several nodes in one loop, with real sessions, states, pushes and connections.
 
-Logs, disks and the controller are not there: what is proposed commits in the next turn of the
-loop, and `Lites` is the shard map that a test writes by hand. With each move the holders of a
-shard get a copy of its state: replication is somebody else's test.
+There are no logs, disks or controller: proposals commit in the next loop iteration, and the test
+edits the shard map in `Lites`. A move copies the shard's state to its holders; replication is
+tested elsewhere.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ TICK_MS = 250.0
 
 
 class Row:
-    """One shard: who is primary, who holds it, and whether anybody may act."""
+    """One shard: its primary, its holders, and whether it is active."""
 
     def __init__(self) -> None:
         self.epoch = 1
@@ -48,7 +48,7 @@ class Row:
 
 
 class LitePlacement:
-    """What one node may do, by the map all share."""
+    """One node's view of the shared shard map."""
 
     def __init__(self, lites: Lites, node_id: int) -> None:
         self._lites = lites
@@ -95,7 +95,7 @@ class LitePlacement:
 
 
 class LiteRig(Rig):
-    """Commits by itself what is proposed."""
+    """Commits proposals automatically."""
 
     def __init__(self, on_committed: Callable[[], None]) -> None:
         self._on_committed = on_committed
@@ -117,7 +117,7 @@ class LiteRig(Rig):
 
 
 class _Ends:
-    """Hears of ends; none is ever refused."""
+    """Waits for session ends, which are never rejected here."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         assert outcome.error is None
@@ -174,7 +174,7 @@ class Lite:
         return connect(address, client_name="node", runtime=self._lites.runtime)
 
     def crash(self) -> None:
-        """Be gone from one moment to the next."""
+        """Stop abruptly."""
         self.is_up = False
         self.server.stop_accepting()
         for connection in list(self.server._connections):
@@ -223,7 +223,7 @@ class Lites:
         return raw
 
     def place(self, key: ServiceKey, primary: int, *replicas: int) -> ShardId:
-        """Let a node be primary of a service's shard, and others replicas, with all it holds."""
+        """Assign a primary and replicas to a service's shard, and copy its state to them."""
         shard = shard_of(*key)
         self.move(shard, primary, *replicas)
         return shard
@@ -288,7 +288,7 @@ async def lites_of(count: int, runtime: Runtime, **first: Any) -> AsyncIterator[
 def simulate_lites(
     count: int, body: Callable[[Lites], Coroutine[Any, Any, None]], **first: Any
 ) -> None:
-    """Run `body` with so many nodes, on the simulated loop."""
+    """Run `body` with this many nodes on the simulated loop."""
 
     async def life(runtime: SimRuntime) -> None:
         async with lites_of(count, runtime, **first) as lites:

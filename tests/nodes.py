@@ -1,6 +1,6 @@
-"""A real node and the barest of clients, on the simulated loop or on the real machine.
+"""A real node and a minimal client, on the simulated or the real loop.
 
-The client speaks frames and nothing more, so that a test can send what no client would.
+The client works with raw frames, so that a test can send invalid input.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ class ClosedByNodeError(Exception):
 
 
 class Raw:
-    """One connection. Answers and pushes are kept until they are asked for."""
+    """One connection that buffers replies and pushes until they are read."""
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, name: str
@@ -98,7 +98,7 @@ class Raw:
                 self._frames.receive_data(data)
             elif (message := self._assembler.add(frame)) is not None:
                 if message[0] == Kind.ERROR and message[3] == 0:
-                    # It belongs to no request: the connection is about to close.
+                    # An error without a request: the connection is about to close.
                     reason = ErrorCode(native_pb2.Error.FromString(message[4]).code)
                 else:
                     return message
@@ -163,7 +163,7 @@ class Raw:
         return kinds[type_].FromString(body)
 
     async def hello(self, **fields: Any) -> native_pb2.HelloResponse:
-        """Say hello as the session called like this connection."""
+        """Send a hello for the session named after this connection."""
         request = native_pb2.HelloRequest(
             version_min=1,
             version_max=1,
@@ -176,7 +176,7 @@ class Raw:
         return native_pb2.HelloResponse.FromString(await self.ask(MessageType.HELLO, request))
 
     async def answer_as_node(self, nodes: NodeTokens) -> str:
-        """Return what a node shows on this connection, before its hello."""
+        """Return the proof that a node would present on this connection; call before the hello."""
         challenge = native_pb2.ChallengeResponse.FromString(await self.ask(MessageType.CHALLENGE))
         return nodes.answer(session_of(self.name), challenge.nonce, challenge.node_id)
 
@@ -282,7 +282,7 @@ async def serving(config: ServerConfig, runtime: Runtime) -> AsyncIterator[Stage
     test = asyncio.current_task()
     assert test is not None
     in_use = True
-    # A node that dies fails the test at once, with what it died of.
+    # A node crash fails the test immediately with the node's exception.
     task.add_done_callback(lambda _: test.cancel() if in_use else None)
     try:
         yield stage
@@ -305,7 +305,7 @@ def simulate(body: Body, *, seed: int = 0, **sections: Any) -> None:
 
 
 def run_world(seed: int, *lives: Callable[[SimRuntime], Coroutine[Any, Any, None]]) -> None:
-    """Run one coroutine after the other as lives of a process on one simulated machine."""
+    """Run coroutines as successive incarnations of a process on one simulated machine."""
     with World(seed) as world:
         for number, life in enumerate(lives):
             world.process(f"life{number}", life, machine="host").start()

@@ -1,6 +1,6 @@
-"""Nodes that have links and nothing else: what one tells another is kept, what it asks answered.
+"""Nodes that have only links: they record pushes and answer requests.
 
-They listen on a real native port, so that links begin as they do in a node.
+They listen on a real native port, so that links are set up as in a full node.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def identity_of(
     boot_id: bytes = b"boot",
     candidates: Candidates = (),
 ) -> PeerIdentity:
-    """Return what node `number` says of itself."""
+    """Return the identity of node `number`."""
     return PeerIdentity(
         NodeId(number),
         f"node-{number}",
@@ -55,7 +55,7 @@ def identity_of(
 
 
 async def echo(source: NodeId, type_: int, body: bytes) -> bytes:
-    """Answer a question with itself."""
+    """Echo a request."""
     return body
 
 
@@ -80,7 +80,7 @@ class Answering(FrameConnection):
 
 
 class Post:
-    """One node's ends of all links, and what came over them."""
+    """One node's links and the messages received on them."""
 
     def __init__(
         self,
@@ -98,10 +98,10 @@ class Post:
         self.asked = 0
         self.reads = 0
         self.unheard: list[NodeId] = []
-        """Whose link to this one was lost."""
+        """The nodes whose inbound link was lost."""
         self.hellos: list[tuple[PeerHello, str]] = []
         self.refuses: SsGovernError | None = None
-        """What it says to whatever it is told."""
+        """If set, the error with which every push is rejected."""
         self.story: list[str] = []
         self.links = PeerLinks(
             me,
@@ -126,12 +126,12 @@ class Post:
         )
 
     async def run(self, host: str, port: int) -> None:
-        """Listen, dial whom `links` was told, until cancelled."""
+        """Listen and dial the peers set in `links`, until cancelled."""
         await self.server.listen(host, port)
         await self.keep()
 
     async def keep(self) -> None:
-        """Do all but listening."""
+        """Run the links without listening."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self.links.run())
             group.create_task(self.acceptor.run())

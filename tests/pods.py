@@ -1,7 +1,7 @@
-"""Pods without Kubernetes: processes that find what the manifests give to a container.
+"""Pods without Kubernetes: processes in the environment that the manifests describe.
 
-Each has a network address, names for all of them, files where volumes are mounted, no other place
-to write to, and a user of its own. What a cluster does (images, scheduling, probes) is not here.
+Each has a network address, host names for all pods, mounted volumes, an otherwise read-only file
+system, and its own user. Images, scheduling and probes are not emulated.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ MANIFEST = ROOT / "deploy/kubernetes/ss-govern.yaml"
 USER = "10001"
 EXIT_S_MAX = 60.0
 
-# The file system of a container: nothing can be written but the volume, /etc has what the
-# manifests mount. The right to read everything stands for an interpreter that everybody may read.
+# A container's file system: only the volume is writable, and /etc has the manifests' mounts. The
+# capability to read any file stands in for a world-readable interpreter.
 _ENTER = f"""
 mount --bind "$1/etc" /etc
 mount -t tmpfs tmpfs /var/lib
@@ -39,7 +39,7 @@ exec setpriv --reuid {USER} --regid {USER} --clear-groups --no-new-privs \\
 
 
 def manifests() -> dict[tuple[str, str], Any]:
-    """Return what is to be applied, by kind and name."""
+    """Return the manifests by kind and name."""
     documents = yaml.safe_load_all(MANIFEST.read_text("utf-8"))
     return {(each["kind"], each["metadata"]["name"]): each for each in documents}
 
@@ -48,7 +48,7 @@ class Pods:
     """The pods of the StatefulSet; each keeps its volume until that is deleted."""
 
     def __init__(self, root: Path, hosts: Hosts, shared: Path) -> None:
-        """`shared`: what the Secret was made from."""
+        """`shared` is the source of the Secret."""
         self._root, self._hosts = root, hosts
         self._running: dict[int, subprocess.Popen[bytes]] = {}
         found = manifests()
@@ -74,12 +74,12 @@ class Pods:
         return self._root / f"{self.name(ordinal)}.log"
 
     def volume(self, ordinal: int) -> Path:
-        """Return its volume, which is made when it is claimed."""
+        """Return a pod's volume, creating it on first use."""
         path = self._root / f"data-{self.name(ordinal)}"
         if not path.exists():
             path.mkdir()
             os.chown(path, int(USER), int(USER))
-            # As on a disk of its own.
+            # Mimic a dedicated disk.
             (path / "lost+found").mkdir(mode=0o700)
         return path
 
@@ -113,7 +113,7 @@ class Pods:
                 self._running[ordinal] = subprocess.Popen(command, stdout=log, stderr=log)
 
     def is_ready(self, ordinal: int) -> bool:
-        """Ask as the readiness probe does."""
+        """Send the readiness probe's request."""
         (container,) = self.spec["containers"]
         probe = container["readinessProbe"]["httpGet"]
         (port,) = (p["containerPort"] for p in container["ports"] if p["name"] == probe["port"])

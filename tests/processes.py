@@ -1,4 +1,4 @@
-"""A node in a process of its own, on a port that stays the same over its lives."""
+"""A node in its own process, on a port that is stable across restarts."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ EXIT_S_MAX = 60.0
 
 
 _PORTS = range(20_000, 30_000)
-"""Below those that systems give to whoever dials: a node that is down finds its port free again."""
+"""Below the ephemeral port range, so that a restarted node finds its port free."""
 _WORKERS = 4
 _WORKER = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % _WORKERS
 _ports = itertools.cycle(_PORTS[_WORKER::_WORKERS])
-# Not those of the run before, whose connections may linger.
+# Avoid the previous run's ports, whose connections may linger.
 for _ in range(os.getpid() % len(_PORTS)):
     next(_ports)
 
 
 def free_port() -> int:
-    """Return a port that nobody listens on, and that nobody else is given for a long while."""
+    """Return a free port that will not be handed out again soon."""
     for port in _ports:
         with socket.socket() as probe:
-            # As servers do: what lingers of connections is in nobody's way.
+            # Ignore lingering connections, as servers do.
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             with suppress(OSError):
                 probe.bind(("127.0.0.1", port))
@@ -54,13 +54,13 @@ class NodeProcess:
         self.port = port or free_port()
         self.address = f"{host}:{self.port}"
         self.log = log or data_dir.with_suffix(".log")
-        """What it says over all its lives."""
+        """The node's output, across restarts."""
         self.launcher = launcher
-        """A command that replaces itself by the one it is given."""
+        """A command prefix that execs its arguments."""
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        """Start it; it serves a moment later."""
+        """Start the node without waiting until it serves."""
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(
                 [
@@ -94,5 +94,5 @@ class NodeProcess:
         return process.wait(EXIT_S_MAX)
 
     def said(self) -> str:
-        """Return what it has said so far, over all its lives."""
+        """Return the node's output so far, across restarts."""
         return self.log.read_text() if self.log.exists() else ""

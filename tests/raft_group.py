@@ -1,4 +1,4 @@
-"""A group of bare Raft cores by hand: messages and syncs go when a test lets them go."""
+"""A group of bare Raft cores in which the test controls message delivery and syncs."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class Group:
                 self.net.append(message)
 
     def sync(self, node: NodeId) -> bool:
-        """Write what waits; send, apply and serve what it allows. Return whether it was any."""
+        """Sync pending writes, then send, apply and serve; return whether there was any work."""
         core = self.cores[node]
         self.send(core.urgent())
         batch = core.ready()

@@ -1,7 +1,7 @@
-"""The cores of one node without its drivers: what is proposed commits when the test says so.
+"""The cores of one node without its drivers: the test decides when proposals commit.
 
-Sessions, shards, directory and pushes are the real ones. The log is a list; a `Follower` is a
-subscriber that keeps the state it was told of, and fails on anything it must not be told.
+Sessions, shards, directory and pushes are real. The log is a list; a `Follower` is a subscriber
+that tracks the pushed state and fails on any invalid push.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ ME = NodeId(1)
 
 
 class Answer:
-    """A waiter that keeps what it heard."""
+    """A waiter that records its result."""
 
     def __init__(self) -> None:
         self.outcomes: list[tuple[Proposal, Outcome]] = []
@@ -66,7 +66,7 @@ class RetryEnds:
 
 
 class Wire:
-    """A connection, as far as sessions care."""
+    """The part of a connection that sessions use."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -77,7 +77,7 @@ class Wire:
         self.refused.append(error)
 
     def flush(self) -> None:
-        """Nothing is collected here."""
+        """Do nothing: writes are not buffered."""
 
     def send_push(self, frame: bytes) -> None:
         self.told.append(frame)
@@ -97,7 +97,7 @@ class Places:
         self.idle: dict[ShardId, None] = {}
         """This node is primary and may not act now."""
         self.unread: dict[ShardId, None] = {}
-        """This node is primary and has not yet applied all that was committed before it was."""
+        """This node is primary but has not yet applied all entries of earlier epochs."""
         self.map_version = 7
 
     def set(self, shard: ShardId, what: str) -> None:
@@ -137,7 +137,7 @@ class Places:
 
 
 class Rig:
-    """See the module."""
+    """The cores of one node, with a list as their log."""
 
     def __init__(
         self,
@@ -194,7 +194,7 @@ class Rig:
     # --- the log ---------------------------------------------------------------------------
 
     def commit(self, count: int | None = None) -> None:
-        """Commit what was proposed (the first `count`), or refuse it all if the disk is full."""
+        """Commit the first `count` proposals, or reject all of them if the disk is full."""
         batch = self.queue[:count]
         if self.full:
             refused, self.queue = self.queue, []
@@ -209,7 +209,7 @@ class Rig:
             shards[proposal.shard] = None
             (committed,) = self.logs[proposal.shard].on_persisted(ME, proposal.revision)
             assert committed is proposal
-            # As it will be read back from the log.
+            # Use the record as it would be read back from the log.
             copy = log_pb2.Record.FromString(proposal.body)
             self.records.append((proposal.shard, copy))
             state = self.states[proposal.shard]
@@ -218,12 +218,12 @@ class Rig:
         self.push.offer(self.registry.take_changes(shards))
 
     def tell(self) -> None:
-        """Write all that waits to subscribers, as the push driver does."""
+        """Push all pending changes to subscribers, as the push driver does."""
         while self.tell_one():
             pass
 
     def tell_one(self) -> bool:
-        """Tell one change to everybody; return whether there was one."""
+        """Push one change to all subscribers; return whether there was one."""
         telling = self.push.next_change()
         if telling is None:
             return False
@@ -233,7 +233,7 @@ class Rig:
         return True
 
     def restart(self) -> None:
-        """Begin a new epoch with the same states, as a node does that comes up again."""
+        """Begin a new epoch with the same states, as after a node restart."""
         recovered = [state.position for state in self.states]
         self.logs = [
             sole_primary(ShardId(shard), position.epoch + 1, position)
@@ -245,7 +245,7 @@ class Rig:
         self.commit()
 
     def begin_epoch(self, shard: ShardId) -> None:
-        """Begin the next epoch on the state of a shard, as whoever becomes its primary."""
+        """Begin a shard's next epoch, as a new primary does."""
         position = self.states[shard].position
         self.logs[shard] = sole_primary(shard, position.epoch + 1, position)
         record = log_pb2.Record(epoch_started=log_pb2.EpochStarted(node_id=ME))
@@ -293,7 +293,7 @@ class Rig:
 
 
 class Follower:
-    """A subscriber that keeps up as far as it is let, and checks what it is told."""
+    """A subscriber that can be throttled and that validates every push."""
 
     def __init__(self, rig: Rig) -> None:
         self._rig = rig
@@ -302,13 +302,13 @@ class Follower:
         self.behind: dict[ServiceKey, LogPosition] = {}
         self.applied: dict[ServiceKey, LogPosition] | None = None
         self.asked = 0
-        """How often it was asked to say what it has applied."""
+        """How often it was asked to report its applied revision."""
         self.who = SubscriberIdentity(session_of("follower"), "follower", "10.0.0.9:9")
         self.takes = True
         self.credit: int | None = None
-        """Frames it still takes; None: any number."""
+        """How many more frames it accepts; None means unlimited."""
         self.may_repeat = False
-        """A list that it has may be told again: after a state was replaced while it was told."""
+        """Allow a repeated list, which occurs if a state is replaced during a push."""
         self.positions: dict[ServiceKey, LogPosition] = {}
         self.lists: dict[ServiceKey, dict[str, int]] = {}
         """Per service, the revision of each instance."""
@@ -328,13 +328,13 @@ class Follower:
                 self._told(message[2], message[4])
 
     def schedule_catch_up(self) -> None:
-        """Tests say themselves when it catches up; see `behind`."""
+        """Tests trigger the catch-up explicitly; see `behind`."""
 
     def subscribe(self, target: Target, known: dict[ServiceKey, LogPosition] | None = None) -> None:
         self._rig.push.subscribe(self, target, known or {})
 
     def catch_up(self) -> None:
-        """Take all that is lacking and can be taken."""
+        """Receive as many missed changes as possible."""
         while self._rig.push.catch_up(self):
             pass
 
@@ -389,7 +389,7 @@ class Follower:
         self.positions[key] = position
 
     def agrees(self, key: ServiceKey) -> bool:
-        """Tell whether its list of a service is what the state holds."""
+        """Return whether its list of a service matches the state."""
         service = self._rig.states[shard_of(*key)].services.get(key)
         entries = {} if service is None else service.instances
         mine = self.lists.get(key, {})

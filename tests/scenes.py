@@ -1,7 +1,7 @@
-"""What all scenarios in text have in common: a script, a line, and below it what happened.
+"""The runner for text scenarios: a script, a separator, and the expected output.
 
-One verb per line, one handler per verb: `put via=1 x` calls `do_put("x", via="1")`. Knows
-nothing of what is played with.
+One verb per line, one handler per verb: `put via=1 x` calls `do_put("x", via="1")`. It is
+independent of the system under test.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ LINE = "----"
 
 
 class Stage:
-    """Where a scenario is played. `said` is what a reader gets to see."""
+    """Runs a scenario and collects its output in `said`."""
 
     def __init__(self) -> None:
         self.said: list[str] = []
@@ -24,7 +24,7 @@ class Stage:
         self.said.append(line)
 
     def run(self, line: str) -> None:
-        """Do what a line of the script says."""
+        """Execute one line of the script."""
         verb, *rest = line.split()
         words = [word for word in rest if "=" not in word]
         named = dict(word.split("=", 1) for word in rest if "=" in word)
@@ -35,14 +35,14 @@ class Stage:
 
 
 def scenarios(test_file: str) -> pytest.MarkDecorator:
-    """Give a test each scenario in its folder, as `path`."""
+    """Parametrize a test's `path` over the scenarios in its folder."""
     found = sorted(Path(test_file).parent.glob("*.txt"))
     assert found, f"no scenarios beside {test_file}"
     return pytest.mark.parametrize("path", found, ids=lambda path: path.stem)
 
 
 def play(text: str, stage: Stage) -> str:
-    """Return the scenario with what happens now below the line."""
+    """Return the scenario with the actual output below the separator."""
     script = text.split(f"\n{LINE}\n")[0].rstrip("\n").removesuffix(f"\n{LINE}")
     for line in script.splitlines():
         if line.strip() and not line.startswith("#"):
@@ -51,7 +51,7 @@ def play(text: str, stage: Stage) -> str:
 
 
 def check(path: Path, stage: Stage, config: pytest.Config) -> None:
-    """Play a scenario and compare, or, with `--rewrite`, write down what happened."""
+    """Run a scenario and compare its output, or update the file with `--rewrite`."""
     text = path.read_text(encoding="utf-8")
     played = play(text, stage)
     if config.getoption("--rewrite"):

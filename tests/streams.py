@@ -1,4 +1,4 @@
-"""An HTTP port of a site with a socket, and streams of events as a client reads them."""
+"""A site served on a real HTTP socket, and a client for its event streams."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Port:
         self._writers: list[asyncio.StreamWriter] = []
 
     async def ask(self, target: str, *headers: str) -> asyncio.StreamReader:
-        """Ask; return the reader, behind the head."""
+        """Send a request; return the reader, positioned after the response headers."""
         reader, writer = await asyncio.open_connection("127.0.0.1", self.port)
         self._writers.append(writer)
         lines = [f"GET {target} HTTP/1.1", "host: 127.0.0.1", "connection: close", *headers]
@@ -42,7 +42,7 @@ class Port:
             writer.close()
 
     def change(self, *ids: str, **fields: Any) -> None:
-        """Register instances and tell whoever follows."""
+        """Register instances and notify subscribers."""
         self.site.register(*ids, **fields)
         self.site.rig.tell()
 
@@ -55,7 +55,7 @@ class Events:
         self._text = b""
 
     async def next(self) -> tuple[str, str, dict[str, Any]]:
-        """Return the name, the id and what the next event tells; comments are passed over."""
+        """Return the next event's name, id and data, skipping comments."""
         while True:
             while b"\n\n" not in self._text:
                 size = int(await self._reader.readline(), 16)
@@ -69,13 +69,13 @@ class Events:
         return lines["event"], lines.get("id", ""), json.loads(lines["data"])
 
     async def ended(self) -> bool:
-        """Tell whether nothing more comes."""
+        """Return whether the stream has ended."""
         return int(await self._reader.readline(), 16) == 0
 
 
 @asynccontextmanager
 async def serving(site: Site) -> AsyncIterator[Port]:
-    """Serve a site; in the end nothing of those who listened is left."""
+    """Serve a site, and check on exit that no subscriber has leaked."""
     server = HttpServer(
         site.front, lambda: 1_700_000_000_000, body_bytes_max=site.front.body_bytes_max
     )
@@ -87,7 +87,7 @@ async def serving(site: Site) -> AsyncIterator[Port]:
         site.front.stop()
         port.hang_up()
         await server.stop()
-        # Whoever followed is forgotten.
+        # All subscribers must have been removed.
         await until(
             lambda: site.rig.push.subscriptions.count == len(site.front.context.watches) == 0
         )

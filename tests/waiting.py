@@ -1,4 +1,4 @@
-"""Waiting until something is so; who waits in vain fails."""
+"""Waiting for a condition, with a timeout that fails the test."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def now() -> float:
 
 
 async def until(condition: Callable[[], bool], seconds: float = 30.0) -> None:
-    """Wait by the time of the running loop."""
+    """Wait for a condition, using the running loop's clock."""
     async with asyncio.timeout(seconds):
         while not condition():
             await asyncio.sleep(0.01)
@@ -23,9 +23,9 @@ async def until(condition: Callable[[], bool], seconds: float = 30.0) -> None:
 def wait_until(
     condition: Callable[[], bool], found: Callable[[], object] = lambda: "", seconds: float = 60.0
 ) -> None:
-    """Wait in real time, without a loop; `found` tells what there was instead.
+    """Wait in real time, without a loop; `found` describes the actual state on a timeout.
 
-    A port that is not open yet is one more reason to wait.
+    A port that is not open yet counts as an unmet condition.
     """
     ends = time.monotonic() + seconds
     while True:

@@ -1,4 +1,4 @@
-"""An HTTP port without a node behind it, and without a socket in front of it unless asked for."""
+"""An HTTP port with a fake backend and an optional socket."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class _Line:
 
 
 class _Untold:
-    """What the node's own client follows, and nobody tells: tests do."""
+    """The gateway's subscriptions, which receive updates only from the test."""
 
     def open(self, target: Target, reader: Reader) -> Watch:
         watch = Watch(target, 0)
@@ -73,11 +73,11 @@ class _Untold:
         return watch
 
     def release(self, watch: Watch, reader: Reader) -> None:
-        """Nothing is kept."""
+        """Do nothing: watches are not stored."""
 
 
 class FarNodes:
-    """The gateway of a site: asked, it answers as the nodes would that have every shard."""
+    """A fake gateway that answers as the nodes holding the shards would."""
 
     def __init__(self, rig: Rig) -> None:
         self._rig = rig
@@ -85,21 +85,21 @@ class FarNodes:
         self.together: asyncio.Barrier | None = None
         """Requests wait here for each other before any is carried out."""
         self.fails: SsGovernError | None = None
-        """What is raised instead of an answer."""
+        """If set, the error raised instead of a reply."""
         self.subscribers: tuple[Subscriber, ...] = ()
         self.lacking: tuple[Subscriber, ...] = ()
-        """Who has not applied what a drain waits for."""
+        """The subscribers that have not applied a drain."""
         self.meanwhile: Callable[[], object] = tuple
-        """What happens while it waits."""
+        """Called while a drain waits."""
         self.sessions = SessionPage((), "", 0)
         self.events = EventPage(())
         self.reach: Reach | None = None
-        """Of which services events were asked for last."""
+        """The reach of the last request for events."""
         self.audited = AuditPage(())
         self.audit_asked = ("", "", 0)
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
         self.news_of: list[RemoteChanges] = []
-        """Who follows something."""
+        """The subscribers to remote changes."""
 
     async def call(
         self,
@@ -304,7 +304,7 @@ class FarNodes:
 
 
 class FarCapability(CapabilityClient):
-    """What the configuration's part of the SDK asks by."""
+    """The transport used by the SDK's configuration API."""
 
     def __init__(self, nodes: FarNodes, namespace: str) -> None:
         self.name = "config"
@@ -328,11 +328,11 @@ class FarCapability(CapabilityClient):
         return ServiceSubscribers(key, None, self._nodes.subscribers, ())
 
     def note_written(self, key: ServiceKey, epoch: int, revision: int) -> None:
-        """Nothing is followed."""
+        """Do nothing: there are no subscriptions."""
 
 
 class FarClient:
-    """The client of a gateway, as far as it is asked for more than single requests."""
+    """A fake of the gateway's client, for operations beyond single requests."""
 
     def __init__(self, nodes: FarNodes, namespace: str) -> None:
         self._nodes = nodes
@@ -378,7 +378,7 @@ class Site:
         self._session, _, _ = self.rig.hello("app", Wire("app"))
 
     def register(self, *ids: str, key: ServiceKey = ORDERS, **fields: Any) -> None:
-        """Let instances be there."""
+        """Register instances."""
         for name in ids:
             request = native_pb2.RegisterRequest()
             request.registrations.add(service=key_to_wire(key), instance=instance(name, **fields))
@@ -386,7 +386,7 @@ class Site:
         self.rig.commit()
 
     def publish(self, content: str, key: ServiceKey = ORDERS, type_: str = "text") -> None:
-        """Let an item of the configuration have this content."""
+        """Publish this content to a configuration item."""
         version = configuration_pb2.ConfigVersion(type=type_, content=content.encode())
         request = configuration_pb2.PublishConfigRequest(item=key_to_wire(key), version=version)
         here, self.rig.registry.placement = self.rig.registry.placement, Places()
@@ -396,7 +396,7 @@ class Site:
         self.rig.commit()
 
     def remove(self, name: str, key: ServiceKey = ORDERS) -> None:
-        """Let an instance be gone."""
+        """Remove an instance."""
         request = native_pb2.DeregisterRequest(service=key_to_wire(key), instance_id=name)
         self.rig.registry.deregister(self._session, request, Answer())
         self.rig.commit()
@@ -439,7 +439,7 @@ class Site:
     def metrics(self, accept: str) -> tuple[bytes, str]:
         return b"up 1\n", "text/plain"
 
-    # --- asking ----------------------------------------------------------------------------
+    # --- requests --------------------------------------------------------------------------
 
     def ask(
         self,
@@ -450,7 +450,7 @@ class Site:
         json: Any = None,
         content: bytes | None = None,
     ) -> httpx.Response:
-        """Ask without a socket."""
+        """Send a request without a socket."""
 
         async def asking() -> httpx.Response:
             transport = httpx.ASGITransport(app=self.front)

@@ -8,5 +8,5 @@ from places import PLACES, Run
 
 @pytest.fixture(params=sorted(PLACES))
 def run(request: pytest.FixtureRequest) -> Run:
-    """Run a coroutine function to its end somewhere, and return its result."""
+    """Run a coroutine function on each kind of loop, and return its result."""
     return PLACES[request.param]

@@ -1,6 +1,6 @@
-"""Connections behave the same on real sockets and on simulated ones.
+"""Connections behave the same on real and simulated sockets.
 
-Each test is one body of code, run in every place, with one expectation for all of them.
+Each test runs the same code with the same expectations on every loop.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MEGABYTE = 1 << 20
 
 
 class Observer(asyncio.BaseProtocol):
-    """Writes down what happens to a connection, but for what it receives."""
+    """Records a connection's events, except received data."""
 
     def __init__(self) -> None:
         self.seen: list[str] = []
@@ -32,7 +32,7 @@ class Observer(asyncio.BaseProtocol):
         self.transport: asyncio.Transport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # Not an instance in every place: uvloop has transports of its own.
+        # A cast, because uvloop's transports do not subclass asyncio's.
         self.transport = cast("asyncio.Transport", transport)
         self._see("made")
 
@@ -66,7 +66,7 @@ class Observer(asyncio.BaseProtocol):
 
 
 class Recorder(Observer, asyncio.Protocol):
-    """Merges reads, whose borders mean nothing."""
+    """Merges reads, because their boundaries are arbitrary."""
 
     def data_received(self, data: bytes) -> None:
         self.received += data
@@ -105,12 +105,12 @@ async def connected(
     finally:
         server.close()
         for end in (client, accepting):
-            # The test's result may hold the list; what follows is not part of it.
+            # The test's result may reference the list; keep later events out of it.
             end.seen = list(end.seen)
             # asyncio's `abort` fails after a close that had to flush.
             if not end.lost.done():
                 end.transport.abort()
-        # Not until they are lost: a test that failed must not hang as well.
+        # Do not wait until the connections are lost: a failed test must not also hang.
         await asyncio.sleep(0.01)
 
 
@@ -131,8 +131,8 @@ def test_an_echo_comes_back_whole_whatever_its_size(run: Run) -> None:
     assert run(body) == [True] * 5
 
 
-def test_what_is_written_before_close_arrives_before_the_end(run: Run) -> None:
-    """`close` flushes; both ends then see a clean end, each thing once and in order."""
+def test_close_flushes_pending_writes(run: Run) -> None:
+    """`close` flushes, and both ends see a clean close with each event once and in order."""
 
     async def body() -> Any:
         async with connected() as (client, server):
@@ -183,7 +183,7 @@ def test_half_close_leaves_the_other_direction_open(run: Run) -> None:
 
 
 def test_a_writer_is_paused_while_nobody_reads_and_resumed_after(run: Run) -> None:
-    """`pause_writing` comes over the high mark of the buffer, `resume_writing` once it drained."""
+    """A writer is paused above the buffer's high-water mark and resumed once it drains."""
 
     async def body() -> Any:
         async with connected() as (client, server):
@@ -247,7 +247,7 @@ def test_nothing_is_received_while_reading_is_paused(run: Run) -> None:
 
 
 def test_the_end_of_the_stream_waits_for_a_paused_reader(run: Run) -> None:
-    """A peer's close is not seen before what it sent is read."""
+    """A peer's close is seen only after its data has been read."""
 
     async def body() -> Any:
         async with connected() as (client, server):
@@ -265,7 +265,7 @@ def test_the_end_of_the_stream_waits_for_a_paused_reader(run: Run) -> None:
 
 
 def test_connecting_to_a_port_without_a_server_is_refused(run: Run) -> None:
-    """Refusal is an error of its own, and comes at once."""
+    """Connecting to a closed port fails immediately with a distinct error."""
 
     async def body() -> Any:
         loop = asyncio.get_running_loop()
@@ -323,7 +323,7 @@ def test_closing_a_server_leaves_its_connections(run: Run) -> None:
 
 
 def test_abort_loses_the_connection_at_both_ends(run: Run) -> None:
-    """`abort` ends it here without an error and drops what was buffered; the peer sees an end."""
+    """`abort` drops buffered data and closes both ends, locally without an error."""
 
     async def body() -> Any:
         async with connected() as (client, server):
@@ -339,13 +339,13 @@ def test_abort_loses_the_connection_at_both_ends(run: Run) -> None:
 
 
 def test_closing_with_unread_bytes_resets_the_peer(run: Run) -> None:
-    """A reader is told that its words were thrown away: a reset, not a clean end."""
+    """Closing with unread data sends the peer a reset instead of EOF."""
 
     async def body() -> Any:
         async with connected() as (client, server):
             server.transport.pause_reading()
             client.transport.write(b"never read")
-            # Wait until it lies in the server's kernel.
+            # Wait until the data is in the server's kernel buffer.
             await asyncio.sleep(0.1)
             server.transport.abort()
             error = await asyncio.shield(client.lost)
@@ -355,7 +355,7 @@ def test_closing_with_unread_bytes_resets_the_peer(run: Run) -> None:
 
 
 def test_writing_to_a_peer_that_is_gone_fails_in_the_end(run: Run) -> None:
-    """A peer that closed answers what still comes with a reset; that ends the connection."""
+    """Writing to a closed peer triggers a reset, which ends the connection."""
 
     class KeepOpen(Recorder):
         def __init__(self) -> None:
@@ -417,7 +417,7 @@ def test_a_buffered_protocol_receives_into_its_own_buffer(run: Run) -> None:
 
 
 def test_writelines_is_one_stream_with_write(run: Run) -> None:
-    """Chunks arrive in order, between writes before and after, also when they do not fit."""
+    """`writelines` and `write` keep their order, even when the data has to be buffered."""
 
     async def body() -> Any:
         async with connected() as (client, server):
@@ -456,7 +456,7 @@ def test_addresses_and_socket_options(run: Run) -> None:
 
 
 def test_a_failing_protocol_loses_its_connection(run: Run) -> None:
-    """An exception out of `data_received` is reported, and ends that connection with it."""
+    """An exception in `data_received` is reported and closes the connection with that error."""
 
     class Failing(Recorder):
         def data_received(self, data: bytes) -> None:
@@ -476,7 +476,7 @@ def test_a_failing_protocol_loses_its_connection(run: Run) -> None:
 
 
 def test_a_cancelled_connect_leaves_nothing_behind(run: Run) -> None:
-    """Who gives up connecting is not called any more; the server sees an end at most."""
+    """After a cancelled connect the client gets no callbacks; the server sees at most a close."""
 
     async def body() -> Any:
         loop = asyncio.get_running_loop()

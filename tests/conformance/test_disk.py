@@ -24,7 +24,7 @@ async def _latency(operation: str) -> None:
 
 
 def observe_both(body: Body, tmp_path: Path) -> tuple[Any, Any]:
-    """Run `body` on both; it gets a function that opens the one directory again."""
+    """Run `body` on both disks, passing it a function that reopens the directory."""
     image = DiskImage()
     real = asyncio.run(body(lambda: RealDisk(str(tmp_path / "real"))))
     simulated = asyncio.run(body(lambda: SimDisk(image, _latency)))
@@ -92,7 +92,7 @@ async def _reserve(open_disk: Callable[[], Disk]) -> list[Any]:
     await disk.append("log", [b"abc"], sync=True)
     await disk.reserve("log", 5000)
     await disk.append("log", [b"def"], sync=True)
-    # A process that dies here leaves zeros behind what it wrote; one that closes does not.
+    # A crash here leaves zeros after the written data; a clean close does not.
     seen: list[Any] = [disk.read("log").rstrip(b"\0")]
     await disk.truncate("log", 4)
     await disk.append("log", [b"xyz"], sync=True)
@@ -107,8 +107,8 @@ async def _reserve(open_disk: Callable[[], Disk]) -> list[Any]:
     return seen
 
 
-def test_reserved_room_is_not_seen_after_an_orderly_end(tmp_path: Path) -> None:
-    """Appends go where the written bytes end, cuts end a reservation, closing gives it back."""
+def test_preallocation_is_invisible_after_a_clean_close(tmp_path: Path) -> None:
+    """Appends follow the written bytes; truncating or closing frees preallocated space."""
     real, simulated = observe_both(_reserve, tmp_path)
     assert real == simulated == [b"abcdef", b"abcdxyz", b"abcdxyz", b"abcdxyz!"]
 
@@ -124,7 +124,7 @@ async def _order(open_disk: Callable[[], Disk]) -> bytes:
 
 
 def test_calls_take_effect_in_the_order_in_which_they_were_made(tmp_path: Path) -> None:
-    """Appends that were started together stand in the file in the order of their calls."""
+    """Concurrent appends are written in call order."""
     real, simulated = observe_both(_order, tmp_path)
     assert real == simulated == b"".join(b"%d," % number for number in range(50))
 
@@ -147,7 +147,7 @@ async def _storage(open_disk: Callable[[], Disk]) -> list[Any]:
 
 
 def test_the_log_reads_the_same(tmp_path: Path) -> None:
-    """Several lives of the log leave the same records and the same segments on both."""
+    """After several restarts, the log has the same records and segments on both disks."""
     real, simulated = observe_both(_storage, tmp_path)
     assert real == simulated
 
@@ -167,6 +167,6 @@ async def _snapshots(open_disk: Callable[[], Disk]) -> list[Any]:
 
 
 def test_snapshots_read_the_same(tmp_path: Path) -> None:
-    """The same snapshots stay, with the same bytes."""
+    """Both disks retain the same snapshots, byte for byte."""
     real, simulated = observe_both(_snapshots, tmp_path)
     assert real == simulated

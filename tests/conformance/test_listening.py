@@ -35,7 +35,7 @@ async def reached(host: str, port: int) -> bool:
     ],
 )
 def test_a_port_is_the_same_at_every_address(run: Run, hosts: str, answering: list[str]) -> None:
-    """`::` is all there are, of IPv4 too; otherwise those that are named."""
+    """`::` listens on all addresses, including IPv4; otherwise only the named ones are bound."""
 
     async def body() -> Any:
         found = await listen(asyncio.Protocol, hosts, 0, backlog=8)
@@ -48,7 +48,7 @@ def test_a_port_is_the_same_at_every_address(run: Run, hosts: str, answering: li
 
 
 def test_an_address_that_is_taken_leaves_no_other_open(run: Run) -> None:
-    """All of them or none."""
+    """If one address is in use, none of the others stays bound."""
 
     async def body() -> Any:
         first = await listen(asyncio.Protocol, "127.0.0.2", 0, backlog=8)

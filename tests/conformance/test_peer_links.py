@@ -61,8 +61,8 @@ def both_open(one: Post, two: Post) -> bool:
     return one.links.is_open(TWO) and two.links.is_open(ONE)
 
 
-def test_what_is_told_and_asked_arrives(run: Run) -> None:
-    """Pushes in order and whole, whatever their length; answers, errors, deadlines."""
+def test_pushes_and_requests_arrive(run: Run) -> None:
+    """Pushes arrive intact and in order; a request ends in a reply, an error or a timeout."""
 
     async def body() -> Any:
         async with posts(b"s", b"s") as (one, two):
@@ -100,7 +100,7 @@ def test_what_is_told_and_asked_arrives(run: Run) -> None:
 
 
 def test_a_link_that_was_closed_is_made_again(run: Run) -> None:
-    """The far end closes all its links; soon there are new ones."""
+    """Links reconnect soon after the peer closes them."""
 
     async def body() -> Any:
         async with posts(b"s", b"s") as (one, two):
@@ -116,7 +116,7 @@ def test_a_link_that_was_closed_is_made_again(run: Run) -> None:
 
 
 def test_a_node_that_does_not_listen_is_refused(run: Run) -> None:
-    """It is known to be gone, unless it shows by a link of its own that it lives."""
+    """A node that refuses connections counts as down, unless it has a link to this node."""
 
     async def body() -> Any:
         async with posts(b"s", b"s") as (one, two):
@@ -137,7 +137,7 @@ def test_a_node_that_does_not_listen_is_refused(run: Run) -> None:
 
 
 def test_nodes_with_different_secrets_have_no_links(run: Run) -> None:
-    """Each end says why; nothing was heard of the other."""
+    """With different secrets, both nodes report the reason and neither receives a message."""
 
     async def body() -> Any:
         async with posts(b"s", b"t", b"") as (one, two, three):
@@ -164,10 +164,10 @@ def test_nodes_with_different_secrets_have_no_links(run: Run) -> None:
 
 
 def test_a_node_that_does_not_read_loses_messages_and_its_link(run: Run) -> None:
-    """What waits for it is bounded; the link is aborted after some pings."""
+    """The queue to a node that does not read is bounded, and its link is eventually aborted."""
 
     class Deaf(Answering):
-        """Knows the secret, and stops reading once it has shown that."""
+        """Authenticates, then stops reading."""
 
         me = identity_of(2, secret=b"s")
 

@@ -1,6 +1,6 @@
-"""Tasks, timers and locks behave the same on every loop: order, cancellation, time-outs.
+"""Ordering, cancellation and timeouts of tasks, timers and locks are the same on every loop.
 
-Each test is one body of code, run in every place, with one expectation for all of them.
+Each test runs the same code with the same expectations on every loop.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from places import Run
 
 
 def test_callbacks_run_in_the_order_of_their_calls(run: Run) -> None:
-    """`call_soon` is first in, first out; what a callback adds comes after what was there."""
+    """`call_soon` is FIFO, including for callbacks scheduled by other callbacks."""
 
     async def body() -> list[int]:
         loop = asyncio.get_running_loop()
@@ -40,7 +40,7 @@ def test_callbacks_run_in_the_order_of_their_calls(run: Run) -> None:
 
 
 def test_timers_fire_in_the_order_of_their_deadlines(run: Run) -> None:
-    """Never early, sooner deadlines first, cancelled ones not at all."""
+    """Timers fire in deadline order, never early, and not after cancellation."""
 
     async def body() -> Any:
         loop = asyncio.get_running_loop()
@@ -59,7 +59,7 @@ def test_timers_fire_in_the_order_of_their_deadlines(run: Run) -> None:
 
 
 def test_a_timer_knows_when_it_is_due(run: Run) -> None:
-    """`when()` is in the terms of `time()`."""
+    """A timer's `when()` uses the clock of `time()`."""
 
     async def body() -> bool:
         loop = asyncio.get_running_loop()
@@ -128,7 +128,7 @@ def test_a_time_out_cancels_what_it_bounds(run: Run) -> None:
 
 
 def test_cancellation_passes_through_and_can_be_shielded(run: Run) -> None:
-    """A cancelled task ends as cancelled; what it shielded goes on."""
+    """A cancelled task ends as cancelled, while shielded work continues."""
 
     async def body() -> Any:
         inner = asyncio.create_task(asyncio.sleep(0.02, "finished"))
@@ -194,8 +194,8 @@ def test_queues_locks_and_conditions_are_fair(run: Run) -> None:
     ]
 
 
-def test_an_event_wakes_all_who_wait(run: Run) -> None:
-    """In the order in which they began to wait; a set event does not block."""
+def test_an_event_wakes_all_waiters(run: Run) -> None:
+    """An event wakes its waiters in FIFO order and does not block once set."""
 
     async def body() -> list[int]:
         event = asyncio.Event()
@@ -217,7 +217,7 @@ def test_an_event_wakes_all_who_wait(run: Run) -> None:
 
 
 def test_an_exception_of_a_callback_is_reported(run: Run) -> None:
-    """It goes to the exception handler, and the loop goes on."""
+    """A callback's exception goes to the exception handler, and the loop continues."""
 
     async def body() -> Any:
         loop = asyncio.get_running_loop()
@@ -235,7 +235,7 @@ def test_an_exception_of_a_callback_is_reported(run: Run) -> None:
 
 
 def test_a_generator_dropped_half_way_is_finished(run: Run) -> None:
-    """The `finally` block of an asynchronous generator runs, awaits and all."""
+    """A dropped async generator runs its `finally` block, including awaits."""
 
     async def body() -> list[str]:
         seen: list[str] = []

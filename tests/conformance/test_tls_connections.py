@@ -87,7 +87,7 @@ async def connected(
             await asyncio.sleep(0.01)
 
 
-# --- as without ----------------------------------------------------------------------------
+# --- same behaviour as plain TCP -----------------------------------------------------------
 
 
 def test_an_echo_comes_back_whole_whatever_its_size(run: Run, papers: Papers) -> None:
@@ -109,8 +109,8 @@ def test_an_echo_comes_back_whole_whatever_its_size(run: Run, papers: Papers) ->
     assert run(body) == [True] * 7
 
 
-def test_what_is_written_before_close_arrives_before_the_end(run: Run, papers: Papers) -> None:
-    """`close` flushes; both ends then see a clean end, each thing once and in order."""
+def test_close_flushes_pending_writes(run: Run, papers: Papers) -> None:
+    """`close` flushes, and both ends see a clean close with each event once and in order."""
 
     async def body() -> Any:
         async with connected(papers) as (client, server):
@@ -129,10 +129,8 @@ def test_what_is_written_before_close_arrives_before_the_end(run: Run, papers: P
     assert received == 3 * MEGABYTE
 
 
-def test_a_writer_is_paused_while_nobody_reads_and_all_that_waits_is_counted(
-    run: Run, papers: Papers
-) -> None:
-    """What waits to be sent is what the socket did not take, to the last record of it."""
+def test_a_blocked_writer_is_paused_and_its_buffer_is_counted(run: Run, papers: Papers) -> None:
+    """The write buffer size counts every record that the socket has not accepted."""
 
     async def body() -> Any:
         async with connected(papers) as (client, server):
@@ -187,7 +185,7 @@ def test_nothing_is_received_while_reading_is_paused(run: Run, papers: Papers) -
 
 
 def test_reading_may_be_paused_before_anything_came(run: Run, papers: Papers) -> None:
-    """What arrives together with the end of the handshake waits for a reader that is not ready."""
+    """Data that arrives with the end of the handshake is held while reading is paused."""
 
     class NotYet(Recorder):
         def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -210,7 +208,7 @@ def test_reading_may_be_paused_before_anything_came(run: Run, papers: Papers) ->
 
 
 def test_abort_loses_the_connection_at_both_ends(run: Run, papers: Papers) -> None:
-    """`abort` ends it here without an error and drops what was buffered; the peer sees an end."""
+    """`abort` drops buffered data and closes both ends, locally without an error."""
 
     async def body() -> Any:
         async with connected(papers) as (client, server):
@@ -226,7 +224,7 @@ def test_abort_loses_the_connection_at_both_ends(run: Run, papers: Papers) -> No
 
 
 def test_a_failing_protocol_loses_its_connection(run: Run, papers: Papers) -> None:
-    """An exception out of `data_received` is reported, and ends that connection with it."""
+    """An exception in `data_received` is reported and closes the connection with that error."""
 
     class Failing(Recorder):
         def data_received(self, data: bytes) -> None:
@@ -245,8 +243,8 @@ def test_a_failing_protocol_loses_its_connection(run: Run, papers: Papers) -> No
     assert run(body) == (["ZeroDivisionError()"], "ZeroDivisionError()")
 
 
-def test_what_is_known_of_the_connection(run: Run, papers: Papers) -> None:
-    """Addresses are those of the socket; that there is TLS, and whose certificate, can be seen."""
+def test_connection_details_are_exposed(run: Run, papers: Papers) -> None:
+    """The transport exposes the socket's addresses, the use of TLS and the peer's certificate."""
 
     async def body() -> Any:
         async with connected(papers) as (client, server):
@@ -265,7 +263,7 @@ def test_what_is_known_of_the_connection(run: Run, papers: Papers) -> None:
 
 
 class Frames(FrameConnection):
-    """Collects frames; answers each with its own body if it is told to."""
+    """Collects frames and optionally echoes them."""
 
     def __init__(self, *, answers: bool = False) -> None:
         super().__init__(body_bytes_max=8 * MEGABYTE)
@@ -288,7 +286,7 @@ class Frames(FrameConnection):
 def test_large_frames_pass_whole_and_a_connection_can_be_handed_over(
     run: Run, papers: Papers
 ) -> None:
-    """A frame of many records is one frame, and another protocol may go on with the connection."""
+    """A frame spanning many records arrives intact, and the connection can switch protocols."""
 
     async def body() -> Any:
         async with listening(papers, Frames) as site:
@@ -320,10 +318,8 @@ async def refused(site: Site, dialler: Dialler, host: str = HOST) -> str:
     return str(caught.value)
 
 
-def test_who_is_not_whom_one_trusts_is_not_talked_to(
-    run: Run, papers: Papers, tmp_path: Path
-) -> None:
-    """Another CA, or another name, ends the dial with words for it, and the listener counts it."""
+def test_an_untrusted_server_is_rejected(run: Run, papers: Papers, tmp_path: Path) -> None:
+    """A wrong CA or name fails the dial with a clear error, and the listener counts it."""
 
     async def body() -> Any:
         other = Papers(tmp_path / "other", "another CA")
@@ -343,7 +339,7 @@ def test_who_is_not_whom_one_trusts_is_not_talked_to(
 
 
 def test_a_name_may_end_with_a_dot(run: Run, papers: Papers) -> None:
-    """A resolver takes `localhost.` for whole; the certificate is for `localhost`."""
+    """The fully qualified `localhost.` matches a certificate for `localhost`."""
 
     async def body() -> Any:
         async with listening(papers) as site:
@@ -357,10 +353,10 @@ def test_a_name_may_end_with_a_dot(run: Run, papers: Papers) -> None:
     assert run(body) == 0
 
 
-def test_who_has_to_show_a_certificate_and_does_not_reads_why(
+def test_a_missing_client_certificate_is_explained(
     run: Run, papers: Papers, tmp_path: Path
 ) -> None:
-    """With TLS 1.3 the dialler is through before it is refused: the connection's end says why."""
+    """TLS 1.3 rejects a client after its handshake, so the close carries the reason."""
 
     async def body() -> Any:
         other = Papers(tmp_path / "other", "another CA")
@@ -385,8 +381,8 @@ def test_who_has_to_show_a_certificate_and_does_not_reads_why(
     assert names == ((("commonName", "client"),),)
 
 
-def test_who_comes_without_tls_is_told_in_its_own_protocol(run: Run, papers: Papers) -> None:
-    """A listener answers what is no TLS with words that its sender can read, and closes."""
+def test_a_plaintext_client_gets_an_error_in_its_protocol(run: Run, papers: Papers) -> None:
+    """A listener answers a plaintext client with a readable error, then closes."""
 
     async def body() -> Any:
         async with listening(papers) as site:
@@ -401,7 +397,7 @@ def test_who_comes_without_tls_is_told_in_its_own_protocol(run: Run, papers: Pap
 
 
 def test_a_port_without_tls_is_recognised(run: Run, papers: Papers) -> None:
-    """Whoever answers a handshake with something else, or by closing, is said to do so."""
+    """The error says so when a server closes or answers the handshake without TLS."""
 
     class Rude(Recorder):
         def data_received(self, data: bytes) -> None:
@@ -428,7 +424,7 @@ def test_a_port_without_tls_is_recognised(run: Run, papers: Papers) -> None:
 
 
 def test_garbage_amid_records_ends_the_connection_with_an_error(run: Run, papers: Papers) -> None:
-    """What cannot be decrypted is never handed on."""
+    """Data that cannot be decrypted is never delivered."""
 
     async def body() -> Any:
         async with connected(papers) as (client, server):
@@ -445,7 +441,7 @@ def test_garbage_amid_records_ends_the_connection_with_an_error(run: Run, papers
 
 
 def test_handshakes_under_way_are_limited(run: Run, papers: Papers) -> None:
-    """One connection more than may be shaking hands is closed at once, the others are kept."""
+    """A connection over the handshake limit is closed immediately; the others stay open."""
 
     async def body() -> Any:
         async with listening(papers, handshakes_max=2) as site:
@@ -467,7 +463,7 @@ def test_handshakes_under_way_are_limited(run: Run, papers: Papers) -> None:
 
 
 def test_an_address_leaves_handshakes_for_others(run: Run, papers: Papers) -> None:
-    """It begins as many as it can, and whoever comes from another address gets through."""
+    """One address cannot use up the handshake slots and lock out other addresses."""
 
     async def body() -> Any:
         async with listening(papers, handshakes_max=18) as site:
@@ -488,8 +484,8 @@ def test_an_address_leaves_handshakes_for_others(run: Run, papers: Papers) -> No
     assert run(body) == (b"", 1)
 
 
-def test_a_handshake_that_does_not_end_is_ended(run: Run, papers: Papers) -> None:
-    """Who connects and says nothing is closed after the time for handshakes."""
+def test_a_stalled_handshake_times_out(run: Run, papers: Papers) -> None:
+    """A silent client is disconnected after the handshake timeout."""
 
     async def body() -> Any:
         async with listening(papers, handshake_ms=50) as site:

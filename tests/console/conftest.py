@@ -13,12 +13,12 @@ from playwright.sync_api import Browser, Page, sync_playwright
 
 WAIT_MS = 20_000.0
 REFUSED = ("Failed to load", "Response Status Error Code")
-"""How the browser and htmx complain of a request that the node refused."""
+"""Messages that the browser and htmx log for a rejected request."""
 
 
 @pytest.fixture(autouse=True)
 def _no_thread_left() -> None:
-    """Not asked of one test: they share a client, whose threads end with the module."""
+    """Disable the per-test check: the shared client's threads live as long as the module."""
 
 
 @pytest.fixture(scope="module")
@@ -27,7 +27,7 @@ def browser() -> Iterator[Browser]:
     if path is None:
         pytest.skip("no Chromium here: name one with CHROMIUM, or install the package chromium")
     with sync_playwright() as playwright:
-        # Chromium does not start as root with its sandbox; everybody else keeps it.
+        # Chromium's sandbox does not work as root; keep it for other users.
         browser = playwright.chromium.launch(
             executable_path=path, chromium_sandbox=os.geteuid() != 0
         )
@@ -37,7 +37,7 @@ def browser() -> Iterator[Browser]:
 
 @pytest.fixture(scope="module")
 def site(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    """Comes after the browser: where there is none, nothing is started."""
+    """Depends on the browser fixture, so that no node starts if there is no browser."""
     site = Site(tmp_path_factory.mktemp("console"))
     site.cluster.start()
     try:
@@ -50,7 +50,7 @@ def site(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 @pytest.fixture
 def open_page(browser: Browser, site: Site) -> Iterator[Callable[..., Page]]:
-    """Open a page of the console. What a browser complains of fails the test."""
+    """Open a console page. Any browser error fails the test."""
     complaints: list[str] = []
     contexts = []
 
@@ -82,7 +82,7 @@ def open_page(browser: Browser, site: Site) -> Iterator[Callable[..., Page]]:
 
 @pytest.fixture
 def shot() -> Callable[[Page, str], None]:
-    """Take a picture for the documentation, if asked: SSGOVERN_SCREENSHOTS names the directory."""
+    """Save a screenshot for the documentation if SSGOVERN_SCREENSHOTS names a directory."""
     folder = os.environ.get("SSGOVERN_SCREENSHOTS")
 
     def taking(page: Page, name: str) -> None:

@@ -1,4 +1,4 @@
-"""A cluster of real nodes with consoles, and where the browser of this machine is."""
+"""A cluster of real nodes with consoles, and the lookup of an installed browser."""
 
 from __future__ import annotations
 
@@ -47,6 +47,6 @@ class Site:
 
 
 def listens(port: int) -> bool:
-    """Tell whether anybody listens on a port of this machine."""
+    """Return whether a local port accepts connections."""
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0

@@ -33,7 +33,7 @@ def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 @pytest.fixture
 def opened(browser: Browser, guarded: Guarded) -> Iterator[Callable[[str, str], Page]]:
-    """Open a browser in which somebody has logged in."""
+    """Open a browser with a logged-in user."""
     contexts = []
 
     def opening(user: str, password: str) -> Page:
@@ -54,7 +54,7 @@ def opened(browser: Browser, guarded: Guarded) -> Iterator[Callable[[str, str], 
 def test_a_secret_is_shown_on_a_click(
     guarded: Guarded, opened: Callable[[str, str], Page], shot: Shot
 ) -> None:
-    """And gone with the page; the audit says who looked."""
+    """A secret is revealed by a click, only until the page is left, and the read is audited."""
     guarded.registry.configuration.publish("db.yaml", "user: shop\npassword: hush\n", secret=True)
     page = opened("admin", ADMIN)
     page.goto("/config/default/default/db.yaml")
@@ -73,7 +73,7 @@ def test_a_secret_is_shown_on_a_click(
 def test_two_people_publish(
     guarded: Guarded, opened: Callable[[str, str], Page], shot: Shot
 ) -> None:
-    """One proposes, and cannot approve; the other one sees the difference, and can."""
+    """A proposer cannot approve their own change; a second user sees the diff and can."""
     admin, bob = opened("admin", ADMIN), opened("bob", READER)
     admin.goto("/config/edit?ns=prod&item=orders.yaml")
     admin.locator("textarea[name=content]").fill("pool: 3\n")

@@ -1,4 +1,4 @@
-"""The console in a real browser, on real nodes. In this order: the last tests kill nodes."""
+"""The console in a real browser, on real nodes. Order matters: the last tests kill nodes."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def registry(site: Site) -> Iterator[ssgovern.blocking.Registry]:
 def test_overview_is_live(
     registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
 ) -> None:
-    """The overview says how the cluster is, and what changes is there without a reload."""
+    """The overview shows the cluster's state and updates without a reload."""
     page = open_page("/")
     expect(page.locator("#health")).to_contain_text("All is well")
     expect(page.locator("#nodes tr")).to_have_count(3)
@@ -71,17 +71,17 @@ def test_overview_is_live(
     shot(page, "overview")
 
 
-def test_charts_begin_before_anybody_looked(
+def test_charts_have_history_on_the_first_visit(
     registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """A node whose console nobody has opened yet shows the last minutes of the cluster at once."""
+    """Charts show recent history the first time a node's console is opened."""
     served_ms = registry.status().uptime_ms
     wait_until(lambda: registry.status().uptime_ms > served_ms + 3 * limits.CHART_PERIOD_MS)
     page = open_page("/", 2)
     began_ms = page.evaluate("performance.timeOrigin")
     drawn = page.locator("#chart-changes")
     expect(drawn.locator("path.line")).to_have_count(1)
-    # A page does not wait long for other nodes: on a busy machine, one that is loaded later has it.
+    # A page waits only briefly for other nodes, so a busy machine may need a reload.
     while not (points := json.loads(drawn.get_attribute("data-points") or "")["changes"]):
         page.reload()
     assert points[0][0] < began_ms
@@ -90,7 +90,7 @@ def test_charts_begin_before_anybody_looked(
 def test_services_are_found_and_paged(
     registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
 ) -> None:
-    """A list of services is searched as one types, by keyboard too, and read page by page."""
+    """The service list supports search as you type, keyboard use and paging."""
     page = open_page("/services")
     expect(page.locator("#services tr")).to_have_count(50)
     expect(page.locator("#pager")).to_contain_text("1–50 of 68")
@@ -103,7 +103,7 @@ def test_services_are_found_and_paged(
     expect(page.locator("#services tr")).to_have_count(1)
     expect(page.locator("#services")).to_contain_text("orders")
     expect(page.locator("#q")).to_be_focused()
-    # What is found stays live: the stream follows the search.
+    # Search results stay live: the stream uses the same filter.
     registry.update("orders", "orders-0", weight=0.0, any_owner=True)
     expect(page.locator("#services")).to_contain_text("3 / 4")
     registry.update("orders", "orders-0", weight=100.0, any_owner=True)
@@ -114,13 +114,13 @@ def test_services_are_found_and_paged(
         page.locator("#by-name").click()
         expect(page.locator("th[aria-sort]")).to_have_attribute("aria-sort", order)
     expect(page.locator("#services .name").first).to_have_text("users")
-    # A search keeps the order, and a row is the link that it holds.
+    # A search keeps the sort order, and the whole row acts as a link.
     page.locator("#q").fill("st")
     expect(page.locator("#services .name").first).to_have_text("stock")
     page.locator("#services td").nth(1).click()
     expect(page.locator("h1")).to_have_text("stock")
     page.go_back()
-    # An instance is found by what a log or an alert says of it.
+    # An instance can be found by the details that appear in logs and alerts.
     page.locator("#q").fill("10.0.3.2:8080")
     expect(page.locator("#found tbody tr")).to_have_count(1)
     expect(page.locator("#found")).to_contain_text("orders")
@@ -131,7 +131,7 @@ def test_services_are_found_and_paged(
 def test_instance_is_changed(
     registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
 ) -> None:
-    """Weight, out of service and back: done with two clicks, told at once, asked before."""
+    """An instance can be reweighted, disabled after confirmation, and enabled again."""
 
     def orders_1() -> Instance:
         return next(each for each in registry.get("orders") if each.id == "orders-1")
@@ -154,7 +154,7 @@ def test_instance_is_changed(
         page.locator("#ask").get_by_role("button", name="Disable").click()
         expect(row).to_contain_text("out of service")
         assert not orders_1().enabled
-        # Nothing of the table is out of sight on the screen of a laptop.
+        # The whole table fits on a laptop screen.
         assert page.evaluate(
             "(() => { const t = document.querySelector('#instances').closest('.scroll');"
             " return t.scrollWidth <= t.clientWidth })()"
@@ -169,8 +169,7 @@ def test_instance_is_changed(
 def test_several_instances_are_changed_at_once(
     registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """Those chosen stay so while the page changes, and it says before it happens if nothing will
-    be left in traffic."""
+    """A selection survives live updates, and the page warns before disabling all instances."""
     page = open_page("/services/default/default/mail")
     rows, picked = page.locator("#instances > tr"), page.locator("#picked")
     for number in (0, 2):
@@ -179,7 +178,7 @@ def test_several_instances_are_changed_at_once(
     page.locator("#by-weight").click()
     expect(page.locator("th[aria-sort]")).to_have_text("Weight")
     registry.update("mail", "mail-2", weight=7.0, any_owner=True)
-    # The row goes to its place in the order that was asked for, and is still chosen.
+    # The row moves to its sorted position and stays selected.
     expect(rows.last.locator("output")).to_have_text("7")
     expect(rows.last.get_by_role("checkbox")).to_be_checked()
     expect(picked).to_contain_text("2 selected")
@@ -200,10 +199,8 @@ def test_several_instances_are_changed_at_once(
     wait_until(lambda: all(each.enabled for each in registry.get("mail")))
 
 
-def test_who_has_no_mouse_is_not_lost(
-    registry: ssgovern.blocking.Registry, open_page: Open
-) -> None:
-    """What has the focus keeps it while the page changes under it, and after a question."""
+def test_keyboard_focus_is_preserved(registry: ssgovern.blocking.Registry, open_page: Open) -> None:
+    """Keyboard focus survives live updates and confirmation dialogs."""
     page = open_page("/services/default/default/users")
     row = page.locator("#instances > tr").filter(has_text="users-2")
     row.get_by_role("button", name="Disable").focus()
@@ -219,7 +216,7 @@ def test_who_has_no_mouse_is_not_lost(
 
 
 def test_instance_is_drained(registry: ssgovern.blocking.Registry, open_page: Open) -> None:
-    """A drained instance is gone when those who follow the service know."""
+    """A drained instance is removed once the subscribers have applied the change."""
     with registry.subscribe("stock") as stock:
         page = open_page("/services/default/default/stock")
         row = page.locator("#instances > tr").filter(has_text="stock-3")
@@ -231,7 +228,7 @@ def test_instance_is_drained(registry: ssgovern.blocking.Registry, open_page: Op
 
 
 def test_scripts_are_text(registry: ssgovern.blocking.Registry, open_page: Open) -> None:
-    """Whatever an instance says of itself is shown as text and never run."""
+    """Instance fields are shown as text and never executed."""
     page = open_page("/services/default/default/orders?q=" + "onerror")
     expect(page.locator("#instances > tr")).to_have_count(1)
     page.locator("#instances summary").first.click()
@@ -239,16 +236,16 @@ def test_scripts_are_text(registry: ssgovern.blocking.Registry, open_page: Open)
     assert page.locator("#instances img, #instances script").count() == 0
 
 
-def test_cluster_shows_who_keeps_what(
+def test_cluster_shows_shard_placement(
     registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
 ) -> None:
-    """Each node has its squares; one of them tells of its shard, and may be handed over."""
+    """Each node's shards appear as squares that show details and offer a hand-over."""
     page = open_page("/cluster")
     expect(page.locator("svg.lane")).to_have_count(3)
     expect(page.locator("#members tr")).to_have_count(3)
     for column in ("Lag", "Log (WAL)", "Snapshots", "Longest stall", "Memory", "Connections"):
         expect(page.locator(".members th", has_text=column)).to_be_visible()
-    # Every node tells of itself, not only the one whose page this is.
+    # Details appear for every node, not only the one serving the page.
     expect(page.locator("#members", has_text="last write")).to_be_visible()
     expect(page.locator("#members .sub", has_text="last write")).to_have_count(3)
     page.locator("svg.lane").first.click(position={"x": 4, "y": 4})
@@ -271,7 +268,7 @@ def test_cluster_shows_who_keeps_what(
 def test_another_node_is_made_controller(
     registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """Also when the row is replaced by news of the node while one is asked whether to do it."""
+    """A controller transfer works even if the row is refreshed while the dialog is open."""
     page = open_page("/cluster")
     rows = page.locator("#members tr")
     other = rows.filter(has=page.get_by_role("button", name="Make controller")).first
@@ -284,13 +281,13 @@ def test_another_node_is_made_controller(
 
 
 def test_people_pages(registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot) -> None:
-    """Sessions, events, the audit and rights each show what there is."""
+    """The sessions, events, audit and access pages each show their data."""
     page = open_page("/sessions")
     expect(page.locator("#sessions")).to_contain_text("ssgovern-python")
     shot(page, "sessions")
     page = open_page("/events")
     expect(page.locator("#events")).to_contain_text("orders")
-    # What happened to services is not buried by what became of shards, which is a choice away.
+    # Shard events are behind a filter, so that they do not crowd out service events.
     rows = page.locator("#events tr")
     expect(page.locator("#events")).not_to_contain_text("primary of")
     page.locator("#q").fill("orders-2")
@@ -312,7 +309,7 @@ def test_people_pages(registry: ssgovern.blocking.Registry, open_page: Open, sho
 def test_language_and_theme(
     registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
 ) -> None:
-    """The console speaks the browser's language and wears its theme, and both can be switched."""
+    """Language and theme default to the browser's, and both can be switched."""
     page = open_page("/", locale="zh-CN", color_scheme="dark")
     expect(page.locator("h1")).to_have_text("总览")
     assert page.evaluate("document.documentElement.dataset.theme") == "dark"
@@ -328,7 +325,7 @@ def test_language_and_theme(
 def test_a_killed_node_is_seen(
     site: Site, registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """A node that dies is told of on open pages without a reload."""
+    """Open pages show a node's failure without a reload."""
     page = open_page("/")
     site.cluster.nodes[3].kill()
     expect(page.locator("#health")).to_contain_text(re.compile("n3"))
@@ -338,7 +335,7 @@ def test_a_killed_node_is_seen(
 def test_a_node_stays_after_all_and_another_leaves(
     site: Site, registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """Leave can be taken back while a node holds what others lack; who is done is gone."""
+    """A leave can be cancelled while the node is still needed; a completed leave removes it."""
     page = open_page("/cluster")
 
     def press(name: str, action: str) -> Locator:
@@ -347,7 +344,7 @@ def test_a_node_stays_after_all_and_another_leaves(
         page.locator("#ask").get_by_role("button", name=action).click()
         return row
 
-    # Without n3, which the test before has killed, nobody could take what n2 holds.
+    # The previous test killed n3; without it, no node could take over n2's shards.
     expect(press("n2", "Leave")).to_contain_text("leaving")
     expect(press("n2", "Stay")).not_to_contain_text("leaving")
     site.cluster.nodes[3].start()
@@ -359,7 +356,7 @@ def test_a_node_stays_after_all_and_another_leaves(
 def test_lost_connection_is_seen(
     site: Site, registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
 ) -> None:
-    """A page whose node is gone says that it is old, and is live again when the node is."""
+    """A page is marked stale while its node is down, and goes live again when it returns."""
     page = open_page("/")
     expect(page.locator("#banner")).to_be_hidden()
     site.cluster.nodes[1].kill()
@@ -369,7 +366,7 @@ def test_lost_connection_is_seen(
     shot(page, "lost")
     site.cluster.nodes[1].start()
     site.wait(1)
-    # It also tries again by itself, and may be quicker.
+    # The page's automatic retry may come first.
     with suppress(PlaywrightTimeoutError):
         page.locator("#banner button").click(timeout=1000)
     expect(page.locator("#banner")).to_be_hidden(timeout=40_000)

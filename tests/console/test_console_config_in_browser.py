@@ -30,7 +30,7 @@ def registry(site: Site) -> Iterator[ssgovern.blocking.Registry]:
 
 
 def takes_configuration(registry: ssgovern.blocking.Registry) -> bool:
-    """Tell whether the nodes know of each other that all of them have configuration."""
+    """Return whether all nodes are known to support configuration."""
     try:
         registry.configuration.publish("begin.txt", "")
     except UnsupportedTypeError:
@@ -41,8 +41,7 @@ def takes_configuration(registry: ssgovern.blocking.Registry) -> bool:
 def test_an_item_is_made_edited_compared_and_restored(
     registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """A wrong syntax is told, the difference is shown before it is published, the history has it
-    all, and what was can be again; text stays text."""
+    """The editor reports syntax errors, previews diffs, restores versions and escapes text."""
     page = open_page("/config")
     page.get_by_label("Name of the new item").fill("notes.yaml")
     page.keyboard.press("Enter")
@@ -68,7 +67,7 @@ def test_an_item_is_made_edited_compared_and_restored(
     page.locator("#check").click()
     expect(review.locator("del")).to_contain_text("pool: 3")
     expect(review.locator("ins")).to_contain_text("pool: 4")
-    # What is changed after the difference was shown is not published unseen.
+    # An edit made after the preview needs a new preview before it is published.
     content.fill(content.input_value().replace("pool: 4", "pool: 5"))
     page.locator("#publish").click()
     expect(page.locator("#toasts .bad")).to_contain_text("review it again")
@@ -94,8 +93,7 @@ def test_an_item_is_made_edited_compared_and_restored(
 def test_a_version_is_tried_with_some_and_promoted(
     registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
 ) -> None:
-    """Whoever publishes chooses the programs; the page shows them and the difference until all
-    have the version, by keyboard alone."""
+    """A trial shows its chosen programs and its diff until it is promoted, all by keyboard."""
     before = "# What the shop's orders run with\npool_size: 10\ntimeout_ms: 2000\n"
     registry.configuration.publish("orders.yaml", before, comment="first sizes")
     page = open_page("/config/default/default/orders.yaml")
@@ -151,11 +149,10 @@ def test_a_version_is_tried_with_some_and_promoted(
     assert "pool_size: 20" in registry.configuration.get("orders.yaml").text
 
 
-def test_two_who_edit_do_not_overwrite_each_other(
+def test_concurrent_editors_do_not_overwrite_each_other(
     registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """Who publishes second is refused, and shown what the first one changed before it is undone;
-    open pages show what others publish."""
+    """The second editor is rejected and shown the first one's change; open pages update live."""
     registry.configuration.publish("shared.toml", "a = 1\nb = 1\n")
     watching = open_page("/config/default/default/shared.toml", 2)
     listing = open_page("/config?q=sha", 3)
@@ -181,7 +178,7 @@ def test_two_who_edit_do_not_overwrite_each_other(
 def test_configuration_on_a_phone_and_in_chinese(
     registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
-    """Nothing is wider than the screen but what scrolls by itself."""
+    """On a phone, only scrollable elements are wider than the screen."""
     registry.configuration.publish("phone.json", '{"a": "' + "x" * 300 + '"}')
     registry.configuration.publish("phone.json", "{}", audience=ssgovern.Audience(("a" * 60,) * 9))
     phone = {"viewport": {"width": 375, "height": 700}, "locale": "zh-CN", "color_scheme": "dark"}
@@ -200,7 +197,7 @@ def test_configuration_on_a_phone_and_in_chinese(
 def test_a_zip_file_is_imported(
     registry: ssgovern.blocking.Registry, open_page: Open, tmp_path: Path
 ) -> None:
-    """What it changes is shown first; a file that is none is refused in words."""
+    """An import is previewed first, and a file that is not a ZIP gets a clear error."""
     registry.configuration.publish("zipped.yaml", "pool: 1\n")
     file = tmp_path / "config.zip"
     with zipfile.ZipFile(file, "w") as archive:
@@ -227,7 +224,7 @@ class Pool:
 def test_the_page_shows_which_version_programs_use_and_reject(
     registry: ssgovern.blocking.Registry, open_page: Open, shot: Shot
 ) -> None:
-    """Live, and with the program's reason shown as text."""
+    """The page shows live which versions programs use or reject, with the reason as text."""
     registry.configuration.publish("pool.yaml", "size: 1")
     page = open_page("/config/default/default/pool.yaml")
     panel = page.locator("#config-followers")

@@ -1,7 +1,7 @@
 """The console of one node with 10,000 services and 200,000 instances.
 
-What it finds is printed: `pytest -s tests/console/test_console_large.py`. How fast a machine is
-does not fail a test; how much a page holds does, whatever there is.
+`pytest -s tests/console/test_console_large.py` prints the measurements. The tests assert on page
+size, not on speed.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ expect.set_options(timeout=60_000)
 
 
 class Large(NamedTuple):
-    """The node, and who registered everything."""
+    """The node, and the client that registered the instances."""
 
     address: str
     registry: ssgovern.blocking.Registry
@@ -47,7 +47,7 @@ def large(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         wait_until(lambda: listens(port))
         with ssgovern.blocking.connect(node.address, timeout=120.0) as registry:
             for first in range(0, SERVICES, 100):
-                # Persistent: on a busy machine a session with so much to say may expire over it.
+                # Persistent, because on a busy machine the session may expire during the load.
                 registry.register_all(
                     (name_of(number), Instance(f"i{at}", f"10.0.0.{at}", 8080, ephemeral=False))
                     for number in range(first, first + 100)
@@ -75,7 +75,7 @@ def page(browser: Browser, large: Large) -> Iterator[Page]:
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_pages_stay_small(large: Large, times: int) -> None:
-    """Each page shows so much and no more: 300 KB at most, the last of a list as the first."""
+    """Every page is at most 300 KB, including the last page of a list."""
     last = SERVICES - 50
     with httpx.Client(base_url=large.address, headers={"accept": "text/html"}) as client:
         for path in (
@@ -109,8 +109,7 @@ def test_pages_stay_small(large: Large, times: int) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_lists_are_searched_paged_and_live(large: Large, page: Page, times: int) -> None:
-    """Among 10,000 services one is found as one types, the last page is there, and what changes
-    is shown without a reload."""
+    """Search, paging and live updates work with 10,000 services."""
     page.goto("/services")
     expect(page.locator("#pager")).to_contain_text("of 10,000")
     page.keyboard.press("/")

@@ -1,4 +1,4 @@
-"""Logging in to the console in a real browser, and what a browser is shown of rights."""
+"""Console login and access control in a real browser."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Guarded:
         self.administer("users", "add", "rita", "--role", "reader", "--password-stdin")
 
     def administer(self, *arguments: str) -> None:
-        """Change access as the admin; who is made a user has the password of a reader."""
+        """Change access as the admin; new users get the reader's password."""
         shown = ("-s", self.node.address, "--token", self.token)
         command(*arguments, *shown, said=f"{READER}\n")
 
@@ -94,7 +94,7 @@ def guarded(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
 
 @pytest.fixture
 def page(browser: Browser, guarded: Guarded) -> Iterator[Page]:
-    """A browser that nobody has logged in with."""
+    """A browser that is not logged in."""
     context = browser.new_context(base_url=f"http://127.0.0.1:{guarded.http_port}", locale="en-US")
     context.set_default_timeout(20_000)
     yield context.new_page()
@@ -118,8 +118,7 @@ def disable(page: Page) -> None:
 
 
 def test_an_admin_logs_in_acts_and_logs_out(guarded: Guarded, page: Page) -> None:
-    """Pages lead to the log-in, a wrong password is told, the right one opens the page that was
-    asked for, and actions; after logging out both are closed again."""
+    """Pages and actions require a login with the right password, and again after logout."""
     page.goto(SERVICE)
     is_at(page, "/login")
     log_in(page, "admin", "not the password")
@@ -140,7 +139,7 @@ def test_an_admin_logs_in_acts_and_logs_out(guarded: Guarded, page: Page) -> Non
 
 
 def test_a_reader_reads_and_is_told_what_is_missing(guarded: Guarded, page: Page) -> None:
-    """Pages are shown, live; what takes another right is refused, in words, and not done."""
+    """A reader sees live pages; actions that need another right fail with a clear error."""
     page.goto("/")
     log_in(page, "rita", READER)
     is_at(page, "/")
@@ -154,9 +153,8 @@ def test_a_reader_reads_and_is_told_what_is_missing(guarded: Guarded, page: Page
     expect(page.locator("main")).to_contain_text("rita lacks the right 'admin'")
 
 
-def test_who_may_read_some_services_sees_these(guarded: Guarded, page: Page) -> None:
-    """After the log-in and on each page about many services: their names, their number, what
-    happened to them, live; nothing of others, and what is shown follows the rights."""
+def test_a_restricted_reader_sees_only_permitted_services(guarded: Guarded, page: Page) -> None:
+    """Names, counts and events cover only the services that the user may currently read."""
 
     def let_read(pattern: str) -> None:
         guarded.administer("roles", "set", "team", "--grant", f"default {pattern} read")
@@ -195,11 +193,11 @@ def test_who_may_read_some_services_sees_these(guarded: Guarded, page: Page) -> 
     expect(page.locator("main")).to_contain_text("tom lacks the right 'read' for everything")
 
 
-# --- who may do what ----------------------------------------------------------------------
+# --- users, roles and tokens --------------------------------------------------------------
 
 
 def enter(page: Page, user: str, password: str) -> None:
-    """Log in, whoever was logged in before."""
+    """Log in, replacing any previous login."""
     page.context.clear_cookies()
     page.goto("/")
     log_in(page, user, password)
@@ -227,8 +225,8 @@ def row_of(page: Page, table: str, text: str) -> Locator:
 
 
 def test_an_admin_makes_a_user_who_logs_in(guarded: Guarded, page: Page) -> None:
-    """Faults are said beside their fields; the password that was made is shown once and works
-    until there is another; roles count at once; who is removed is out."""
+    """The user form shows errors by field and the generated password once; password resets, role
+    changes and removal take effect immediately."""
     enter(page, "admin", ADMIN)
     page.goto("/access")
     page.get_by_role("button", name="Add user").click()
@@ -268,7 +266,7 @@ def test_an_admin_makes_a_user_who_logs_in(guarded: Guarded, page: Page) -> None
         page.locator("#sheet input[name=password]").fill("chosen by the admin")
         send(page)
         expect(page.locator("#sheet")).to_be_hidden()
-        # An open page of who is logged in no more does not say that the connection is lost.
+        # A page whose login has ended must not report a lost connection.
         is_at(eve, "/login")
         log_in(eve, "eve", "chosen by the admin")
         is_at(eve, "/access")
@@ -291,7 +289,7 @@ def test_an_admin_makes_a_user_who_logs_in(guarded: Guarded, page: Page) -> None
 
 
 def test_a_reader_changes_its_own_password(guarded: Guarded, page: Page) -> None:
-    """At its name, on any page and without another right; it logs in again with the new one."""
+    """A reader can change their own password without further rights, and log in with it."""
     enter(page, "rita", READER)
     page.goto("/services")
     page.get_by_role("button", name="Change password").click()
@@ -319,7 +317,7 @@ def test_a_reader_changes_its_own_password(guarded: Guarded, page: Page) -> None
 
 
 def test_errors_are_in_the_language_of_the_console(guarded: Guarded, page: Page) -> None:
-    """What a node refuses is said in Chinese on a Chinese page: beside its field, and as news."""
+    """A Chinese page shows the node's errors in Chinese, at fields and in notifications."""
     enter(page, "admin", ADMIN)
     page.goto("/access?lang=zh")
     page.get_by_role("button", name="添加用户").click()
@@ -335,7 +333,7 @@ def test_errors_are_in_the_language_of_the_console(guarded: Guarded, page: Page)
 
 
 def test_the_admin_cannot_lock_itself_out(guarded: Guarded, page: Page) -> None:
-    """Who administers cannot take that from themselves, by buttons or otherwise."""
+    """An admin cannot remove their own admin rights."""
     enter(page, "admin", ADMIN)
     page.goto("/access")
     me = row_of(page, "users", "(you)")
@@ -350,7 +348,7 @@ def test_the_admin_cannot_lock_itself_out(guarded: Guarded, page: Page) -> None:
 
 
 def test_a_token_is_made_used_and_revoked(guarded: Guarded, page: Page, shot: Shot) -> None:
-    """The text of a token is shown once; programs get in with it until it is revoked."""
+    """A token is shown once and authenticates programs until it is revoked."""
     enter(page, "admin", ADMIN)
     page.goto("/access")
     page.get_by_role("button", name="New role").click()
@@ -390,7 +388,7 @@ def test_a_token_is_made_used_and_revoked(guarded: Guarded, page: Page, shot: Sh
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_every_text_can_be_read(guarded: Guarded, page: Page, scheme: str) -> None:
-    """At least 4.5 to 1 against what is behind it, 3 if it is large: WCAG 2.1, level AA."""
+    """Text contrast is at least 4.5:1, or 3:1 for large text (WCAG 2.1, level AA)."""
     page.emulate_media(color_scheme=scheme)  # type: ignore[arg-type]
     page.goto("/login")
     faint = page.evaluate(CONTRAST, [4.5, 3.0])
@@ -406,11 +404,8 @@ def test_every_text_can_be_read(guarded: Guarded, page: Page, scheme: str) -> No
     assert faint == {}
 
 
-def test_the_first_user_is_made_where_nobody_had_to_log_in(
-    browser: Browser, tmp_path: Path
-) -> None:
-    """On a node that listens on this machine only, the console makes the first admin; from then
-    on it is a log-in away."""
+def test_creating_the_first_admin_turns_on_login(browser: Browser, tmp_path: Path) -> None:
+    """On a loopback-only node, the console creates the first admin and then requires a login."""
     port = free_port()
     node = NodeProcess(tmp_path / "open", "--http-port", str(port))
     node.start()

@@ -1,4 +1,4 @@
-"""The script that keeps a page live, in a real browser, told by the test instead of a node."""
+"""The live-update script in a real browser, fed by the test instead of a node."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ def row(text: str) -> str:
     return f'<tr id="a"><td>{text}</td><td><input type="range"></td></tr>'
 
 
-def test_a_row_that_comes_back_shows_what_is_there(page: Page) -> None:
-    """Not what was held back of the one before it while somebody had it in hand."""
+def test_a_recreated_row_shows_current_data(page: Page) -> None:
+    """A recreated row does not get an update that was deferred while the old row was in use."""
 
     def tell(rows: list[str], **pieces: str) -> None:
         told: dict[str, Any] = {"lists": {"rows": rows}, "pieces": pieces}
@@ -60,7 +60,7 @@ def test_a_row_that_comes_back_shows_what_is_there(page: Page) -> None:
 
 
 def test_a_node_that_was_away_for_long_has_time_to_answer(page: Page) -> None:
-    """The pause before the page asks again is none in which the node said nothing."""
+    """The page's reconnect backoff does not count toward the node's silence timeout."""
     page.clock.install()
     page.reload()
     for _ in range(10):
@@ -73,8 +73,8 @@ def test_a_node_that_was_away_for_long_has_time_to_answer(page: Page) -> None:
     expect(page.locator("#banner")).to_be_hidden()
 
 
-def test_a_slow_line_is_not_taken_for_a_lost_one_for_ever(page: Page) -> None:
-    """What is told after a loss is the whole page, and may take longer than a node is silent."""
+def test_a_slow_connection_eventually_recovers(page: Page) -> None:
+    """A page recovers even if resending its content takes longer than the silence timeout."""
     page.clock.install()
     page.add_init_script("""setInterval(() => {
       const told = new MessageEvent('set', { data: '{}' });

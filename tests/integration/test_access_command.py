@@ -1,4 +1,4 @@
-"""The command line on a node that knows who asks, in real processes."""
+"""The command line against a real node with access control."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class Guarded:
     def ask(
         self, *arguments: str, token: str = "", **said: str
     ) -> subprocess.CompletedProcess[str]:
-        """Run a command with a token in the environment, that of the admin if none is said."""
+        """Run a command with a token in the environment, by default the admin's."""
         server = ("--server", self.node.address, "--timeout", "30")
         return self.run(*arguments, *server, SS_GOVERN_TOKEN=token or self.token)
 
@@ -54,8 +54,8 @@ def guarded(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
     found.node.kill()
 
 
-def test_bench_shows_the_token(guarded: Guarded) -> None:
-    """Its many sessions are those of whoever runs it."""
+def test_bench_sends_the_token(guarded: Guarded) -> None:
+    """The sessions of `bench` authenticate with the caller's token."""
     measured = guarded.ask("bench", "--seconds", "0.1", "--connections", "2", "--json")
     assert measured.returncode == 0, measured.stderr
 
@@ -63,7 +63,7 @@ def test_bench_shows_the_token(guarded: Guarded) -> None:
 def test_a_token_file_that_is_named_wins_over_the_environment(
     guarded: Guarded, tmp_path: Path
 ) -> None:
-    """Who says whose token to show is not taken for who else was set up there."""
+    """An explicit token file takes precedence over the token in the environment."""
     file = tmp_path / "token"
     file.write_text(guarded.token + "\n", encoding="utf-8")
     shown = guarded.ask("services", "--token-file", str(file), token="ssg_other_00")
@@ -73,8 +73,8 @@ def test_a_token_file_that_is_named_wins_over_the_environment(
     assert str(tmp_path / "none") in missing.stderr
 
 
-def test_whoever_has_a_token_may_ask_whose_it_is(guarded: Guarded) -> None:
-    """It takes no right to hear who one is."""
+def test_any_token_may_query_its_identity(guarded: Guarded) -> None:
+    """Querying a token's own identity requires no rights."""
     made = guarded.ask("access", "tokens", "create", "--role", "reader", "--json")
     reader = json.loads(made.stdout)["token"]
     said = guarded.ask("access", "whoami", "--json", token=reader)
@@ -85,8 +85,8 @@ def test_whoever_has_a_token_may_ask_whose_it_is(guarded: Guarded) -> None:
     }
 
 
-def test_who_revokes_a_token_is_told_what_uses_it(guarded: Guarded) -> None:
-    """The list says when each was used last; `revoke` says it before the token ends."""
+def test_revoke_reports_the_last_use_of_a_token(guarded: Guarded) -> None:
+    """The token list and `revoke` both report when a token was last used."""
     made = guarded.ask("access", "tokens", "create", "--role", "reader", "--json")
     token = json.loads(made.stdout)["token"]
     id_ = token.split("_")[1]

@@ -22,7 +22,7 @@ from ssgovern.client.operating.access import AccessAdministration
 SECRET = "what-all-nodes-of-it-share"
 SECONDS_MAX = 20.0
 SERVICES = [f"orders-{number}" for number in range(8)]
-"""Of them some are kept by each node."""
+"""Enough services that every node stores some."""
 
 
 def init(*arguments: str) -> dict[str, str]:
@@ -47,12 +47,12 @@ class Guarded(Cluster):
             node.arguments += ("--http-port", str(self.http[number]))
 
     def instance(self, number: int, service: str, namespace: str = "prod") -> str:
-        """Where an instance of a service is, by way of a node."""
+        """Return the URL of an instance on a node."""
         path = f"/api/v1/namespaces/{namespace}/services/default/{service}/instances/a"
         return f"http://127.0.0.1:{self.http[number]}{path}"
 
     async def status(self, number: int, token: str, **where: str) -> int:
-        """Register over HTTP, by way of a node; return the status of the answer."""
+        """Register over HTTP through a node; return the response status."""
         headers = {"authorization": f"Bearer {token}"} if token else {}
         target = self.instance(number, where.pop("service", SERVICES[0]), **where)
         async with httpx.AsyncClient(timeout=SECONDS_MAX) as client:
@@ -60,7 +60,7 @@ class Guarded(Cluster):
             return (await client.put(target, headers=headers, json=body)).status_code
 
     async def until_refused(self, number: int, token: str) -> None:
-        """Wait until a token is good for nothing, at either port of a node."""
+        """Wait until both ports of a node reject a token."""
         async with asyncio.timeout(SECONDS_MAX):
             while await self.status(number, token) != 401:
                 await asyncio.sleep(0.05)
@@ -83,8 +83,7 @@ def play(cluster: Cluster, program: Callable[[], Coroutine[object, object, None]
 
 @pytest.mark.timeout(120)
 def test_rights_hold_on_every_node_and_without_one_of_them(tmp_path: Path) -> None:
-    """Who shows nothing is refused, a role counts for its namespace, what is revoked through one
-    node is revoked at all: with all nodes, and with one killed."""
+    """Every node enforces authentication, roles and revocations, even with one node killed."""
     made = init("--cluster")
     cluster = Guarded(tmp_path, 3, 0, "--access-admin-token-hash", made["admin_token_hash"])
     cluster.start()
@@ -133,8 +132,8 @@ def test_rights_hold_on_every_node_and_without_one_of_them(tmp_path: Path) -> No
 
 
 @pytest.mark.timeout(120)
-def test_who_was_set_up_on_a_single_node_comes_along(tmp_path: Path) -> None:
-    """Tokens, users and roles of the node that founds a cluster count on all its nodes."""
+def test_access_settings_survive_founding_a_cluster(tmp_path: Path) -> None:
+    """The founding node's tokens, users and roles are valid on all nodes of the cluster."""
     cluster = Guarded(tmp_path, 1, 1)
     first = cluster.nodes[1]
     made = init("--data-dir", str(first.data_dir))
@@ -163,9 +162,8 @@ def test_who_was_set_up_on_a_single_node_comes_along(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(120)
-def test_who_may_read_some_services_is_told_of_these_by_every_node(tmp_path: Path) -> None:
-    """Whichever node is asked and whichever keeps them: lists in pages, changes as an answer and
-    as a stream, events, and what a client lists and follows."""
+def test_every_node_filters_services_by_rights(tmp_path: Path) -> None:
+    """Every node limits lists, changes, events and subscriptions to the readable services."""
     made = init("--cluster")
     first = ("--access-admin-token-hash", made["admin_token_hash"])
     cluster = Guarded(tmp_path, 3, 0, "--cluster-copies", "2", *first)
@@ -194,7 +192,7 @@ def test_who_may_read_some_services_is_told_of_these_by_every_node(tmp_path: Pat
                 await until(lambda: following.services == (hidden[0],) and following.is_current)
 
     async def hears_no_more(port: int, token: str, admin: ssgovern.Registry) -> None:
-        """A stream of events ends when others may be read, before anything more is told."""
+        """Check that a change of rights ends an event stream before any further event."""
         base, headers = f"http://127.0.0.1:{port}/api/v1", {"authorization": f"Bearer {token}"}
         stream, hidden = {"accept": "text/event-stream"}, f"default/hidden-{SERVICES[0]}"
         async with (
@@ -247,8 +245,8 @@ def test_who_may_read_some_services_is_told_of_these_by_every_node(tmp_path: Pat
 
 
 @pytest.mark.timeout(120)
-def test_a_cluster_that_starts_again_keeps_nobody_out(tmp_path: Path) -> None:
-    """Until a node knows again who may do what, a token is waited with, and not refused."""
+def test_a_restarting_cluster_rejects_no_valid_token(tmp_path: Path) -> None:
+    """A valid token is not rejected while a restarted node is still loading its access rules."""
     made = init("--cluster")
     cluster = Guarded(tmp_path, 1, 0, "--access-admin-token-hash", made["admin_token_hash"])
     cluster.start()
@@ -272,9 +270,8 @@ def test_a_cluster_that_starts_again_keeps_nobody_out(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(120)
-def test_a_version_names_who_asked_for_it_whichever_node_that_was(tmp_path: Path) -> None:
-    """Configuration is published, read and listed by way of each node; the author is who showed
-    the token there, and of two who edit the same version one is told."""
+def test_a_version_records_its_author_through_any_node(tmp_path: Path) -> None:
+    """Through any node, a version's author is the token's owner and edit conflicts are caught."""
     made = init("--cluster")
     cluster = Guarded(tmp_path, 3, 0, "--access-admin-token-hash", made["admin_token_hash"])
     cluster.start()

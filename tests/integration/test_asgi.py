@@ -1,4 +1,4 @@
-"""`ssgovern.asgi.govern`: what ASGI servers serve starts and stops without losing a call."""
+"""`ssgovern.asgi.govern`: ASGI applications start and stop without losing a call."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 class Server:
-    """An ASGI server that serves `APP`, as a supervisor has it."""
+    """An ASGI server for `APP`, run as a supervisor would run it."""
 
     def __init__(self, node: NodeProcess, port: int, command: str) -> None:
         self._folder = node.data_dir.parent
@@ -76,7 +76,7 @@ class Server:
 
 @pytest.mark.parametrize("server", SERVERS)
 def test_a_rolling_restart_loses_no_call(node: NodeProcess, server: str) -> None:
-    """Two servers are restarted one after the other, by SIGTERM and under load."""
+    """No call fails while two servers are restarted in turn with SIGTERM."""
     servers = {port: Server(node, port, SERVERS[server]) for port in (free_port(), free_port())}
     ports = set(servers)
 

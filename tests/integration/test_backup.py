@@ -1,4 +1,4 @@
-"""Backup, restore and repair of real processes' directories, by the commands an operator types."""
+"""The backup, restore and repair commands, on the data directories of real nodes."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def command(*arguments: object, code: int = 0) -> str:
 
 
 async def commanded(*arguments: object, code: int = 0) -> str:
-    """Run a command while this loop goes on."""
+    """Run a command without blocking the loop."""
     return await asyncio.to_thread(lambda: command(*arguments, code=code))
 
 
@@ -70,10 +70,10 @@ def connect(node: NodeProcess) -> ssgovern.Registry:
 
 
 @pytest.mark.timeout(240)
-def test_what_was_acknowledged_before_a_backup_is_restored(
+def test_writes_acknowledged_before_a_backup_are_restored(
     three: Cluster, nodes: list[NodeProcess], tmp_path: Path
 ) -> None:
-    """Of a cluster under load: all that was there throughout, nothing that was gone before."""
+    """A backup under load has every instance present throughout, and none removed before it."""
     file, restored = tmp_path / "b.ssgb", tmp_path / "restored"
     before: dict[tuple[str, str], Any] = {}
     gone: list[tuple[str, str]] = []
@@ -92,7 +92,7 @@ def test_what_was_acknowledged_before_a_backup_is_restored(
                 before.update(load.present)
                 gone.extend(load.absent)
                 servers = ",".join(three.addresses)
-                # What follows is for people: that a connection was lost, say.
+                # The remaining output is for humans, such as a notice of a lost connection.
                 document, *_ = (
                     await commanded("backup", file, "-s", servers, "--json")
                 ).splitlines()
@@ -122,11 +122,8 @@ def test_what_was_acknowledged_before_a_backup_is_restored(
 
 
 @pytest.mark.timeout(180)
-def test_clients_take_nothing_of_the_old_life_for_current(
-    nodes: list[NodeProcess], tmp_path: Path
-) -> None:
-    """After a restore at the same address a client's list is what the node has, all of what the
-    client itself registered is there again, and no call fails."""
+def test_clients_resynchronize_after_a_restore(nodes: list[NodeProcess], tmp_path: Path) -> None:
+    """After a restore, a client refreshes its list and re-registers without a failed call."""
     file, old, new = tmp_path / "b.ssgb", tmp_path / "old", tmp_path / "new"
 
     async def program() -> None:
@@ -139,7 +136,7 @@ def test_clients_take_nothing_of_the_old_life_for_current(
             async with registry.subscribe("orders") as orders:
                 await until(lambda: ids(orders) == ["a", "c"], 60)
                 await commanded("backup", file, "-s", node.address)
-                # What happens now is not in the backup.
+                # The following writes are not in the backup.
                 await registry.register("orders", host="10.0.0.1", port=2, instance_id="b")
                 await other.deregister("orders", "c")
                 await until(lambda: ids(orders) == ["a", "b"], 60)
@@ -158,7 +155,7 @@ def ids(subscription: Any) -> list[str]:
 
 
 def damage(data_dir: Path, log: str = "wal", at: int = 0) -> None:
-    """Flip a bit of a log, in the middle of what is written if it is not said where."""
+    """Flip a bit in a log, by default in the middle of the written data."""
     path = max((data_dir / log).iterdir())
     content = bytearray(path.read_bytes())
     written = len(content.rstrip(b"\0"))
@@ -168,7 +165,7 @@ def damage(data_dir: Path, log: str = "wal", at: int = 0) -> None:
 
 @pytest.mark.timeout(240)
 def test_a_damaged_node_repairs_and_is_back_in_sync(three: Cluster) -> None:
-    """It refuses to start and says what to do; then it has everything again, nothing is lost."""
+    """A damaged node refuses to start, suggests a repair, and then recovers all its data."""
 
     async def program() -> None:
         load = Load()
@@ -191,7 +188,7 @@ def test_a_damaged_node_repairs_and_is_back_in_sync(three: Cluster) -> None:
                 await load.more(100)
                 await until_status(registry, is_whole(3))
                 assert not (victim.data_dir / "damaged.json").exists()
-            # Whatever the others do now, what it fetched is complete.
+            # The repaired copy must be complete without the other nodes.
             three.nodes[1].kill(signal.SIGKILL)
             await load.check(registry)
 
@@ -202,7 +199,7 @@ def test_a_damaged_node_repairs_and_is_back_in_sync(three: Cluster) -> None:
 def test_a_single_node_asks_before_it_loses_anything(
     nodes: list[NodeProcess], tmp_path: Path
 ) -> None:
-    """Its damage is repaired only with the loss accepted; its clients bring back what they hold."""
+    """Repairing a single node requires accepting data loss; its clients then re-register."""
     data_dir = tmp_path / "data"
 
     async def program() -> None:
@@ -226,10 +223,10 @@ def test_a_single_node_asks_before_it_loses_anything(
 
 
 @pytest.mark.timeout(240)
-def test_a_candidate_that_forgot_its_votes_is_one_again_after_it_was_removed(
+def test_a_candidate_that_lost_its_votes_must_be_added_again(
     three: Cluster,
 ) -> None:
-    """Until then it serves its shards and does not vote, however often it starts."""
+    """A candidate that lost its votes serves shards but does not vote until it is re-added."""
 
     async def program() -> None:
         load = Load()
@@ -264,7 +261,7 @@ def test_a_candidate_that_forgot_its_votes_is_one_again_after_it_was_removed(
 
 @pytest.mark.timeout(300)
 def test_a_lost_majority_of_candidates_is_recovered(three: Cluster, tmp_path: Path) -> None:
-    """One candidate decides alone, the other that is left follows it, and nothing is lost."""
+    """After recovery one candidate is the sole voter, the other follows, and no data is lost."""
 
     async def program() -> None:
         load = Load()
@@ -301,7 +298,7 @@ def test_a_lost_majority_of_candidates_is_recovered(three: Cluster, tmp_path: Pa
 
 
 def serves_with(nodes: int) -> Callable[[ClusterStatus], bool]:
-    """So many nodes are there, and every shard has its primary and as many copies."""
+    """Return whether this many nodes are up, and each shard has a primary and as many copies."""
 
     def holds(status: ClusterStatus) -> bool:
         live = [node for node in status.nodes if node.live]

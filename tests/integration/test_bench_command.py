@@ -31,7 +31,7 @@ def run(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_bench_measures_and_leaves_nothing_behind(node: NodeProcess) -> None:
-    """Every workload was answered, and no instance of the benchmark is left."""
+    """`bench` completes every workload and removes its instances."""
     server = ("--server", node.address)
     assert run("status", *server, "--timeout", "30").returncode == 0
     measured = run("bench", *server, "--seconds", "0.3", "--connections", "4", "--json")
@@ -43,8 +43,8 @@ def test_bench_measures_and_leaves_nothing_behind(node: NodeProcess) -> None:
     assert left["instances"] == 0
 
 
-def test_two_at_once_do_not_miss_each_others_instances(node: NodeProcess) -> None:
-    """One that ends takes its own away, and the other still finds all that it registered."""
+def test_concurrent_benchmarks_do_not_interfere(node: NodeProcess) -> None:
+    """A benchmark that finishes removes only its own instances."""
     server = ("--server", node.address)
     assert run("status", *server, "--timeout", "30").returncode == 0
     light = ("bench", *server, "--connections", "1", "--in-flight", "1", "--seconds")
@@ -55,7 +55,7 @@ def test_two_at_once_do_not_miss_each_others_instances(node: NodeProcess) -> Non
 
 
 def test_bench_without_a_node_says_what_to_do() -> None:
-    """Nobody there: exit code 3 and a sentence, no traceback."""
+    """Without a node, `bench` exits with 3 and a message instead of a traceback."""
     refused = run("bench", "--server", "127.0.0.1:1", "--seconds", "0.1")
     assert refused.returncode == 3
     assert "no node answers at 127.0.0.1:1" in refused.stderr
@@ -64,7 +64,7 @@ def test_bench_without_a_node_says_what_to_do() -> None:
 
 @pytest.mark.timeout(120)
 def test_bench_of_a_cluster_survives_the_death_of_a_node(tmp_path: Path) -> None:
-    """Each request goes to its primary; what a dead one did not answer, its successor does."""
+    """Requests that a killed primary left unanswered are answered by its successor."""
     cluster = Cluster(tmp_path, candidates=3)
     cluster.start()
     try:

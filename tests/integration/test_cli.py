@@ -1,4 +1,4 @@
-"""The command against a real node: what people type, in real processes."""
+"""The command line against a real node, in real processes."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def environment() -> dict[str, str]:
 
 
 class Running:
-    """A command that runs. Its lines are read as they come."""
+    """A running command whose output is read line by line."""
 
     def __init__(self, *arguments: str) -> None:
         self.process = subprocess.Popen(
@@ -70,7 +70,7 @@ class Running:
         return "".join(self._errors)
 
     def end(self, number: signal.Signals | None = None) -> int:
-        """Send a signal if told to, and return the exit code."""
+        """Optionally send a signal, then return the exit code."""
         if number is not None:
             self.process.send_signal(number)
         code = self.process.wait(TIMEOUT_S)
@@ -142,7 +142,7 @@ def registered(start: Callable[..., Running], node: Node, *arguments: str) -> Ru
 
 
 def test_an_instance_from_register_to_deregister(node: Node, start: Callable[..., Running]) -> None:
-    """It is listed with all it said while the command runs, and gone after SIGTERM, exit 0."""
+    """`register` keeps an instance listed until SIGTERM, then removes it and exits with 0."""
     one = registered(
         start,
         node,
@@ -165,10 +165,10 @@ def test_an_instance_from_register_to_deregister(node: Node, start: Callable[...
     assert node.run("get", "orders", "-n", "prod", "-g", "shop").returncode == 1
 
 
-def test_names_are_told_where_they_cannot_be_written(
+def test_unencodable_names_are_escaped(
     node: Node, start: Callable[..., Running], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """An output that knows no Chinese gets escapes, which in JSON are the same text."""
+    """Names that the output encoding cannot represent are escaped, losslessly in JSON."""
     registered(start, node, "订单", "--port", "8080", "--meta", "心情=😀")
     monkeypatch.setenv("PYTHONIOENCODING", "ascii")
     shown = run("services", "-s", node.address)
@@ -178,8 +178,8 @@ def test_names_are_told_where_they_cannot_be_written(
     assert instance["metadata"] == {"心情": "😀"}
 
 
-def test_a_refusal_is_told_in_one_sentence(node: Node) -> None:
-    """Wrong values end with 2 and their own message: no traceback, nothing about connections."""
+def test_a_rejection_is_reported_in_one_sentence(node: Node) -> None:
+    """Invalid values exit with 2 and a specific message, not a traceback or connection error."""
     for arguments, message in (
         (("register", "orders", "--port", "0"), "Error: port 0: allowed are 1 to 65535."),
         (("register", "orders", "-p", "1", "--weight", "nan"), "Error: weight nan"),
@@ -193,7 +193,7 @@ def test_a_refusal_is_told_in_one_sentence(node: Node) -> None:
 
 
 def test_watch_shows_the_list_and_every_change(node: Node, start: Callable[..., Running]) -> None:
-    """Added, changed in words, removed; for a prefix of services; Ctrl-C ends with 130."""
+    """`watch` prints additions, changes and removals for a prefix; Ctrl-C exits with 130."""
     registered(start, node, "payments", "-p", "1")
     watcher = start("watch", "pay*", "-s", node.address)
     assert "payments 127.0.0.1:1  up" in watcher.line_with("127.0.0.1:1")
@@ -211,7 +211,7 @@ def test_watch_shows_the_list_and_every_change(node: Node, start: Callable[..., 
 def test_items_of_a_prefix_are_watched(
     node: Node, start: Callable[..., Running], tmp_path: Path
 ) -> None:
-    """Each is shown at first, and again when it changes; a deletion in words."""
+    """Watching a prefix prints each item initially, on every change and on deletion."""
 
     def publish(name: str, text: str) -> None:
         (tmp_path / "file").write_text(text)
@@ -230,7 +230,7 @@ def test_items_of_a_prefix_are_watched(
 
 
 def test_several_items_are_released_as_one(node: Node, tmp_path: Path) -> None:
-    """From files or a directory, and back again; the history of each says with what."""
+    """Files or a directory can be released and rolled back; item histories show the release."""
     folder = tmp_path / "files"
     folder.mkdir()
     for name, text in (("a.txt", "1"), ("b.txt", "1")):
@@ -260,7 +260,7 @@ def test_several_items_are_released_as_one(node: Node, tmp_path: Path) -> None:
 def test_watch_speaks_json_lines_and_leaves_after_enough_changes(
     node: Node, start: Callable[..., Running]
 ) -> None:
-    """Programs get the list and then objects with whole instances."""
+    """In JSON mode, `watch` prints the list and then changes with complete instances."""
     watcher = start("watch", "orders", "--json", "--changes", "1", "-s", node.address)
     first = json.loads(watcher.line_with("event"))
     assert (first["event"], first["instances"]) == ("list", [])
@@ -274,7 +274,7 @@ def test_watch_speaks_json_lines_and_leaves_after_enough_changes(
 def test_update_and_deregister_change_what_another_process_registered(
     node: Node, start: Callable[..., Running]
 ) -> None:
-    """The operator's commands reach any instance; what is not there is exit code 1."""
+    """Operator commands work on any instance, and exit with 1 if it does not exist."""
     registered(start, node, "orders", "-p", "8080", "-m", "a=1")
     changed = node.json(
         *("update", "orders", "127.0.0.1:8080", "--disable", "--clear-meta", "-m", "b=2")
@@ -293,10 +293,10 @@ def test_update_and_deregister_change_what_another_process_registered(
     assert "Traceback" not in missing.stderr
 
 
-def test_drain_removes_what_it_drained_and_nobody_else(
+def test_drain_spares_an_instance_registered_meanwhile(
     node: Node, start: Callable[..., Running]
 ) -> None:
-    """Whoever registers under the id meanwhile stays, which is said, with exit code 1."""
+    """If the id is registered again during a drain, the instance stays and the exit code is 1."""
     registered(start, node, "orders", "-p", "8080")
     assert node.run("drain", "orders", "127.0.0.1:8080", "--deregister").returncode == 0
     assert node.json("services")["services"] == []
@@ -311,10 +311,10 @@ def test_drain_removes_what_it_drained_and_nobody_else(
     assert node.json("get", "orders")["instances"][0]["version"] == "2"
 
 
-def test_a_process_whose_id_another_has_by_now_ends_well(
+def test_a_process_whose_id_was_taken_over_exits_cleanly(
     node: Node, start: Callable[..., Running]
 ) -> None:
-    """A new one is started before the old one is told to stop: that is no failure of either."""
+    """Neither process fails when a new one registers the same id before the old one stops."""
     old = registered(start, node, "orders", "-p", "8080")
     registered(start, node, "orders", "-p", "8080", "--version", "2")
     assert old.end(signal.SIGTERM) == 0, old.errors
@@ -323,7 +323,7 @@ def test_a_process_whose_id_another_has_by_now_ends_well(
 
 
 def test_drain_says_how_the_instance_comes_back(node: Node, start: Callable[..., Running]) -> None:
-    """The switch outlives the instance: whoever restarts it has to know."""
+    """`drain` explains how to re-enable the instance, since the override outlives it."""
     registered(start, node, "orders", "-p", "8080")
     drained = node.run("drain", "orders", "127.0.0.1:8080")
     assert drained.returncode == 0, drained.stderr
@@ -331,7 +331,7 @@ def test_drain_says_how_the_instance_comes_back(node: Node, start: Callable[...,
 
 
 def test_the_audit_is_followed(node: Node, start: Callable[..., Running], tmp_path: Path) -> None:
-    """What an operator changes comes as a line when it is done, also after the node was away."""
+    """Following the audit log prints each operator change, even after a node restart."""
     registered(start, node, "orders", "-p", "8080", "--id", "a")
     following = start("audit", "--follow", "--json", "--entries", "2", "-s", node.address)
 
@@ -351,7 +351,7 @@ def test_the_audit_is_followed(node: Node, start: Callable[..., Running], tmp_pa
 
 
 def test_status_tells_how_the_node_is(node: Node, start: Callable[..., Running]) -> None:
-    """People and programs see what is registered and where the data is."""
+    """`status` reports counts and whether writes are accepted, as text and as JSON."""
     registered(start, node, "orders", "-p", "8080")
     status = node.json("status")
     assert (status["services"], status["instances"]) == (1, 1)
@@ -364,7 +364,7 @@ def test_status_tells_how_the_node_is(node: Node, start: Callable[..., Running])
 def test_a_node_that_was_killed_has_everything_and_its_clients_come_back(
     node: Node, start: Callable[..., Running], tmp_path: Path
 ) -> None:
-    """kill -9 and a new start: listed as before, and a watcher is told of no change by it."""
+    """After kill -9 and a restart, the list is unchanged and a watcher sees no change."""
     one = registered(start, node, "orders", "-p", "8080")
     watcher = start("watch", "orders", "-s", node.address)
     watcher.line_with("127.0.0.1:8080")
@@ -372,7 +372,7 @@ def test_a_node_that_was_killed_has_everything_and_its_clients_come_back(
     again = Node(tmp_path / "node", int(node.address.rpartition(":")[2]))
     try:
         assert len(again.json("get", "orders")["instances"]) == 1
-        # The next thing the watcher hears is the end of the process that resumed its session.
+        # The watcher's next event is the exit of the process that resumed its session.
         assert one.end(signal.SIGTERM) == 0
         assert watcher.line_with("127.0.0.1:8080").startswith("- ")
         wait_until(lambda: "connected again" in watcher.errors, lambda: watcher.errors)
@@ -384,7 +384,7 @@ def test_a_node_that_was_killed_has_everything_and_its_clients_come_back(
 def test_ctrl_c_does_not_wait_for_a_server_that_is_gone(
     node: Node, start: Callable[..., Running]
 ) -> None:
-    """An instance whose server died is left to expire there: that is no failure."""
+    """If the server is down, Ctrl-C leaves the instance to expire and reports no failure."""
     one = registered(start, node, "orders", "--port", "8080")
     node.end(signal.SIGKILL)
     wait_until(lambda: "connection lost" in one.errors)
@@ -394,7 +394,7 @@ def test_ctrl_c_does_not_wait_for_a_server_that_is_gone(
 def test_sigterm_stops_cleanly_and_the_log_can_be_inspected(
     node: Node, start: Callable[..., Running], tmp_path: Path
 ) -> None:
-    """Exit 0; the directory is readable while the node runs and after; nothing is damaged."""
+    """SIGTERM exits with 0, and the log can be inspected both before and after the stop."""
     registered(start, node, "orders", "-p", "8080")
     live = run("wal", "inspect", str(tmp_path / "node"), "--records", "--service", "orders")
     assert live.returncode == 0
@@ -408,9 +408,9 @@ def test_sigterm_stops_cleanly_and_the_log_can_be_inspected(
 def test_a_second_signal_stops_at_once_and_loses_nothing(
     node: Node, start: Callable[..., Running], tmp_path: Path
 ) -> None:
-    """Two signals that arrive together: exit 130 without the clean stop; the data is there."""
+    """A second signal skips the clean shutdown and exits with 130, without losing data."""
     registered(start, node, "orders", "-p", "8080")
-    # While it is stopped both wait for it, so that the second comes before the first is done.
+    # Both signals queue while the process is stopped, so the second interrupts the shutdown.
     for number in (signal.SIGSTOP, signal.SIGTERM, signal.SIGINT):
         node.process.send_signal(number)
     assert node.end(signal.SIGCONT) == 130
@@ -424,7 +424,7 @@ def test_a_second_signal_stops_at_once_and_loses_nothing(
 def test_damage_in_the_middle_of_the_log_is_named(
     node: Node, start: Callable[..., Running], tmp_path: Path
 ) -> None:
-    """`wal inspect` says where, exit code 1, and a node on that directory refuses to start."""
+    """`wal inspect` locates corruption and exits with 1, and the node refuses to start."""
     registered(start, node, "orders", "-p", "8080")
     registered(start, node, "orders", "-p", "8081")
     assert node.end(signal.SIGKILL) == -signal.SIGKILL
@@ -443,8 +443,8 @@ def test_damage_in_the_middle_of_the_log_is_named(
     assert "Traceback" not in refused.stderr
 
 
-def test_a_directory_or_port_in_use_is_told_in_one_sentence(node: Node, tmp_path: Path) -> None:
-    """A second node says what is in its way, exit code 2."""
+def test_a_directory_or_port_in_use_is_reported(node: Node, tmp_path: Path) -> None:
+    """A node whose directory or port is in use names the conflict and exits with 2."""
     same_directory = run("server", "-d", str(tmp_path / "node"), "-p", "0")
     assert same_directory.returncode == 2
     assert "is in use by another process" in same_directory.stderr
@@ -455,10 +455,8 @@ def test_a_directory_or_port_in_use_is_told_in_one_sentence(node: Node, tmp_path
     assert "Traceback" not in same_directory.stderr + same_port.stderr
 
 
-def test_a_reader_that_has_seen_enough_is_no_failure(
-    node: Node, start: Callable[..., Running]
-) -> None:
-    """When the pipe it writes to is closed, a command ends quietly with 0."""
+def test_a_closed_pipe_is_not_an_error(node: Node, start: Callable[..., Running]) -> None:
+    """A command exits quietly with 0 when its output pipe is closed."""
     with subprocess.Popen(
         [*PROGRAM, "watch", "orders", "--json", "-s", node.address],
         stdout=subprocess.PIPE,
@@ -478,7 +476,7 @@ def test_a_reader_that_has_seen_enough_is_no_failure(
 
 
 def test_log_files_of_a_node(tmp_path: Path) -> None:
-    """With style files the log is in its directory, not on the screen."""
+    """With the log style `files`, a node logs to its directory instead of the terminal."""
     node = Node(
         *(tmp_path / "node", free_port(), "--log-style", "files"),
         *("--log-dir", str(tmp_path / "log")),
@@ -491,7 +489,7 @@ def test_log_files_of_a_node(tmp_path: Path) -> None:
 
 
 def test_the_demonstration_runs_by_itself(tmp_path: Path) -> None:
-    """Everything it claims is checked by itself; nothing is left running."""
+    """The demo verifies its own claims and leaves no process running."""
     done = run("demo", "--exit", "-d", str(tmp_path / "demo"), "-p", "0")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "The watcher was notified after" in done.stdout
@@ -502,7 +500,7 @@ def test_the_demonstration_runs_by_itself(tmp_path: Path) -> None:
 def test_the_demonstration_stays_until_ctrl_c(
     start: Callable[..., Running], tmp_path: Path
 ) -> None:
-    """It tells what to try, notices who is killed meanwhile, and leaves no process behind."""
+    """The demo suggests commands, reports killed processes, and cleans up on Ctrl-C."""
     demo = start("demo", "-d", str(tmp_path / "demo"), "-p", "0")
     kill = demo.line_with("kill -9 ")
     while "that is orders" not in kill:
@@ -519,7 +517,7 @@ def test_the_demonstration_stays_until_ctrl_c(
 
 
 def test_the_demonstration_empties_only_what_it_made(tmp_path: Path) -> None:
-    """A directory with other things in it is refused."""
+    """The demo refuses a directory that contains other files."""
     (tmp_path / "mine").write_text("x")
     done = run("demo", "--exit", "-d", str(tmp_path))
     assert done.returncode == 2

@@ -56,8 +56,8 @@ def ids(instances: tuple[Instance, ...]) -> list[str]:
     return [each.id for each in instances]
 
 
-def test_register_discover_and_be_told(node: NodeProcess) -> None:
-    """What one client registers, updates and removes, another sees as it happens."""
+def test_register_discover_and_subscribe(node: NodeProcess) -> None:
+    """A subscriber sees another client's registrations, updates and removals as they happen."""
 
     async def program() -> None:
         async with connect(node) as one, connect(node) as two:
@@ -86,7 +86,7 @@ def test_register_discover_and_be_told(node: NodeProcess) -> None:
 
 
 def test_a_killed_node_comes_back_unnoticed(node: NodeProcess) -> None:
-    """After `kill -9` the session resumes: same revision, no change told, lists never empty."""
+    """After `kill -9` the session resumes at the same revision, with no change or empty list."""
 
     async def program() -> None:
         async with connect(node) as one, connect(node) as two:
@@ -112,8 +112,8 @@ def test_a_killed_node_comes_back_unnoticed(node: NodeProcess) -> None:
     play(program)
 
 
-def test_a_node_that_lost_its_data_is_told_everything_again(node: NodeProcess) -> None:
-    """Registered again in batches; a follower sees its instances change, never come and go."""
+def test_clients_register_again_after_a_node_lost_its_data(node: NodeProcess) -> None:
+    """After a node loses its data, clients re-register and subscribers regain the full list."""
 
     async def program() -> None:
         async with connect(node) as one, connect(node) as two:
@@ -134,7 +134,7 @@ def test_a_node_that_lost_its_data_is_told_everything_again(node: NodeProcess) -
 
 
 def test_a_stopped_node_is_waited_for(node: NodeProcess) -> None:
-    """SIGTERM and a new start in the middle of a load lose none of its registrations."""
+    """A graceful restart under load loses no registration."""
 
     async def program() -> None:
         async with connect(node) as registry:
@@ -161,7 +161,7 @@ def test_a_stopped_node_is_waited_for(node: NodeProcess) -> None:
 
 
 def test_thousands_at_once_are_within_the_limits(node: NodeProcess) -> None:
-    """More requests than may be in flight wait for their turn, and none is refused."""
+    """Requests over the in-flight limit are queued, not rejected."""
 
     async def program() -> None:
         async with connect(node) as registry:
@@ -169,15 +169,15 @@ def test_thousands_at_once_are_within_the_limits(node: NodeProcess) -> None:
                 for number in range(6000):
                     group.create_task(registry.register("orders", port=1 + number, host="h"))
             assert len(await registry.get("orders")) == 6000
-            # More than one frame: put together from several.
+            # The response spans several frames.
             async with registry.subscribe("orders") as orders:
                 assert len(orders.instances) == 6000
 
     play(program)
 
 
-def test_a_large_prefix_is_entered_whole(node: NodeProcess) -> None:
-    """All services of a prefix are there at entry, and again after the node was away."""
+def test_a_large_prefix_subscription_starts_complete(node: NodeProcess) -> None:
+    """A prefix subscription has all its services on entry, and again after a node restart."""
 
     async def program() -> None:
         async with connect(node) as one, connect(node) as two:
@@ -198,7 +198,7 @@ def test_a_large_prefix_is_entered_whole(node: NodeProcess) -> None:
 
 
 def test_lists_on_disk_serve_a_client_that_starts_alone(node: NodeProcess, tmp_path: Path) -> None:
-    """With no node to be reached, the last list is there, stale, and becomes current later."""
+    """With no node reachable, a client serves its cached list as stale and refreshes it later."""
 
     async def program() -> None:
         cache = tmp_path / "cache"
@@ -222,7 +222,7 @@ def test_lists_on_disk_serve_a_client_that_starts_alone(node: NodeProcess, tmp_p
 
 
 def test_the_blocking_twin_lives_through_a_restart(node: NodeProcess) -> None:
-    """The façade does the same from ordinary threads, and ends its own."""
+    """The blocking client survives a node restart and stops its threads on close."""
     before = threading.active_count()
     with ssgovern.blocking.connect(node.address, timeout=TIMEOUT_S) as registry:
         handle = registry.register("orders", port=8080)

@@ -23,7 +23,7 @@ def has_joined(number: int) -> Callable[[ClusterStatus], bool]:
 
 @pytest.mark.timeout(120 + 40 * ROUNDS)
 def test_a_killed_node_costs_seconds_and_nothing_else(three: Cluster) -> None:
-    """No acknowledged write is lost, no call fails, no list is falsely empty, whoever is killed."""
+    """Killing any node loses no acknowledged write, fails no call and empties no list."""
 
     async def program() -> None:
         load = Load()
@@ -42,8 +42,8 @@ def test_a_killed_node_costs_seconds_and_nothing_else(three: Cluster) -> None:
 
 
 @pytest.mark.timeout(180)
-def test_a_rolling_restart_is_seen_by_nobody(three: Cluster) -> None:
-    """Every node stops in good order and comes back, one after the other, without an error."""
+def test_a_rolling_restart_causes_no_errors(three: Cluster) -> None:
+    """Restarting each node gracefully in turn causes no error."""
 
     async def program() -> None:
         load = Load()
@@ -62,7 +62,7 @@ def test_a_rolling_restart_is_seen_by_nobody(three: Cluster) -> None:
 
 @pytest.mark.timeout(180)
 def test_a_paused_primary_wakes_up_as_a_replica(three: Cluster) -> None:
-    """Who slept through its own failover does no harm, and is in sync again by itself."""
+    """A primary paused through its failover does no harm and gets back in sync by itself."""
 
     async def program() -> None:
         load = Load()
@@ -84,7 +84,7 @@ def test_a_paused_primary_wakes_up_as_a_replica(three: Cluster) -> None:
 
 @pytest.mark.timeout(180)
 def test_a_node_is_added_and_another_leaves(three: Cluster) -> None:
-    """A fourth node takes its share; one that is asked to leave hands its share on and goes."""
+    """A new node receives its share of shards, and a leaving node hands its share over."""
 
     async def program() -> None:
         load = Load()
@@ -112,7 +112,7 @@ def test_a_node_is_added_and_another_leaves(three: Cluster) -> None:
 
 @pytest.mark.timeout(240)
 def test_candidates_change_while_writes_go_on(three: Cluster) -> None:
-    """Two that joined vote, one of the first does not; the controller dies: it all goes on."""
+    """Writes continue while two candidates are added, one is removed and the controller dies."""
 
     async def program() -> None:
         load = Load()
@@ -122,7 +122,7 @@ def test_candidates_change_while_writes_go_on(three: Cluster) -> None:
                 for number in (4, 5):
                     three.add(number).start()
                     await until_status(registry, has_joined(number))
-                    # At once: it has to catch up first, and that is not the operator's business.
+                    # No wait here: the operator need not know that the node must catch up first.
                     said = await registry.cluster_candidates(add=number)
                     assert said == f"Node {number} is a candidate now."
                 status = await registry.cluster_status()
@@ -147,7 +147,7 @@ def test_candidates_change_while_writes_go_on(three: Cluster) -> None:
 
 @pytest.mark.timeout(120)
 def test_a_cluster_that_stops_as_a_whole_waits_for_nobody(three: Cluster) -> None:
-    """All nodes are told to stop at once: those that are left do not wait for others to help."""
+    """When all nodes stop together, the last ones do not wait for their stopped peers."""
 
     async def program() -> None:
         async with three.connect() as registry:
@@ -157,7 +157,7 @@ def test_a_cluster_that_stops_as_a_whole_waits_for_nobody(three: Cluster) -> Non
     for node in three.nodes.values():
         node.send(signal.SIGTERM)
     for node in three.nodes.values():
-        # A signal that means nothing: only its end is waited for.
+        # A no-op signal: this only waits for the exit.
         assert node.kill(signal.SIGCONT) == 0
         said = node.data_dir.with_suffix(".log").read_text()
         assert "shard hand-over did not finish in time" not in said
@@ -165,7 +165,7 @@ def test_a_cluster_that_stops_as_a_whole_waits_for_nobody(three: Cluster) -> Non
 
 @pytest.mark.timeout(120)
 def test_two_nodes_survive_the_one_that_does_not_vote(tmp_path: Path) -> None:
-    """With one candidate and one more node, writes go on without the other node."""
+    """In a two-node cluster, writes continue when the non-voting node fails."""
     cluster = Cluster(tmp_path, 1, 1)
     cluster.start()
 
@@ -187,7 +187,7 @@ def test_two_nodes_survive_the_one_that_does_not_vote(tmp_path: Path) -> None:
 
 @pytest.mark.timeout(120)
 def test_a_single_node_becomes_the_first_of_three(tmp_path: Path) -> None:
-    """What it held alone, persistent and of living sessions, is in the cluster it founds."""
+    """A node that founds a cluster keeps its persistent and ephemeral instances."""
     cluster = Cluster(tmp_path, 3)
     first = cluster.nodes[1]
     clustered, first.arguments = first.arguments, ("--node-id", "1", "--node-name", "n1")

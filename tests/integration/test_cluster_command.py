@@ -1,4 +1,4 @@
-"""The command against real clusters: what people type, in real processes."""
+"""The command line against real clusters, in real processes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def run(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.mark.parametrize("nodes", [2, 3, 4] if os.environ.get("CLUSTER_FAULTS") else [3])
 def test_the_demonstration_of_a_cluster_loses_nothing(nodes: int, tmp_path: Path) -> None:
-    """Its primary is killed; it checks by itself that nothing is missing, and leaves nothing."""
+    """The cluster demo kills a primary, verifies that nothing is lost, and cleans up."""
     done = run("demo", "--nodes", str(nodes), "--exit", "-d", str(tmp_path / "demo"), "-p", "0")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "another node took over" in done.stdout
@@ -37,7 +37,7 @@ def test_the_demonstration_of_a_cluster_loses_nothing(nodes: int, tmp_path: Path
 
 
 def status_when(address: str, holds: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
-    """Ask for the status until it is as wanted."""
+    """Poll the status until it meets a condition."""
     until = time.monotonic() + TIMEOUT_S / 2
     while True:
         asked = run("cluster", "status", "--json", "--server", address, "--timeout", "30")
@@ -55,7 +55,7 @@ def is_good(nodes: int) -> Callable[[dict[str, Any]], bool]:
 
 @pytest.mark.timeout(240)
 def test_a_dead_candidate_is_replaced_as_the_guide_says(three: Cluster, tmp_path: Path) -> None:
-    """join, candidates add, candidates remove, leave: each says what it did, and all is well."""
+    """Joining, `candidates add`, `candidates remove` and `leave` replace a dead candidate."""
     ask = three.nodes[1].address
     status_when(ask, is_good(3))
     three.nodes[3].kill(signal.SIGKILL)

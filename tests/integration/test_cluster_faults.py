@@ -1,7 +1,7 @@
-"""Clusters of real processes whose disks fill up or lose power, and which stand still or are few.
+"""Real clusters with full disks, power cuts, paused nodes and a lost majority.
 
-`CLUSTER_FAULTS=all` also runs what says the same of other nodes; `PAUSE_S` is how long a node
-stands still, `POWER_CUTS` how often the power goes.
+`CLUSTER_FAULTS=all` repeats the tests for the other node roles. `PAUSE_S` sets the length of a
+pause, and `POWER_CUTS` the number of power cuts.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ ALL = os.environ.get("CLUSTER_FAULTS", "") == "all"
 PAUSE_S = float(os.environ.get("PAUSE_S", "6"))
 POWER_CUTS = int(os.environ.get("POWER_CUTS", "1"))
 WHY_NOT = "has not heard from the controller|Connection refused|nobody serves the shard"
-"""Of shards whose primary is left, and of others."""
+"""The errors for shards whose primary survived, and for the other shards."""
 FILLING = 1500
-"""Instances of 4 kB: more than a log has room for that was made ahead."""
+"""Enough 4 kB instances to exceed a log's preallocated space."""
 
 pytestmark = pytest.mark.timeout(240 + 60 * POWER_CUTS + 2 * PAUSE_S)
 
@@ -40,11 +40,11 @@ def live(status: ClusterStatus) -> list[int]:
 
 
 def more_if_asked(*roles: str) -> pytest.MarkDecorator:
-    """Run for the first role always, for the others when all is asked for."""
+    """Always test the first role; test the others only with `CLUSTER_FAULTS=all`."""
     return pytest.mark.parametrize("role", roles if ALL else roles[:1])
 
 
-# --- disks that are full ---------------------------------------------------------------------
+# --- full disks ------------------------------------------------------------------------------
 
 
 @pytest.fixture
@@ -59,7 +59,7 @@ def small(tmp_path: Path) -> Iterator[dict[int, SmallDisk]]:
 
 
 async def fill_the_logs(registry: ssgovern.Registry) -> None:
-    """Write more than has room in what the log of a full disk keeps in reserve."""
+    """Write more than fits in a log's preallocated space."""
     filling = {"filling": "x" * 4000}
     for start in range(0, FILLING, 50):
         wanted = [
@@ -75,7 +75,7 @@ async def fill_the_logs(registry: ssgovern.Registry) -> None:
 def test_a_node_with_a_full_disk_steps_aside(
     small: dict[int, SmallDisk], tmp_path: Path, role: str
 ) -> None:
-    """It leaves the in-sync sets, others take its shards' writes, and it returns with space."""
+    """A node with a full disk leaves the in-sync sets until it has space; writes continue."""
     segments = ("--storage-segment-bytes", str(1 << 20))
 
     def place(number: int, _data_dir: Path) -> NodeProcess:
@@ -106,12 +106,12 @@ def test_a_node_with_a_full_disk_steps_aside(
         cluster.kill()
 
 
-# --- nodes that stand still ------------------------------------------------------------------
+# --- paused nodes ----------------------------------------------------------------------------
 
 
 @more_if_asked("controller", "other")
-def test_a_node_that_stands_still_long(three: Cluster, role: str) -> None:
-    """Whoever it is, it wakes up without harm: terms do not rise, and it is in sync by itself."""
+def test_a_node_recovers_from_a_long_pause(three: Cluster, role: str) -> None:
+    """A node resumes from a long pause without raising the term, and gets back in sync."""
 
     async def program() -> None:
         load = Load()
@@ -122,7 +122,7 @@ def test_a_node_that_stands_still_long(three: Cluster, role: str) -> None:
                 victim = next(number for number in (1, 2, 3) if number != victim)
             async with load.on(registry):
                 three.nodes[victim].send(signal.SIGSTOP)
-                # The pause itself: nothing can be observed of who stands still.
+                # A fixed sleep: this is the pause itself, so there is no condition to wait for.
                 await asyncio.sleep(PAUSE_S)
                 async with ssgovern.connect(three.except_for(victim), timeout=30.0) as elsewhere:
                     status = await until_status(elsewhere, lambda status: len(live(status)) == 2)
@@ -150,10 +150,10 @@ def powered(tmp_path: Path) -> Iterator[dict[int, LoopDisk]]:
 
 
 @pytest.mark.parametrize("nodes", [(1,), (1, 2, 3)], ids=["one", "all"])
-def test_what_was_acknowledged_survives_a_power_cut(
+def test_acknowledged_writes_survive_a_power_cut(
     powered: dict[int, LoopDisk], tmp_path: Path, nodes: tuple[int, ...]
 ) -> None:
-    """All that was acknowledged is there, and the cluster comes back by itself."""
+    """After a power cut the cluster recovers by itself with all acknowledged writes."""
 
     def place(number: int, _data_dir: Path) -> NodeProcess:
         return NodeProcess(powered[number].mounted / "node", log=tmp_path / f"node-{number}.log")
@@ -168,8 +168,8 @@ def test_what_was_acknowledged_survives_a_power_cut(
             async with load.on(registry):
                 for _ in range(POWER_CUTS):
                     await load.more(300)
-                    # A node without power says nothing more. These live on for a moment, and
-                    # may take a sync for done that ext4 dropped while it was shut down.
+                    # Unlike in a real power cut, these nodes keep running briefly and may
+                    # acknowledge a sync that ext4 dropped during its shutdown.
                     load.counts = len(nodes) == 1
                     for number in nodes:
                         powered[number].cut()
@@ -192,7 +192,7 @@ def test_what_was_acknowledged_survives_a_power_cut(
         cluster.kill()
 
 
-# --- too few ---------------------------------------------------------------------------------
+# --- lost majority ---------------------------------------------------------------------------
 
 
 async def refusal(registry: ssgovern.Registry, service: str) -> str:
@@ -200,14 +200,14 @@ async def refusal(registry: ssgovern.Registry, service: str) -> str:
     for _ in range(3):
         with pytest.raises(SsGovernError) as refused:
             await registry.register(service, host="h", port=99, timeout=1.0)
-        # Of a question that is on its way when the time is over nothing else can be said.
+        # A request still in flight at its deadline has no more specific error.
         if not isinstance(refused.value, DeadlineExceededError):
             break
     return str(refused.value)
 
 
 def test_a_majority_is_lost(three: Cluster) -> None:
-    """Reads go on, writes are refused with the reason, and a second node brings all of it back."""
+    """Without a majority, reads work and writes fail with a reason until a second node returns."""
 
     async def program() -> None:
         async with three.connect() as registry:
@@ -219,7 +219,7 @@ def test_a_majority_is_lost(three: Cluster) -> None:
                 async with ssgovern.connect(
                     three.nodes[3].address, namespace="test", timeout=5.0
                 ) as alone:
-                    # Copies hear a moment later what is committed.
+                    # Replicas learn of a commit slightly later.
                     for number in range(8):
                         while len(await alone.get(f"kept-{number}", stale_ok=True)) < 5:
                             await asyncio.sleep(0.01)

@@ -1,9 +1,8 @@
-"""Clusters of real processes on a network that loses what passes between some of its machines.
+"""Real clusters under network partitions.
 
-Three nodes in network namespaces 1 to 3, clients in 4, and one client in 5 that goes with the
-side that is cut off. Needs the right to make network namespaces; skipped with the reason where
-that is missing. `PARTITION_S` makes each partition longer, `CLUSTER_FAULTS=all` also cuts the
-other one of each pair.
+Three nodes run in network namespaces 1 to 3, clients in 4, and one client in 5 on the isolated
+side. Skipped without permission to create namespaces. `PARTITION_S` lengthens each partition;
+`CLUSTER_FAULTS=all` also runs the second case of each pair.
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ PARTITION_S = float(os.environ.get("PARTITION_S", "0"))
 CALL_S_MAX = 10.0
 """The deadline of every call of the load; none may fail."""
 WHOLE_S_MAX = 15.0 * float(os.environ.get("CLUSTER_PATIENCE", "2"))
-"""After the network works again; a machine that others use as well gets twice the time."""
+"""Time allowed for recovery after healing; doubled on a shared machine."""
 CLIENTS, CUT_OFF = 4, 5
 SECRET = "of-three-nodes-and-nobody-else"
 
@@ -73,7 +72,7 @@ def is_well(status: ClusterStatus) -> bool:
 def play(
     site: Site, body: Body, *, call_s_max: float = CALL_S_MAX, nobody_leads: bool = False
 ) -> None:
-    """Break the network under load; then everything has to become whole again by itself."""
+    """Partition the network under load, then check that the cluster recovers by itself."""
 
     async def program() -> None:
         loop = asyncio.get_running_loop()
@@ -93,7 +92,7 @@ def play(
                 f"{load.acknowledged} writes, longest gap {load.longest_gap_s:.2f} s, whole after "
                 f"{took_s:.1f} s, terms {before.term} to {after.term}"
             )
-            # One election, or one whose votes were split.
+            # One election, possibly repeated after a split vote.
             elected = nobody_leads or after.controller_id != before.controller_id
             most = before.term + (2 if elected else 0)
             assert before.term <= after.term <= most, (before, after)
@@ -125,7 +124,7 @@ async def write_where_nobody_hears(address: str, rounds: int) -> None:
 
 @pytest.mark.parametrize("role", ["controller", "other"] if ALL else ["controller"])
 def test_a_node_that_is_cut_off_is_replaced(site: Site, role: str) -> None:
-    """Writes go on without it, and none is acknowledged on its side."""
+    """Writes continue without an isolated node, which acknowledges none."""
 
     async def body(registry: ssgovern.Registry, load: Load, before: ClusterStatus) -> None:
         controller = before.controller_id
@@ -146,7 +145,7 @@ def test_a_node_that_is_cut_off_is_replaced(site: Site, role: str) -> None:
 
 @pytest.mark.parametrize("deaf", ["other", "controller"] if ALL else ["other"])
 def test_one_direction_is_lost(site: Site, deaf: str) -> None:
-    """Two nodes of which one does not hear the other: a stable controller, and service goes on."""
+    """With a one-way cut between two nodes, the controller is stable and service continues."""
 
     async def body(registry: ssgovern.Registry, load: Load, before: ClusterStatus) -> None:
         controller = before.controller_id
@@ -162,7 +161,7 @@ def test_one_direction_is_lost(site: Site, deaf: str) -> None:
 
 
 def test_one_node_is_the_only_bridge(site: Site) -> None:
-    """Two nodes that do not hear each other both stay, and hold each other's copies no longer."""
+    """Two nodes that cannot reach each other stay members but stop replicating to each other."""
 
     async def body(registry: ssgovern.Registry, load: Load, before: ClusterStatus) -> None:
         one, other = others_than(before.controller_id)
@@ -176,8 +175,8 @@ def test_one_node_is_the_only_bridge(site: Site) -> None:
     play(site, body)
 
 
-def test_nobody_hears_anybody(site: Site) -> None:
-    """Three nodes alone acknowledge nothing and raise no term; then they are one cluster again."""
+def test_all_nodes_are_isolated(site: Site) -> None:
+    """Three isolated nodes acknowledge no write, raise no term, and recover after healing."""
 
     async def body(registry: ssgovern.Registry, load: Load, before: ClusterStatus) -> None:
         site.hosts.cut([1], [2, 3])

@@ -1,7 +1,7 @@
-"""Who does not belong to a cluster is told so, clearly, and the cluster goes on.
+"""A cluster rejects foreign nodes with a clear reason and keeps serving.
 
-One cluster of three real processes; strangers come and are refused, each for another reason.
-What they are told is asserted where an operator would look: in what the process says.
+The tests share one cluster of three real processes. Reasons are checked in the process output,
+where an operator would look.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ pytestmark = pytest.mark.timeout(150)
 
 
 class Home:
-    """The cluster that strangers come to."""
+    """The cluster that the foreign nodes try to join."""
 
     def __init__(self, root: Path) -> None:
         self.cluster = Cluster(root, 3, 0, "--cluster-secret", SECRET)
@@ -52,16 +52,16 @@ class Home:
         return ("--cluster-join", ",".join(self.cluster.addresses))
 
     def stranger(self, data_dir: Path, number: int, *arguments: str) -> NodeProcess:
-        """Return a node that would join; it is to be started."""
+        """Return a joining node, not yet started."""
         name = ("--node-id", str(number), "--node-name", f"stranger-{number}")
         return NodeProcess(data_dir, *name, *arguments)
 
     def joining(self, data_dir: Path, number: int) -> NodeProcess:
-        """Return one that says all that it should."""
+        """Return a joining node with a complete configuration."""
         return self.stranger(data_dir, number, *self.seeds, "--cluster-secret", SECRET)
 
     async def goes_on(self) -> ClusterStatus:
-        """Assert that everything is whole, was so without an election, and takes writes."""
+        """Assert that the cluster is healthy, has held no election, and accepts writes."""
         async with self.cluster.connect(timeout=20.0) as registry:
             status = await until_status(registry, is_whole(3))
             for number in range(SERVICES):
@@ -80,7 +80,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Home]:
 
 
 async def until_said(node: NodeProcess, *words: str) -> None:
-    """Wait until a node has said a line with all these words."""
+    """Wait until a node logs a line with all these words."""
     try:
         async with asyncio.timeout(SAID_S_MAX):
             while not any(all(word in line for word in words) for line in node.said().splitlines()):
@@ -90,7 +90,7 @@ async def until_said(node: NodeProcess, *words: str) -> None:
 
 
 def refuse(home: Home, stranger: NodeProcess, *words: str) -> None:
-    """Start a stranger: it says why it is not taken, and the cluster goes on."""
+    """Start a foreign node; assert that it logs its rejection and the cluster is unaffected."""
 
     async def program() -> None:
         await home.goes_on()
@@ -116,18 +116,18 @@ def refuse(home: Home, stranger: NodeProcess, *words: str) -> None:
     ],
 )
 def test_a_wrong_secret(home: Home, tmp_path: Path, secret: tuple[str, ...], why: str) -> None:
-    """A node that cannot prove that it knows the secret learns nothing and is not taken."""
+    """A node with the wrong secret is rejected and learns nothing."""
     stranger = home.stranger(tmp_path / "node", 9, *home.seeds, *secret)
     refuse(home, stranger, why, "set the same cluster.secret on every node")
 
 
 def test_a_node_id_that_is_in_use(home: Home, tmp_path: Path) -> None:
-    """A second node with the id of one that is there is not taken, and the first one stays."""
+    """A node with a duplicate id is rejected, and the original stays."""
     refuse(home, home.joining(tmp_path / "node", 2), "two nodes", "id")
 
 
 def test_a_single_node_that_has_data(home: Home, tmp_path: Path) -> None:
-    """A directory of a single node is not thrown away by joining: only a founder can bring it."""
+    """A single node with data cannot join a cluster, because its data would be discarded."""
     stranger = home.stranger(tmp_path / "node", 9)
     stranger.start()
 
@@ -154,7 +154,7 @@ def test_a_single_node_that_has_data(home: Home, tmp_path: Path) -> None:
 
 
 def test_a_directory_of_a_cluster_for_a_single_node(home: Home, tmp_path: Path) -> None:
-    """What a cluster's node wrote is not served as if it were all there is."""
+    """A cluster node's directory cannot be served as a single node."""
 
     async def copy() -> None:
         await home.goes_on()
@@ -169,11 +169,11 @@ def test_a_directory_of_a_cluster_for_a_single_node(home: Home, tmp_path: Path) 
 
 @pytest.mark.parametrize("voted", [True, False])
 def test_a_directory_of_another_cluster(home: Home, tmp_path: Path, voted: bool) -> None:
-    """A node of another cluster is not taken, whether it was a candidate there or not."""
+    """A node of another cluster is rejected, whether or not it was a candidate there."""
     elsewhere = Cluster(tmp_path, 1, 1, "--cluster-secret", SECRET)
     number = 1 if voted else 2
     if voted:
-        # Its id is one that nobody has here.
+        # Its id is unused in this cluster.
         elsewhere.nodes[1].arguments = tuple(
             argument.replace("1@", "8@") if argument != "1" else "8"
             for argument in elsewhere.nodes[1].arguments
@@ -199,7 +199,7 @@ def test_a_directory_of_another_cluster(home: Home, tmp_path: Path, voted: bool)
 
 
 def test_a_directory_that_is_in_use(home: Home) -> None:
-    """A second process on the same directory ends at once and says why."""
+    """A second process on the same directory exits immediately with the reason."""
     original = home.cluster.nodes[1]
     second = NodeProcess(original.data_dir, *original.arguments, log=original.log.with_name("2nd"))
 
@@ -229,7 +229,7 @@ def test_a_copied_directory(home: Home, tmp_path: Path) -> None:
 
 
 def test_an_id_that_was_used_before(home: Home, tmp_path: Path) -> None:
-    """The id of a node that left for good is not given to another one."""
+    """A retired node id cannot be reused."""
     node = home.cluster.add(4)
 
     async def come_and_go() -> None:
@@ -250,7 +250,7 @@ def test_an_id_that_was_used_before(home: Home, tmp_path: Path) -> None:
 
 
 def test_candidates_that_disagree(tmp_path: Path) -> None:
-    """Candidates with different lists found nothing, and both sides say what to correct."""
+    """Candidates with different candidate lists form no cluster, and both log how to fix it."""
     cluster = Cluster(tmp_path, 3)
     odd = cluster.nodes[3]
     other_list = cluster.candidates.replace("2@", "5@")
@@ -278,7 +278,7 @@ def test_candidates_that_disagree(tmp_path: Path) -> None:
         cluster.kill()
 
 
-# --- connections that make no sense ----------------------------------------------------------
+# --- misbehaving connections -----------------------------------------------------------------
 
 
 async def opened(address: str, hear: Callable[[int], None] = lambda _type: None) -> Channel:
@@ -311,7 +311,7 @@ GARBAGE = {
 
 
 def test_garbage_at_the_handshake(home: Home) -> None:
-    """Whatever a stranger sends, its own connection is all that ends."""
+    """Garbage in a handshake closes only that connection."""
 
     async def program() -> None:
         await home.goes_on()
@@ -330,7 +330,7 @@ def test_garbage_at_the_handshake(home: Home) -> None:
 
 
 def test_half_a_handshake(home: Home) -> None:
-    """Who stops in the middle of a handshake holds nobody up and is closed after a while."""
+    """A stalled handshake blocks no other connection and times out."""
     whole = encode_frame(Kind.REQUEST, MessageType.PEER_HELLO, 1, encode(hello()))
 
     async def program() -> None:
@@ -352,7 +352,7 @@ def test_half_a_handshake(home: Home) -> None:
 
 
 def test_a_newer_version(home: Home) -> None:
-    """A node that speaks newer versions only is told which ones are spoken here."""
+    """A node that supports only newer protocol versions is sent the supported ones."""
 
     async def program() -> None:
         await home.goes_on()
@@ -368,8 +368,7 @@ def test_a_newer_version(home: Home) -> None:
 
 
 def test_a_wrong_proof(home: Home) -> None:
-    """A stranger is told nothing by which it could try out secrets, neither as nodes of today ask
-    nor as those of the first version did, of which there are none in this cluster."""
+    """A failed handshake, current or first-version, reveals nothing that helps guess the secret."""
 
     async def program() -> None:
         await home.goes_on()
@@ -397,7 +396,7 @@ def test_a_wrong_proof(home: Home) -> None:
 
 
 def test_a_peer_that_stops_reading(home: Home) -> None:
-    """One that asks and asks and reads nothing is closed when too much waits for it."""
+    """A peer that never reads its replies is disconnected when too many are queued."""
 
     async def program() -> None:
         node = home.cluster.nodes[(await home.goes_on()).controller_id]
@@ -425,7 +424,7 @@ def test_a_peer_that_stops_reading(home: Home) -> None:
 
 
 def test_something_else_at_the_address_of_a_node(home: Home) -> None:
-    """Whoever takes connections there and says nothing holds up neither nodes nor clients."""
+    """A silent listener at a node's address blocks neither nodes nor clients."""
     node = home.cluster.nodes[1]
 
     async def program() -> None:
@@ -457,7 +456,7 @@ def at(node: NodeProcess) -> tuple[str, int]:
 
 
 def test_a_map_from_the_future(home: Home) -> None:
-    """A client that has a newer map than the cluster is told how far this one is, and no more."""
+    """A client with a newer shard map than the cluster's receives only the current version."""
 
     async def program() -> None:
         status = await home.goes_on()

@@ -33,7 +33,7 @@ def run(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
 
 @pytest.fixture
 def command(tmp_path: Path) -> Iterator[Command]:
-    """A node with a key for secrets, and what runs a command that asks it."""
+    """Start a node with an encryption key; provide a function that runs commands against it."""
     made = run(tmp_path, "new-key", "keys")
     assert made.returncode == 0, made.stderr
     node = NodeProcess(tmp_path / "node", "--config-keys-file", str(tmp_path / "keys"))
@@ -43,7 +43,7 @@ def command(tmp_path: Path) -> Iterator[Command]:
 
 
 def test_a_secret_is_masked_where_it_is_not_asked_for(command: Command, tmp_path: Path) -> None:
-    """`get` shows it; lists, histories and differences do not; the key can be changed."""
+    """`get` shows a secret, while lists, histories and diffs mask it; its key can be rotated."""
     assert (tmp_path / "keys").stat().st_mode & 0o777 == 0o600
     assert "already exists" in run(tmp_path, "new-key", "keys").stderr
     file = tmp_path / "db.yaml"
@@ -72,8 +72,8 @@ def test_a_secret_is_masked_where_it_is_not_asked_for(command: Command, tmp_path
     assert "Nothing to do" in command("rotate-key").stdout
 
 
-def test_a_newcomer_is_told_where_things_are(command: Command, tmp_path: Path) -> None:
-    """Items of another group, say after an import from Nacos, and what is wrong with a name."""
+def test_errors_hint_at_other_groups_and_invalid_names(command: Command, tmp_path: Path) -> None:
+    """Commands point to items in other groups and give errors specific to the mistake."""
     (tmp_path / "a.yaml").write_text("a: 1\n")
     assert command("publish", "a.yaml", "-g", "DEFAULT_GROUP").returncode == 0
     assert "in the groups DEFAULT_GROUP: pass -g GROUP" in command("list").stderr
@@ -82,8 +82,8 @@ def test_a_newcomer_is_told_where_things_are(command: Command, tmp_path: Path) -
     assert "there is no folder nowhere" in command("export", "nowhere/a.zip").stderr
 
 
-def test_what_ci_applies_is_approved_by_somebody_else(tmp_path: Path) -> None:
-    """`apply` proposes and says how to go on; it may be run again and again."""
+def test_apply_proposes_changes_for_approval(tmp_path: Path) -> None:
+    """`apply` creates a proposal, prints the next step, and is idempotent."""
     admin = init("-d", str(tmp_path / "node"))["token"]
     node = NodeProcess(tmp_path / "node")
     node.start()

@@ -16,12 +16,12 @@ from ssgovern.client.operating.access import AccessAdministration
 HUSH = "the-password-of-the-database"
 GROUP = "/api/v1/namespaces/prod/config/default"
 NAMES = [f"db-{number}.txt" for number in range(6)]
-"""Of them some are kept by each node."""
+"""Enough items that every node stores some."""
 
 
 @pytest.mark.timeout(240)
 def test_secrets_are_encrypted_on_all_disks(tmp_path: Path) -> None:
-    """Published and read over HTTP at each node and by programs, also after a node was killed."""
+    """Secrets are encrypted on disk and readable by HTTP and SDK, even after a node is killed."""
     made = init("--cluster")
     keys = tmp_path / "keys"
     keys.write_text("0a" * 32)
@@ -39,7 +39,7 @@ def test_secrets_are_encrypted_on_all_disks(tmp_path: Path) -> None:
             for number, port in cluster.http.items():
                 for name in NAMES:
                     item = f"http://127.0.0.1:{port}{GROUP}/{name}"
-                    # Only the first says that it is secret.
+                    # Only the first publish marks the item as secret.
                     secret = {"secret": True} if number == 1 else {}
                     body = {"content": f"{HUSH} {number}", **secret}
                     published = await client.put(item, json=body)
@@ -63,7 +63,7 @@ def test_secrets_are_encrypted_on_all_disks(tmp_path: Path) -> None:
 
 @pytest.mark.timeout(240)
 def test_somebody_else_approves_at_another_node(tmp_path: Path) -> None:
-    """What is protected is so at every node, and a proposal outlives the one that took it."""
+    """Every node enforces approval, and a proposal survives the node that accepted it."""
     made = init("--cluster")
     cluster = Guarded(tmp_path, 3, 0, "--access-admin-token-hash", made["admin_token_hash"])
     cluster.start()
@@ -78,7 +78,7 @@ def test_somebody_else_approves_at_another_node(tmp_path: Path) -> None:
             proposed = []
             for name in NAMES:
                 async with asyncio.timeout(20.0):
-                    # Nodes hear of the role a moment later.
+                    # The role reaches the other nodes slightly later.
                     text = "1"
                     while (version := await registry.configuration.publish(name, text)).version:
                         text += "1"

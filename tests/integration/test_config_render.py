@@ -1,4 +1,4 @@
-"""`config render`: a file for programs that know no registry, made by a real command."""
+"""`config render` in a real process: files for programs that do not use the registry."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def node(tmp_path: Path) -> Iterator[NodeProcess]:
 
 
 def test_a_file_follows_what_its_template_reads(node: NodeProcess, tmp_path: Path) -> None:
-    """Each change makes it anew and runs the command; what is wrong leaves the last good one."""
+    """Each change re-renders the file and runs the command; an error keeps the last good file."""
     (tmp_path / "shop.conf.j2").write_text(TEMPLATE)
     out, reloads, log = (tmp_path / name for name in ("shop.conf", "reloads", "log"))
     command = [
@@ -60,8 +60,8 @@ def test_a_file_follows_what_its_template_reads(node: NodeProcess, tmp_path: Pat
     assert sorted(path.name for path in tmp_path.glob(".shop*")) == []
 
 
-def test_what_is_not_there_is_named(node: NodeProcess, tmp_path: Path) -> None:
-    """With `--once`, for scripts: no file is left that is half true."""
+def test_missing_inputs_are_named(node: NodeProcess, tmp_path: Path) -> None:
+    """With `--once`, a missing input is named and no partial file is written."""
     (tmp_path / "a.j2").write_text('{{ text("none.txt") }}')
     command = [sys.executable, "-m", "ssgovern.cli.main", "config", "render", "a.j2", "--once"]
     done = subprocess.run(

@@ -18,7 +18,7 @@ NAME = "orders.json"
 
 
 class Publishing:
-    """Publishes numbers one after the other, each on condition that the last one is there."""
+    """Publishes consecutive numbers, each conditional on the previous version."""
 
     def __init__(self, registry: ssgovern.Registry) -> None:
         self._configuration = registry.configuration
@@ -34,7 +34,7 @@ class Publishing:
 
 @pytest.mark.timeout(240)
 def test_killed_nodes_lose_no_version_and_no_follower(three: Cluster) -> None:
-    """Whoever is killed: versions have no gap, and a program has each new value soon."""
+    """Killing any node leaves no gap in the versions, and subscribers keep receiving them."""
 
     async def program() -> None:
         async with three.connect() as registry, three.connect() as other:
@@ -60,7 +60,7 @@ def test_killed_nodes_lose_no_version_and_no_follower(three: Cluster) -> None:
 
 @pytest.mark.timeout(240)
 def test_killed_nodes_tear_no_release(three: Cluster) -> None:
-    """Whoever is killed: a program sees all items of each release at once, and the last one."""
+    """Whichever node is killed, a program sees each release atomically and gets the last one."""
     names = [f"shop/{letter}.json" for letter in "abcdefgh"]
 
     async def program() -> None:
@@ -89,8 +89,8 @@ def test_killed_nodes_tear_no_release(three: Cluster) -> None:
 
 
 @pytest.mark.timeout(120)
-def test_a_backup_has_it_with_its_history(tmp_path: Path) -> None:
-    """What is restored from it goes on where it was."""
+def test_a_backup_includes_configuration_history(tmp_path: Path) -> None:
+    """Restored configuration keeps its history and continues from its last version."""
     node = NodeProcess(tmp_path / "node")
     restored = NodeProcess(tmp_path / "restored")
     file = tmp_path / "all.ssgb"
@@ -116,8 +116,8 @@ def test_a_backup_has_it_with_its_history(tmp_path: Path) -> None:
 
 
 @pytest.mark.timeout(120)
-def test_a_schema_of_a_group_holds_where_it_is_not_kept(tmp_path: Path) -> None:
-    """In a cluster with one copy of each shard, nodes ask each other for it."""
+def test_a_group_schema_is_enforced_on_every_node(tmp_path: Path) -> None:
+    """A group's schema is enforced even by nodes that must fetch it from another node."""
     cluster = Cluster(tmp_path, 1, 2, "--cluster-copies", "1")
     cluster.start()
 

@@ -1,4 +1,4 @@
-"""docs/configuration.md: what a newcomer types there works as it stands there."""
+"""The examples in docs/configuration.md work as written."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ def blocks(page: str) -> list[str]:
 
 
 def test_both_languages_show_the_same() -> None:
-    """But for the remarks."""
+    """Both translations have the same code blocks, apart from comments."""
     pages = [blocks(page) for page in ("configuration.md", "configuration.zh-CN.md")]
     bare = [[re.sub(r" +# .*", "", block) for block in page] for page in pages]
     assert bare[0] == bare[1]
 
 
-def test_a_running_program_has_what_was_edited(tmp_path: Path) -> None:
-    """A file is published, read as a typed value, and changed in an editor."""
+def test_a_running_program_receives_an_edit(tmp_path: Path) -> None:
+    """A program reads a published file as a typed value and receives later edits."""
     commands, program, *_ = blocks("configuration.md")
     (tmp_path / "app.py").write_text(program)
     node = NodeProcess(tmp_path / "node")

@@ -1,4 +1,4 @@
-"""A package brings a capability of its own, as docs/extending.md shows, with all that ours have."""
+"""A third-party package adds a full capability, as described in docs/extending.md."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ asyncio.run(main())
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory: pytest.TempPathFactory) -> str:
-    """Install the package, as anybody would, where only some processes look."""
+    """Install the package in a directory that only some processes import from."""
     target = tmp_path_factory.mktemp("site")
     subprocess.run(
         [
@@ -52,7 +52,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> str:
 
 
 def run(installed: str, *command: str, code: int = 0) -> str:
-    """Run a program that has the package; return what it says."""
+    """Run a program with the package installed; return its output."""
     done = subprocess.run(
         [sys.executable, *command],
         env={**os.environ, "PYTHONPATH": installed},
@@ -73,7 +73,7 @@ def command(installed: str, *arguments: str, code: int = 0) -> str:
 
 @pytest.mark.timeout(400)
 def test_a_package_brings_a_capability(installed: str, tmp_path: Path) -> None:
-    """Its command, its part of the SDK and of the open API; what it wrote outlives a kill."""
+    """A package adds a command, SDK calls and HTTP routes, and its data survives a kill."""
     http = free_port()
     node = NodeProcess(tmp_path / "node", "--http-port", str(http))
     node.launcher = ("env", f"PYTHONPATH={installed}")
@@ -92,7 +92,7 @@ def test_a_package_brings_a_capability(installed: str, tmp_path: Path) -> None:
             assert json.load(answer)["text"] == "call ann first"
         assert "no note on billing" in command(installed, "note", "billing", *server, code=1)
 
-        # Without the package nobody can say what is in the log, and nothing of it is lost.
+        # Without the package the log cannot be interpreted, but it is preserved.
         node.kill(signal.SIGTERM)
         node.launcher = ()
         node.start()
@@ -107,7 +107,7 @@ def test_a_package_brings_a_capability(installed: str, tmp_path: Path) -> None:
 
 @pytest.mark.timeout(400)
 def test_a_cluster_uses_it_once_every_node_has_it(installed: str, tmp_path: Path) -> None:
-    """Until then it is refused in words; then it is there within a moment, without a restart."""
+    """A capability is rejected until every node has it, then works without another restart."""
     cluster = Cluster(tmp_path, 3)
     nodes = list(cluster.nodes.values())
     for node in nodes[:2]:

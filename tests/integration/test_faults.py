@@ -1,4 +1,4 @@
-"""A real node on a disk that fills up, and a real node that stands still."""
+"""A real node with a full disk, and a real node that is paused."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def test_a_full_disk_refuses_writes_and_loses_nothing(small_disk: Path) -> None:
 
 
 def test_a_node_that_is_killed_on_a_full_disk_starts_there(small_disk: Path) -> None:
-    """It serves what it has, refuses writes, and takes them again when there is space."""
+    """A node starts on a full disk, serves reads, and accepts writes once there is space."""
     node = NodeProcess(small_disk / "node")
     node.start()
 
@@ -108,8 +108,8 @@ def test_a_node_that_is_killed_on_a_full_disk_starts_there(small_disk: Path) -> 
         node.kill()
 
 
-def test_a_node_that_stood_still_expires_nobody(tmp_path: Path) -> None:
-    """A pause longer than a session's time to live is the node's fault, not the session's."""
+def test_a_paused_node_expires_no_session(tmp_path: Path) -> None:
+    """Pausing a node for longer than a session's TTL does not expire the session."""
     node = NodeProcess(
         tmp_path / "node", "--session-ttl-ms", "1000", "--session-heartbeat-interval-ms", "250"
     )
@@ -124,7 +124,7 @@ def test_a_node_that_stood_still_expires_nobody(tmp_path: Path) -> None:
             async with watcher.subscribe("orders") as orders:
                 assert len(orders.instances) == 1
                 node.send(signal.SIGSTOP)
-                # The pause itself: nothing can be observed while it lasts.
+                # A fixed sleep: this is the pause itself, so there is no condition to wait for.
                 await asyncio.sleep(2.5)
                 node.send(signal.SIGCONT)
                 assert len(await watcher.get("orders")) == 1

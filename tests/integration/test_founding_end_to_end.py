@@ -11,7 +11,7 @@ from ssgovern.cli.cluster.view import health_of
 
 
 def test_the_candidates_that_are_missing_are_named(tmp_path: Path) -> None:
-    """Whoever asks the one that runs learns which others to start."""
+    """A candidate waiting to found a cluster names the missing candidates to its clients."""
     cluster = Cluster(tmp_path, 3)
     node = cluster.nodes[1]
     node.start()

@@ -1,4 +1,4 @@
-"""The HTTP port of real nodes: alone and in a cluster, from the first moment to the last."""
+"""The HTTP port of real nodes, single and clustered, from startup to shutdown."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ import ssgovern.blocking
 
 
 def get(port: int, target: str, headers: dict[str, str] | None = None) -> tuple[int, bytes]:
-    """Ask once; raises OSError while nobody listens."""
+    """Send one request; raises OSError if the port is closed."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=10)
     with closing(connection):
         connection.request("GET", target, headers=headers or {})
@@ -61,7 +61,7 @@ def node(tmp_path: Path, *launcher: str) -> Iterator[tuple[NodeProcess, int]]:
 
 
 def test_a_node_is_read_measured_and_stopped(tmp_path: Path) -> None:
-    """What the SDK registers is there for who speaks HTTP; a stop ends idle connections."""
+    """SDK registrations are visible over HTTP, and a shutdown closes idle connections."""
     with node(tmp_path) as (process, port):
         with ssgovern.blocking.connect(process.address) as registry:
             registry.register("orders", host="10.1.1.1", port=8080)
@@ -82,7 +82,7 @@ def test_a_node_is_read_measured_and_stopped(tmp_path: Path) -> None:
 
 
 def test_a_hostile_client_holds_nothing_up(tmp_path: Path) -> None:
-    """An endless header is refused, one that trickles is cut off, and others do not notice."""
+    """Endless and slow headers are cut off without affecting other clients."""
     with node(tmp_path) as (_, port):
         slow = socket.create_connection(("127.0.0.1", port), timeout=20)
         with closing(slow), closing(socket.create_connection(("127.0.0.1", port))) as huge:
@@ -95,14 +95,14 @@ def test_a_hostile_client_holds_nothing_up(tmp_path: Path) -> None:
 
 
 def test_a_node_without_free_descriptors_says_so_and_goes_on(tmp_path: Path) -> None:
-    """Its log names the limit and how to raise it; a supervisor that asks does not restart it."""
+    """A node out of descriptors logs how to raise the limit and still passes liveness checks."""
     few = ("sh", "-c", 'ulimit -n 200; exec "$@"', "sh")
     with node(tmp_path, *few) as (process, port), ExitStack() as crowd:
         for _ in range(200):
             silent = socket.create_connection(("127.0.0.1", process.port))
             crowd.enter_context(closing(silent))
         wait_until(lambda: "LimitNOFILE=" in process.said())
-        # Not at once, perhaps: all of them are accepted before any is looked at.
+        # May need a retry: the node accepts all connections before it handles any.
         wait_until(lambda: get(port, "/healthz/live")[0] == 200)
         assert process.said().count("LimitNOFILE=") == 1, "it says so once a minute"
         crowd.close()
@@ -115,8 +115,8 @@ def test_a_node_without_free_descriptors_says_so_and_goes_on(tmp_path: Path) -> 
             assert idle.getresponse().status == 200
 
 
-def test_a_port_that_is_taken_is_told_at_the_start(tmp_path: Path) -> None:
-    """Nothing is half up: the node does not start, and says which option to change."""
+def test_a_port_in_use_is_reported_at_startup(tmp_path: Path) -> None:
+    """If its HTTP port is in use, a node does not start and names the option to change."""
     with closing(socket.create_server(("127.0.0.1", 0))) as other:
         port = other.getsockname()[1]
         process = NodeProcess(tmp_path / "node", "--http-port", str(port))
@@ -126,7 +126,7 @@ def test_a_port_that_is_taken_is_told_at_the_start(tmp_path: Path) -> None:
 
 
 def any_node_answers_for_all(ports: dict[int, int]) -> None:
-    """What is changed through one node is read through all, wherever the shard is."""
+    """Check that a write through one node can be read through every node."""
     services = "/api/v1/namespaces/prod/services"
     names = [f"s{number:02}" for number in range(12)]
     leases = {}
@@ -175,7 +175,7 @@ def change(
     body: dict[str, Any] | None = None,
     headers: dict[str, str] | None = None,
 ) -> tuple[int, Any, str]:
-    """Ask for a change; return the status, the answer and its tag."""
+    """Send a write; return the status, the body and the ETag."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
     with closing(connection):
         said = {**(headers or {}), **({} if body is None else {"content-type": "application/json"})}
@@ -186,7 +186,7 @@ def change(
 
 @pytest.mark.slow
 def test_a_cluster_is_seen_from_each_of_its_nodes(tmp_path: Path) -> None:
-    """Ready with a session and a lease; cut off when the others are gone, and it says so."""
+    """A node is ready with a session and a lease, and reports isolation when its peers die."""
     ports = {number: free_port() for number in (1, 2, 3)}
     cluster = Cluster(tmp_path, candidates=3)
     for number, process in cluster.nodes.items():

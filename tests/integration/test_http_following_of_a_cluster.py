@@ -1,4 +1,4 @@
-"""Following many services of a real cluster over HTTP, as its documentation tells clients to."""
+"""Watching many services of a real cluster over HTTP, in the documented way."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Reader:
         self.connections = 0
 
     async def run(self) -> None:
-        """Follow through one node after the other, whatever becomes of them."""
+        """Read the stream, switching to the next node when one fails."""
         while True:
             for port in list(self.ports.values()):
                 try:
@@ -81,9 +81,9 @@ class Reader:
 
 
 @pytest.mark.timeout(180)
-def test_a_reader_has_what_is_there_whatever_fails(tmp_path: Path) -> None:
-    """Through nodes that keep a part of the shards only, while services come and go and a node is
-    killed: in the end the reader has what is there, and nothing was told anew that it had."""
+def test_a_stream_reader_converges_despite_failures(tmp_path: Path) -> None:
+    """A stream reader converges without a reset, despite service churn and a killed node, even if
+    each node stores only some shards."""
     cluster = Cluster(tmp_path, 3, 2, "--cluster-copies", "2")
     ports = {number: free_port() for number in cluster.nodes}
     for number, process in cluster.nodes.items():

@@ -1,4 +1,4 @@
-"""What a release holds, and that it does its work where there is no checkout."""
+"""The contents of a release, and its use without a checkout."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Serving(NamedTuple):
 
 
 def run(*command: str | Path, cwd: Path, code: int = 0) -> str:
-    """Run a command outside the checkout; return all that it says."""
+    """Run a command outside the checkout; return its output."""
     done = subprocess.run(
         [str(part) for part in command],
         cwd=cwd,
@@ -65,7 +65,7 @@ def run(*command: str | Path, cwd: Path, code: int = 0) -> str:
 
 
 def install(what: str, place: Path) -> Path:
-    """Install as users do, into an environment of its own; return where its commands are."""
+    """Install into a fresh environment; return the directory of its commands."""
     venv.create(place)
     pip = (sys.executable, "-m", "pip", "--disable-pip-version-check", "--python", place)
     run(*pip, "install", "--quiet", "--no-compile", what, cwd=place)
@@ -107,7 +107,7 @@ def node(released: Released, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 
 
 def test_a_release_has_all_its_files(released: Released) -> None:
-    """Checksums hold, the list of contents names what users get and no tool of developers."""
+    """A release's checksums match, and its bill of materials lists no development tools."""
     sums = (released.dist / "SHA256SUMS").read_text().splitlines()
     listed = dict(reversed(line.split("  ")) for line in sums)
     assert sorted(listed) == [
@@ -127,7 +127,7 @@ def test_a_release_has_all_its_files(released: Released) -> None:
 
 
 def test_the_source_package_is_the_whole_project(released: Released) -> None:
-    """Whoever has it can build and test all of it."""
+    """The source package contains the files needed to build and test the project."""
     if not (ROOT / ".git").exists():
         pytest.skip("this is no checkout to compare with")
     tracked = run("git", "ls-files", cwd=ROOT).splitlines()
@@ -140,7 +140,7 @@ def test_the_source_package_is_the_whole_project(released: Released) -> None:
 
 
 def test_the_node_of_the_wheel_has_its_console(node: Serving) -> None:
-    """Templates and static files are inside."""
+    """The wheel includes the console's templates and static files."""
 
     with urllib.request.urlopen(node.console, timeout=30) as answer:
         page = answer.read().decode()
@@ -153,7 +153,7 @@ def test_the_node_of_the_wheel_has_its_console(node: Serving) -> None:
 def test_the_client_comes_from_a_git_url_with_protobuf_alone(
     released: Released, node: Serving, tmp_path: Path
 ) -> None:
-    """It registers and subscribes; its command says what it lacks."""
+    """A client-only install registers and subscribes; its command names the missing extra."""
     with tarfile.open(released.dist / f"{NAME}.tar.gz") as package:
         package.extractall(tmp_path, filter="data")
     repository = tmp_path / NAME
@@ -176,7 +176,7 @@ def test_the_client_comes_from_a_git_url_with_protobuf_alone(
 def test_the_source_package_installs_the_command(
     released: Released, node: Serving, tmp_path: Path
 ) -> None:
-    """It talks to a node; to run one, it says what to install."""
+    """The installed command can query a node, and names the extra needed to run one."""
     package = released.dist / f"{NAME}.tar.gz"
     command = install(f"{package}[cli]", tmp_path / "cli") / "ss-govern"
     assert "services" in run(command, "status", "--server", node.address, cwd=tmp_path)

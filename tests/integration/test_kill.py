@@ -1,4 +1,4 @@
-"""What a node acknowledged survives that the node is killed, at any moment, again and again."""
+"""Acknowledged writes survive repeated kills of a node at arbitrary moments."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SERVICES = 8
 
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[NodeProcess]:
-    # Small segments and early snapshots, so that kills fall into rolling and snapshotting too.
+    # Small segments and early snapshots, so that kills also hit segment rolls and snapshots.
     small = ("--storage-segment-bytes", str(1 << 20))
     small += ("--storage-wal-bytes-before-snapshot", str(1 << 20))
     one = NodeProcess(tmp_path / "node", *small)
@@ -32,7 +32,7 @@ def node(tmp_path: Path) -> Iterator[NodeProcess]:
 
 
 class Ledger:
-    """What the writers were promised."""
+    """The acknowledged writes."""
 
     def __init__(self) -> None:
         self.present: dict[tuple[str, str], None] = {}
@@ -71,8 +71,8 @@ async def write(
 
 
 @pytest.mark.timeout(60 + 30 * ROUNDS)
-def test_what_was_acknowledged_survives_kills_under_load(node: NodeProcess) -> None:
-    """No acknowledged registration is lost, no acknowledged deregistration comes back."""
+def test_acknowledged_writes_survive_kills_under_load(node: NodeProcess) -> None:
+    """Kills under load undo no acknowledged registration or deregistration."""
     rng = random.Random(7)
 
     async def check(ledger: Ledger) -> None:
@@ -102,7 +102,8 @@ def test_what_was_acknowledged_survives_kills_under_load(node: NodeProcess) -> N
                         await asyncio.sleep(0.001)
                 node.kill(signal.SIGKILL)
                 node.start()
-                # Some more answers, so that requests cut off by the kill are repeated and end.
+                # Wait for more replies, so that requests interrupted by the kill are retried and
+                # finish.
                 async with asyncio.timeout(60):
                     while ledger.acknowledged < until + WRITERS:
                         await asyncio.sleep(0.001)
@@ -121,7 +122,7 @@ def test_what_was_acknowledged_survives_kills_under_load(node: NodeProcess) -> N
 
 
 def test_a_clean_stop_loses_nothing_and_leaves_a_short_log(node: NodeProcess) -> None:
-    """SIGTERM ends with exit code 0, snapshots taken, and everything there at the next start."""
+    """On SIGTERM a node writes snapshots and exits with 0, and it restarts with all its data."""
 
     async def program() -> None:
         async with ssgovern.connect(node.address, timeout=60.0) as registry:

@@ -1,4 +1,4 @@
-"""What the manifests start is a cluster that grows, shrinks and sees its pods replaced."""
+"""A cluster started from the Kubernetes manifests grows, shrinks and survives pod replacement."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def pods(tmp_path: Path) -> Iterator[Pods]:
 
 
 def until_well(pods: Pods, nodes: dict[int, str]) -> None:
-    """Wait until the cluster is these nodes, by id, and all is well."""
+    """Wait until the cluster is healthy and has exactly these node ids."""
 
     def logs() -> str:
         return "\n".join(pods.log(number).read_text()[-2000:] for number in range(len(nodes)))
@@ -51,7 +51,7 @@ def until_well(pods: Pods, nodes: dict[int, str]) -> None:
 
 
 def test_a_cluster_of_pods(pods: Pods) -> None:
-    """Three found it, a fourth joins, a replaced one is back, one that left is gone for good."""
+    """Three pods form a cluster, a fourth joins, a replaced pod rejoins, and a pod can leave."""
     three = {number + 1: f"ss-govern-{number}" for number in range(3)}
     pods.start(0, 1, 2)
     until_well(pods, three)
@@ -67,7 +67,7 @@ def test_a_cluster_of_pods(pods: Pods) -> None:
     assert pods.ended(3) == 0
     until_well(pods, three)
 
-    # A candidate without its volume is another node: it takes the place of the one that is gone.
+    # A candidate that lost its volume is a new node, which replaces the old one.
     pods.stop(1)
     pods.lose_volume(1)
     pods.start(1)
@@ -75,7 +75,7 @@ def test_a_cluster_of_pods(pods: Pods) -> None:
     wait_until(lambda: pods.is_ready(1), pods.log(1).read_text, WAIT_S)
     pods.exec(0, "ss-govern", "cluster", "candidates", "add", "ss-govern-1")
     until_well(pods, {1: "ss-govern-0", 3: "ss-govern-2", 5: "ss-govern-1"})
-    # The others' configuration still names the one that is gone.
+    # The other nodes' configuration still names the old node.
     for ordinal in (0, 1):
         assert pods.stop(ordinal) == 0
         pods.start(ordinal)

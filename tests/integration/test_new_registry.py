@@ -1,4 +1,4 @@
-"""A registry that begins anew, without its disk, at the address of an earlier one."""
+"""A registry that restarts with an empty disk at the same address."""
 
 from __future__ import annotations
 
@@ -50,8 +50,8 @@ def first_event(port: int, target: str, last_id: str = "") -> dict[str, Any]:
         return event | json.loads(event["data"])
 
 
-def test_followers_of_an_earlier_registry_are_told_everything(tmp_path: Path) -> None:
-    """Whether they wait, stream one service or many, or subscribe: none keeps what is gone."""
+def test_subscribers_of_an_earlier_registry_get_a_snapshot(tmp_path: Path) -> None:
+    """Long polls, streams and subscriptions all drop the previous registry's instances."""
     port = free_port()
     node = NodeProcess(tmp_path / "node", "--http-port", str(port))
     node.start()
@@ -73,7 +73,7 @@ def test_followers_of_an_earlier_registry_are_told_everything(tmp_path: Path) ->
             shutil.rmtree(node.data_dir)
             node.start()
             wait_until(lambda: is_ready(port))
-            # As many entries as there were: the revisions of then are there again.
+            # Write as many entries as before, so that the old revision numbers recur.
             register(port, *(f"new-{number}" for number in range(5)))
 
             status, waited = ask(port, f"{SHOP}?after={position}&wait=20s")

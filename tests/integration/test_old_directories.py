@@ -1,4 +1,4 @@
-"""What released versions wrote opens here, whole; `scripts/keep_format.py` packs it."""
+"""Data directories of released versions still open; `scripts/keep_format.py` packs them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def unpack(version: str, name: str, target: Path) -> None:
 
 
 async def check_content(registry: ssgovern.Registry, version: str) -> None:
-    """Everything is there, and can be changed."""
+    """Check that all data is present and writable."""
     async with registry:
         if version != "1":
             # The first release had no configuration.
@@ -45,7 +45,7 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path) -> None:
-    """Instances, what operators decided, leases, and who may do what."""
+    """An old directory keeps its instances, operator overrides, leases and access rules."""
     unpack(version, "alone", tmp_path)
     node = NodeProcess(tmp_path / "node-1")
     node.start()
@@ -59,7 +59,7 @@ def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path
 
 @pytest.mark.parametrize("version", VERSIONS)
 def test_a_cluster_opens_what_an_older_version_wrote(version: str, tmp_path: Path) -> None:
-    """Three nodes that know each other by the addresses they had."""
+    """Three nodes start from an older version's directories, at their original addresses."""
     unpack(version, "three", tmp_path)
     cluster = Cluster(
         tmp_path, 3, place=lambda number, data: NodeProcess(data, port=PORTS[number - 1])

@@ -1,8 +1,7 @@
-"""A true power cut: the file system under a loaded node is cut off from its disk at once.
+"""A realistic power cut: the file system of a node under load is shut down abruptly.
 
-ext4 on a loop device can be shut down without a last flush (EXT4_IOC_SHUTDOWN): what was not
-synced is gone, as if the machine had lost power, and so are names that no directory sync made
-durable. Needs the right to mount; skipped with the reason where that is missing.
+ext4 on a loop device can be shut down without a flush (EXT4_IOC_SHUTDOWN). Unsynced data and
+directory entries are lost, as in a power failure. Skipped without permission to mount.
 """
 
 from __future__ import annotations
@@ -43,11 +42,11 @@ async def write(
     present: dict[str, None],
     absent: dict[str, None],
 ) -> None:
-    """Register and deregister until the power goes; note what was acknowledged.
+    """Register and deregister until the power cut, and record acknowledged writes.
 
-    Not what was acknowledged after the cut: a node without power says nothing more. This one
-    lives on, and a sync under way while ext4 is shut down may report success (the conversion
-    of reserved extents is dropped without an error).
+    Acknowledgements after the cut are ignored, since a node without power would send none. This
+    node keeps running, and a sync in flight during the ext4 shutdown may report success (the
+    conversion of reserved extents is dropped without an error).
     """
     number = 0
     while disk.is_on:
@@ -67,8 +66,8 @@ async def write(
 
 
 @pytest.mark.timeout(60 + 30 * ROUNDS)
-def test_what_was_acknowledged_survives_a_power_cut(disk: LoopDisk) -> None:
-    """Nothing acknowledged is lost, nothing deregistered comes back, the node starts by itself."""
+def test_acknowledged_writes_survive_a_power_cut(disk: LoopDisk) -> None:
+    """After a power cut a node starts unaided, and no acknowledged write is undone."""
     small = ("--storage-segment-bytes", str(1 << 20))
     small += ("--storage-wal-bytes-before-snapshot", str(1 << 20))
     rng = random.Random(5)
@@ -88,7 +87,7 @@ def test_what_was_acknowledged_survives_a_power_cut(disk: LoopDisk) -> None:
                     await asyncio.sleep(0.001)
             disk.cut()
             for writer in writers:
-                # Refused, or the connection is lost, or it saw itself that the power is gone.
+                # The writer was rejected, lost its connection, or noticed the power cut.
                 with contextlib.suppress(SsGovernError):
                     await writer
             node.kill()

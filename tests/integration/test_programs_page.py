@@ -1,4 +1,4 @@
-"""docs/programs.md: what it shows works as it stands there."""
+"""The examples in docs/programs.md work as written."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 def running(
     command: str, folder: Path, node: NodeProcess, environ: Mapping[str, str] | None = None
 ) -> Iterator[Path]:
-    """Run a command as a shell would find it; give the file that it writes to."""
+    """Run a command from the PATH; yield its output file."""
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     log = folder / "log"
     with log.open("ab") as output:
@@ -70,7 +70,7 @@ def takes_calls(node: NodeProcess, port: int) -> bool:
 
 
 def test_both_languages_show_the_same() -> None:
-    """So that one of them has to be run."""
+    """Both translations have the same code blocks, so only one needs to be run."""
     assert blocks("programs.md") == blocks("programs.zh-CN.md")
 
 
@@ -92,8 +92,10 @@ POD = yaml.safe_load(block("yaml", "containers:"))["spec"]["containers"][0]
     ],
     ids=["uvicorn", "hypercorn", "gunicorn", "run", "Kubernetes"],
 )
-def test_a_program_takes_calls(node: NodeProcess, tmp_path: Path, app: str, command: str) -> None:
-    """Each command registers its program, and nothing is left when it has ended."""
+def test_a_program_receives_calls(
+    node: NodeProcess, tmp_path: Path, app: str, command: str
+) -> None:
+    """Each documented command registers its program and deregisters it on exit."""
     port = free_port()
     (tmp_path / "app.py").write_text(app.replace("8000", str(port)))
     if "--bind" not in command and "gunicorn" in command:
@@ -105,7 +107,7 @@ def test_a_program_takes_calls(node: NodeProcess, tmp_path: Path, app: str, comm
 
 
 def test_a_forked_worker_calls_services(node: NodeProcess, tmp_path: Path) -> None:
-    """Also if the client was made in the process that it was forked from."""
+    """A forked worker can call services with a client created before the fork."""
     (tmp_path / "shop.py").write_text(block("python", "Celery("))
     (tmp_path / "try_it.py").write_text(
         """
@@ -124,8 +126,8 @@ worker_ready.connect(lambda **_: pay.delay("a book"), weak=False)
             wait_until(lambda: paid in log.read_text(), log.read_text)
 
 
-def test_systemd_tells_the_command_alone() -> None:
-    """Else the program would stop before it is drained."""
+def test_systemd_signals_only_the_wrapper() -> None:
+    """The systemd unit signals only the wrapper, so the program is drained before it stops."""
     unit = block("ini", "ExecStart=")
     assert "KillMode=mixed" in unit.splitlines()
     assert " run payments --port 8000 -- " in unit

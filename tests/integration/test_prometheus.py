@@ -1,4 +1,4 @@
-"""A cluster of real processes, looked at: by its own sessions and events, and by Prometheus."""
+"""Monitoring a real cluster through its session and event lists and through Prometheus."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SECONDS_MAX = 60.0
 
 
 KILLED = 3
-"""The node that dies in the middle of it."""
+"""The node that the tests kill."""
 
 
 class Watched(Cluster):
@@ -59,7 +59,7 @@ def prometheus_is_here() -> bool:
 
 @contextmanager
 def prometheus(root: Path, targets: list[str]) -> Iterator[Callable[[str], Any]]:
-    """Run a Prometheus with what is shipped, only faster; give what asks its API."""
+    """Run Prometheus with the shipped configuration, sped up; yield a query function."""
     rules = re.sub(r"for: \d+[smh]", "for: 1s", RULES.read_text("utf-8"))
     assert rules.count("for: 1s") > 10, "the rules are written otherwise than this knows"
     (root / RULES.name).write_text(rules)
@@ -153,7 +153,7 @@ def value(ask: Callable[[str], Any], query: str) -> float:
 
 
 def test_prometheus_sees_every_node(cluster: Watched, ask: Callable[[str], Any]) -> None:
-    """With what is shipped: all targets are up, all rules are evaluated, and none alerts."""
+    """With the shipped configuration, all targets are up, all rules evaluate and none fires."""
     wait_until(lambda: value(ask, "sum(ssgovern_ready)") == 3, lambda: states(ask))
     assert set(states(ask).values()) == {"up"}
     wait_until(lambda: value(ask, "count(ssgovern_shard_epoch)") == 256, lambda: states(ask))
@@ -171,7 +171,7 @@ def evaluated(ask: Callable[[str], Any]) -> list[str]:
 
 
 def test_sessions_and_events_are_those_of_the_whole_cluster(cluster: Watched) -> None:
-    """Each once, whichever nodes tell of it, also of what a node did that is killed then."""
+    """Each session and event of the cluster is listed once, including a killed node's events."""
 
     async def main() -> None:
         async with cluster.connect(client_name="watcher") as watcher:
@@ -212,7 +212,7 @@ def primary_of(registry: Registry, service: str) -> int:
 
 
 def test_a_killed_node_raises_its_alert(cluster: Watched, ask: Callable[[str], Any]) -> None:
-    """And that copies are missing; what the node led is led, and told of, by the others."""
+    """A killed node raises alerts for itself and for missing copies, and its shards fail over."""
     cluster.kill_one()
     target = target_of(cluster, KILLED)
     wait_until(lambda: ("SsGovernNodeDown", target) in firing(ask), lambda: firing(ask))

@@ -34,7 +34,7 @@ def example(language: str) -> str:
 
 
 def changed(text: str, changes: Mapping[str, object]) -> str:
-    """Put what is so here in the place of what the example has."""
+    """Replace the example's values with this test's."""
     for before, after in changes.items():
         assert before in text, f"the example does not say {before!r} any more"
         text = text.replace(before, str(after))
@@ -64,7 +64,7 @@ def nginx(directory: Path, site: str) -> Iterator[None]:
 
 
 class Browser:
-    """Somebody with an address of their own who opens the console through the proxy."""
+    """A console user behind the proxy, with a distinct source address."""
 
     def __init__(self, port: int, address: str) -> None:
         self._port = port
@@ -99,7 +99,7 @@ class Browser:
 
 
 def test_the_console_works_behind_nginx_as_the_manual_says(tmp_path: Path) -> None:
-    """Log-in, changes and streams; and of those who log in, each address counts by itself."""
+    """Login, changes and streams work behind nginx, and the node sees each client's address."""
     data_dir = tmp_path / "node"
     made = subprocess.run(
         [
@@ -154,7 +154,7 @@ def test_the_console_works_behind_nginx_as_the_manual_says(tmp_path: Path) -> No
 
             with closing(ann.connection()) as connection:
                 connection.request("GET", orders, headers={"accept": "text/event-stream", **token})
-                # nginx hands on what the stream has told, though that has not ended.
+                # nginx forwards events while the stream is still open.
                 assert connection.getresponse().readline() == b"event: snapshot\n"
 
             noted = json.loads(ann.ask("GET", "/api/v1/audit", **token)[2])["entries"]

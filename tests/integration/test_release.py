@@ -1,4 +1,4 @@
-"""Taking instances away without losing a request, over a cluster of real processes."""
+"""Draining instances without losing a request, on a real cluster."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import ssgovern
 
 @pytest.fixture
 def watcher(three: Cluster) -> Iterator[subprocess.Popen[bytes]]:
-    """A process that follows the service `orders`; it says `watching` when it does."""
+    """Start a process that subscribes to `orders` and then prints `watching`."""
     command = [sys.executable, "-m", "ssgovern.cli.main", "watch", "orders", "-n", "test"]
     process = subprocess.Popen(
         [*command, "--server", ",".join(three.addresses), "--timeout", "60"],
@@ -30,7 +30,7 @@ def watcher(three: Cluster) -> Iterator[subprocess.Popen[bytes]]:
 
 
 async def until_follows(registry: ssgovern.Registry) -> ssgovern.Subscriber:
-    """Wait until somebody follows the service and has said what he has applied."""
+    """Wait until a subscriber of the service has reported its applied revision."""
     async with asyncio.timeout(60.0):
         while True:
             for each in (await registry.subscribers("orders")).subscribers:
@@ -40,10 +40,8 @@ async def until_follows(registry: ssgovern.Registry) -> ssgovern.Subscriber:
 
 
 @pytest.mark.timeout(120)
-def test_a_subscriber_that_stands_still_is_named(
-    three: Cluster, watcher: subprocess.Popen[bytes]
-) -> None:
-    """Draining names the one process that does not know, and is through when it does."""
+def test_drain_names_a_paused_subscriber(three: Cluster, watcher: subprocess.Popen[bytes]) -> None:
+    """A drain names the subscriber that lags, and completes once it catches up."""
 
     async def program() -> None:
         async with three.connect() as registry:

@@ -1,4 +1,4 @@
-"""Nodes of the first release are replaced one by one under load; then all have what is new."""
+"""A rolling upgrade from the first release, under load."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ FIRST = Path(__file__).resolve().parent.parent / "formats" / "1" / "source.tar.x
 
 
 @pytest.mark.timeout(240)
-def test_a_cluster_of_the_first_release_becomes_one_of_today(tmp_path: Path) -> None:
-    """No write is lost and no call fails; configuration is refused in words until all are new."""
+def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
+    """An upgrade loses no write or call; configuration is rejected until all nodes are new."""
     with tarfile.open(FIRST) as archive:
         archive.extractall(tmp_path / "first", filter="data")
     cluster = Cluster(tmp_path, 3)

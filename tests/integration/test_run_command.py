@@ -45,7 +45,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
 
 
 class Run:
-    """`ss-govern run` with a program, as a supervisor has it."""
+    """`ss-govern run` with a program, started as a supervisor would start it."""
 
     def __init__(
         self, node: NodeProcess, port: int, *command: str, options: str = "", launcher: str = ""
@@ -70,7 +70,7 @@ class Run:
         return self
 
     def said(self) -> str:
-        """Return what it and the program have said on standard error."""
+        """Return the standard error of the command and its program."""
         return self.log.read_text()
 
     def ended(self, number: signal.Signals | None = None) -> int:
@@ -86,7 +86,7 @@ class Run:
 
 @pytest.mark.parametrize("server", SERVERS)
 def test_a_rolling_restart_loses_no_call(node: NodeProcess, server: str) -> None:
-    """Two instances are restarted one after the other, by SIGTERM and under load."""
+    """No call fails while two instances are restarted in turn with SIGTERM."""
     (node.data_dir.parent / "app.py").write_text(APP)
     runs = {
         port: Run(node, port, sys.executable, *SERVERS[server].format(port=port).split())
@@ -123,7 +123,7 @@ def instances(node: NodeProcess) -> dict[str, str]:
 
 
 def test_an_instance_is_out_of_traffic_while_its_check_fails(node: NodeProcess) -> None:
-    """The check decides when it is registered first, and again with each change."""
+    """The health check gates the first registration and then controls the instance's status."""
     port = free_port()
     healthz = node.data_dir.parent / "healthz"
     command = SERVERS["http.server"].format(port=port).split()
@@ -144,7 +144,7 @@ def test_an_instance_is_out_of_traffic_while_its_check_fails(node: NodeProcess) 
 
 
 def test_a_program_starts_with_its_configuration(node: NodeProcess) -> None:
-    """In a file, which changes with it; and is there when the item is not."""
+    """A program gets its item as a file that tracks changes, and does not start without it."""
     folder = node.data_dir.parent
     program = """
 import pathlib, signal, sys, time
@@ -169,7 +169,7 @@ while True: time.sleep(1)
 
 
 def test_a_second_signal_does_not_wait_for_subscribers(node: NodeProcess) -> None:
-    """The first keeps the program running until all is drained, the second ends it at once."""
+    """The first signal drains before stopping the program; a second stops it immediately."""
     port = free_port()
     command = SERVERS["http.server"].format(port=port).split()
     run = Run(node, port, sys.executable, *command, options="--grace 3600").start()
@@ -181,7 +181,7 @@ def test_a_second_signal_does_not_wait_for_subscribers(node: NodeProcess) -> Non
 
 
 def test_a_program_runs_as_if_alone_without_a_registry(tmp_path: Path) -> None:
-    """Its output, its signals and its exit code are its own."""
+    """Without a registry, the program's output, signals and exit code pass through unchanged."""
     away = NodeProcess(tmp_path / "data")
     script = (
         "trap 'echo hup' HUP; trap 'echo term; exit 7' TERM; echo up; while :; do sleep 0.1; done"
@@ -197,7 +197,7 @@ def test_a_program_runs_as_if_alone_without_a_registry(tmp_path: Path) -> None:
 
 
 def test_a_program_ends_while_the_registry_is_away(tmp_path: Path) -> None:
-    """Its callers cannot be told, and that is said."""
+    """If the registry is down at exit, the command warns that callers were not notified."""
     node = NodeProcess(tmp_path / "data")
     node.start()
     port = free_port()
@@ -210,7 +210,7 @@ def test_a_program_ends_while_the_registry_is_away(tmp_path: Path) -> None:
 
 
 def test_a_program_is_stopped_as_usual_when_nobody_reads_the_log(node: NodeProcess) -> None:
-    """As after a restart of what collects it: each word to it is an error then."""
+    """A program stops normally even if log writes fail, as after a log collector's restart."""
     port = free_port()
     script = (
         "import signal, socket, sys\n"
@@ -229,7 +229,7 @@ def test_a_program_is_stopped_as_usual_when_nobody_reads_the_log(node: NodeProce
 
 
 def test_a_missing_program_is_named(tmp_path: Path) -> None:
-    """As a shell says it."""
+    """A missing program is reported as a shell would report it."""
     run = Run(NodeProcess(tmp_path / "data"), free_port(), "no-such-program").start()
     assert run.ended() == 127
     assert "cannot run no-such-program: No such file" in run.said()
@@ -237,7 +237,7 @@ def test_a_missing_program_is_named(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux hands orphans to others than init")
 def test_orphans_are_reaped(tmp_path: Path) -> None:
-    """As the first process of a container it inherits children, and leaves no zombies."""
+    """The command reaps inherited children, as a container's first process must."""
     become_init = "import ctypes; assert ctypes.CDLL(None).prctl(36, 1) == 0"
     script = "(sleep 0.1 & echo $!); sleep 3600"
     away = NodeProcess(tmp_path / "data")

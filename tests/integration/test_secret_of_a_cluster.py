@@ -25,7 +25,7 @@ SECONDS_MAX = 30.0
 
 
 class Rotated(Cluster):
-    """Each node has a file of its own with the secret, access control and an HTTP port."""
+    """A cluster with access control, HTTP ports and one secret file per node."""
 
     def __init__(self, root: Path) -> None:
         token = new_token(lambda count: b"t" * count)
@@ -42,7 +42,7 @@ class Rotated(Cluster):
             )
 
     async def rotate(self) -> dict[str, Any]:
-        """Return what `cluster secret --rotate` says, to programs."""
+        """Return the JSON output of `cluster secret --rotate`."""
         command = [sys.executable, "-m", "ssgovern.cli.main", "cluster", "secret", "--rotate"]
         options = ["--json", "--server", ",".join(self.addresses), "--token", self.token]
         done = await asyncio.to_thread(
@@ -52,7 +52,7 @@ class Rotated(Cluster):
         return dict(json.loads(done.stdout))
 
     async def until_accepted(self, registry: ssgovern.Registry, number: int, count: int) -> None:
-        """Wait until a node has read its file and accepts so many secrets."""
+        """Wait until a node has reloaded its file and accepts this many secrets."""
         async with asyncio.timeout(SECONDS_MAX):
             while True:
                 found = await AccessAdministration(registry).secrets()
@@ -61,7 +61,7 @@ class Rotated(Cluster):
                 await asyncio.sleep(0.1)
 
     async def ask_over_http(self, answers: list[int]) -> None:
-        """Write and read through every node, for ever: each asks the others as their client."""
+        """Keep writing and reading through every node, which exercises their gateways."""
         headers = {"authorization": f"Bearer {self.token}"}
         async with httpx.AsyncClient(timeout=SECONDS_MAX, headers=headers) as client:
             while True:
@@ -82,8 +82,8 @@ def are_live(*numbers: int) -> Callable[[ClusterStatus], bool]:
 
 @pytest.mark.timeout(300)
 def test_the_secret_is_changed_under_load(tmp_path: Path) -> None:
-    """From the old secret to both to the new one, a node at a time, as the command says: no write
-    and no read fails, nobody is elected anew. A node that has the old one only is refused."""
+    """Rotating the secret node by node causes no failed request and no election, and the old secret
+    is rejected afterwards."""
     cluster = Rotated(tmp_path)
     cluster.start()
 

@@ -1,4 +1,4 @@
-"""Real nodes with TLS on all their ports: who gets in, who is told what, and new certificates."""
+"""Real nodes with TLS on all ports: authentication, error messages and certificate rotation."""
 
 from __future__ import annotations
 
@@ -60,16 +60,16 @@ async def why_not(node: NodeProcess, tls: TlsOption) -> str:
 
 
 @pytest.mark.timeout(120)
-def test_a_node_talks_tls_to_whom_it_trusts_and_takes_up_a_new_certificate(
+def test_a_node_requires_trusted_certificates_and_reloads_its_own(
     node: NodeProcess, papers: Papers, tmp_path: Path
 ) -> None:
-    """SDK, command and HTTP get through with a certificate; others read why not; a certificate
-    that replaces the old one is shown to whom connects next, and those there were stay."""
+    """SDK, CLI and HTTP clients need a trusted certificate, and a replaced node certificate applies
+    to new connections without closing existing ones."""
     web = f"https://127.0.0.1:{node.arguments[-1]}"
     context = dialling_context(str(papers.ca), papers.client)
 
     def expires() -> float:
-        # Each time on a connection of its own.
+        # Use a new connection each time.
         lines = httpx.get(f"{web}/metrics", verify=context).text.splitlines()
         name = "ssgovern_tls_certificate_expiry_timestamp_seconds"
         return next(float(line.split()[1]) for line in lines if line.startswith(name))
@@ -118,7 +118,7 @@ def test_a_node_talks_tls_to_whom_it_trusts_and_takes_up_a_new_certificate(
         timeout=ANSWER_S_MAX,
     )
     assert answer.returncode == 0, answer.stderr
-    # What does not fit together is told when it is found, and kept out.
+    # A certificate that does not match the key is reported and not loaded.
     papers.cert.write_bytes(node_certificate(expired=True).cert)
     node.kill(signal.SIGTERM)
     assert "no TLS connection with 127.0.0.1: it showed no certificate" in node.said()
@@ -132,8 +132,7 @@ def test_a_node_talks_tls_to_whom_it_trusts_and_takes_up_a_new_certificate(
 
 @pytest.mark.timeout(180)
 def test_changes_over_http_reach_every_node_of_a_cluster(papers: Papers, tmp_path: Path) -> None:
-    """Each node changes what any of them keeps, by connections on which it shows its certificate;
-    of editors who race through different nodes one wins, also while a node dies."""
+    """Nodes forward writes over mutual TLS, and one racing editor wins, even as a node dies."""
     cluster = Cluster(tmp_path, 3, 0, *papers.arguments("required"))
     ports = {number: free_port() for number in cluster.nodes}
     for number, process in cluster.nodes.items():
@@ -172,7 +171,7 @@ def test_changes_over_http_reach_every_node_of_a_cluster(papers: Papers, tmp_pat
                 await race(number, (1, 2, 3), {"if-match": tag})
             cluster.nodes[3].kill(signal.SIGKILL)
             for number in range(8):
-                # Whatever the dead node kept is changed as soon as others have taken over.
+                # The dead node's shards accept writes again after the failover.
                 assert (await put(1 + number % 2, number, "later", {})).status_code == 200
                 await race(number + 8, (1, 2), {"if-none-match": "*"})
 
@@ -196,8 +195,7 @@ async def asked(channel: Channel, type_: int, body: bytes) -> bytes:
 def test_a_cluster_links_with_certificates_and_survives_a_killed_node(
     papers: Papers, tmp_path: Path
 ) -> None:
-    """Nodes show each other certificates and lose nothing when one dies; who shows no certificate
-    is no node."""
+    """Links between nodes require certificates, and killing a node loses nothing."""
     cluster = Cluster(tmp_path, 3, 0, *papers.arguments("optional"))
     cluster.start()
     said: dict[int, int] = {}
@@ -206,7 +204,7 @@ def test_a_cluster_links_with_certificates_and_survives_a_killed_node(
         load = Load()
         async with cluster.connect(tls=papers.ca) as registry:
             await until_status(registry, is_whole(3))
-            # Who starts slowly may be given up in the middle of a handshake.
+            # A handshake with a slowly starting node may time out.
             said.update((number, len(node.said())) for number, node in cluster.nodes.items())
             async with load.on(registry):
                 cluster.nodes[3].kill(signal.SIGKILL)

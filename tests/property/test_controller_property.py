@@ -1,4 +1,4 @@
-"""Placement and rows for any cluster: shares add up, rest is even, no order of nodes matters."""
+"""Placement for any cluster: shares add up, load is even, and node order is irrelevant."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_shares_add_up(sizes: list[int], shards: int, copies: int) -> None:
 def test_any_cluster_comes_to_rest_evenly(
     sizes: list[int], shards: int, copies: int, dies: int
 ) -> None:
-    """Placed, one node lost for good and one joined: copies, zones and primaries are right."""
+    """After one node is lost and one joins, copies, zones and primaries are balanced."""
     total = sum(sizes)
     settings = ClusterSettings(copies=copies, min_in_sync=1, nodes_initial=total, moves_max=50)
     cluster = TameCluster(settings, shards)
@@ -66,7 +66,7 @@ def test_any_cluster_comes_to_rest_evenly(
             cluster.join(number, f"z{zone}")
     cluster.settle()
     _check_rest(cluster, copies)
-    # With one copy of each, what the dead node had is gone until it comes back.
+    # With one copy per shard, the dead node's shards are unavailable until it returns.
     if total > 1 and copies > 1:
         cluster.kill([dies % total + 1])
         cluster.settle()
@@ -99,10 +99,8 @@ def _check_rest(cluster: TameCluster, copies: int) -> None:
 
 
 @given(st.lists(st.tuples(st.integers(0, 255).map(ShardId), ROWS), max_size=4), st.text())
-def test_any_record_comes_back_from_its_bytes(
-    rows: list[tuple[ShardId, PlacementRow]], reason: str
-) -> None:
-    """Whatever a row says survives the log, and a snapshot."""
+def test_records_round_trip(rows: list[tuple[ShardId, PlacementRow]], reason: str) -> None:
+    """Any row survives a round trip through the log and through a snapshot."""
     record = Record(reason, RowsChanged(), tuple(rows))
     assert decode_record(encode_record(record)) == record
     cluster = TameCluster(ClusterSettings(), 256)
@@ -116,7 +114,7 @@ def test_any_record_comes_back_from_its_bytes(
     st.lists(st.sets(st.integers(1, 4)), max_size=8),
 )
 def test_rows_stay_sound_through_any_changes(minimum: int, sets: list[set[int]]) -> None:
-    """In-sync sets that shrink and grow, and promotions of who may be: invariants hold."""
+    """Row invariants hold through any in-sync set changes and permitted promotions."""
     row = placed(PlacementRow(), [NodeId(n) for n in (1, 2, 3, 4)], NodeId(1))
     for wanted in sets:
         before = row

@@ -1,4 +1,4 @@
-"""Subscribers of every slowness converge to the state and are told nothing twice."""
+"""Subscribers of any speed converge and receive no change twice."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ NAMES = ["s", "t"]
 
 
 class Followers(RuleBasedStateMachine):
-    """Clients write; subscribers of three kinds come, stall and go; commits come when they come."""
+    """Random writes and commits, with three kinds of subscribers that join, stall and leave."""
 
     @initialize()
     def begin(self) -> None:
@@ -97,7 +97,7 @@ class Followers(RuleBasedStateMachine):
 
     @rule(which=st.integers(0, 2))
     def catch_up(self, which: int) -> None:
-        # As the driver does: subscribers are brought up to date when nothing waits to be told.
+        # Like the driver, catch subscribers up only when no pushes are pending.
         self.rig.tell()
         if self.there[which]:
             self.followers[which].catch_up()
@@ -138,5 +138,5 @@ class Followers(RuleBasedStateMachine):
 
 
 def test_every_follower_converges() -> None:
-    """Any order of writes, stalls, reconnects and restarts ends with everybody knowing all."""
+    """All subscribers converge after any sequence of writes, stalls, reconnects and restarts."""
     run_state_machine_as_test(Followers, settings=settings(max_examples=45, stateful_step_count=50))

@@ -1,4 +1,4 @@
-"""The frame parser, however the bytes come and whatever they are."""
+"""The frame parser under arbitrary input and chunking."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def read_all(reader: FrameReader, data: bytes) -> list[Frame]:
 def test_any_chunking_gives_the_same_frames(
     frames: list[Frame], cuts: list[int], trailing: bytes
 ) -> None:
-    """Whole, byte by byte or in random chunks, with a rest that is no frame yet: the same."""
+    """Any chunking of the input yields the same frames, even with a trailing partial frame."""
     data = encoded(frames) + trailing
     assert read_all(FrameReader(), data) == frames
     one_by_one, chunked = FrameReader(), FrameReader()
@@ -83,14 +83,14 @@ def test_mutated_bytes_never_break_the_reader(frames: list[Frame], data: st.Data
 
 @given(st.binary(max_size=400))
 def test_garbage(garbage: bytes) -> None:
-    """The same for bytes that never were frames."""
+    """Random bytes yield only frames within the limits or a protocol error."""
     with suppress(RemoteProtocolError):
         read_all(FrameReader(), garbage)
 
 
 @given(st.integers(0, 5 * limits.FRAME_CHUNK_BYTES), st.integers(1, 1000))
-def test_messages_are_put_together_again(length: int, request_id: int) -> None:
-    """A message of any length comes out as it went in, with others between its frames."""
+def test_messages_are_reassembled(length: int, request_id: int) -> None:
+    """A message of any length is reassembled, even when interleaved with others."""
     body = (bytes(range(256)) * (length // 256 + 1))[:length]
     assembler = MessageAssembler()
     got = []

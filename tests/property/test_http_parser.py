@@ -1,4 +1,4 @@
-"""The HTTP port never lets what it reads reach the loop as a failure, whatever it reads."""
+"""No input to the HTTP port causes an unhandled exception."""
 
 from __future__ import annotations
 
@@ -39,8 +39,8 @@ _PIECES = st.sampled_from(
 
 
 @given(st.lists(st.one_of(_PIECES, st.binary(max_size=40)), max_size=12), st.booleans())
-def test_no_bytes_are_a_fault_of_ours(pieces: list[bytes], at_once: bool) -> None:
-    """In one piece or in many: an answer or a close, and the next client is served."""
+def test_no_input_causes_an_internal_error(pieces: list[bytes], at_once: bool) -> None:
+    """Any input, however chunked, gets a response or a close, and the next client is served."""
     faults: list[object] = []
 
     async def body() -> None:

@@ -1,4 +1,4 @@
-"""Raft's messages as bytes: what goes in comes out, and no bytes harm who reads them."""
+"""Raft's message codec: round trips, and safety against arbitrary bytes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ HEADS = st.tuples(st.binary(max_size=16), NODES, NODES, TERMS)
 
 @st.composite
 def configs(draw: st.DrawFn) -> RaftConfig:
-    """Any config that is sound: a learner may be outgoing, a voter may be both."""
+    """Any valid config, including learners and voters that are also outgoing voters."""
     ids = sorted(draw(st.sets(NODES, max_size=6)))
     learners = [node for node in ids if draw(st.booleans())]
     voters = [node for node in ids if node not in learners]
@@ -84,7 +84,7 @@ MESSAGES = st.one_of(list(KINDS.values()))
 
 
 def assert_well_formed(message: Message) -> None:
-    """Assert what the core takes for granted of what is said to it."""
+    """Assert the core's preconditions on a message."""
     assert message.source > 0
     assert message.target > 0
     match message:
@@ -104,16 +104,16 @@ def assert_well_formed(message: Message) -> None:
 
 
 def test_every_kind_of_message_is_drawn() -> None:
-    """A new message of the core needs bytes and a strategy."""
+    """The strategies cover every message type of the core."""
     assert set(KINDS) == set(get_args(Message))
 
 
 @given(st.lists(MESSAGES, max_size=4))
-def test_messages_come_back(messages: list[Message]) -> None:
-    """What is encoded decodes to equal messages of the same types, in order."""
+def test_messages_round_trip(messages: list[Message]) -> None:
+    """Encoded messages decode to equal messages of the same types, in order."""
     back = decode_messages(encode_messages(messages))
     assert back == messages
-    # Named tuples compare as tuples do: the type is part of what is said.
+    # Named tuples compare as plain tuples, so compare the types too.
     assert [type(message) for message in back] == [type(message) for message in messages]
 
 
@@ -121,7 +121,7 @@ def test_messages_come_back(messages: list[Message]) -> None:
 def test_changed_bytes_are_refused_or_well_formed(
     messages: list[Message], draws: st.DataObject
 ) -> None:
-    """Whatever happened to the bytes: an error of the protocol, or messages the core may take."""
+    """Corrupted bytes yield either a protocol error or well-formed messages."""
     body = bytearray(encode_messages(messages))
     for _ in range(draws.draw(st.integers(1, 4))):
         at = draws.draw(st.integers(0, len(body) - 1))
@@ -178,8 +178,8 @@ ENTRIES = [peer_pb2.RaftEntry(index=8, term=5)]
         ),
     ],
 )
-def test_what_the_core_would_trip_over(wrong: dict[str, Any], reason: str) -> None:
-    """Well-formed bytes that say what no candidate says are a protocol error with words."""
+def test_invalid_messages_are_protocol_errors(wrong: dict[str, Any], reason: str) -> None:
+    """A message that parses but is invalid raises a descriptive protocol error."""
     message = peer_pb2.RaftMessage()
     message.CopyFrom(WELL)
     message.MergeFrom(peer_pb2.RaftMessage(**wrong))
@@ -191,7 +191,7 @@ def test_what_the_core_would_trip_over(wrong: dict[str, Any], reason: str) -> No
         decode_messages(body)
 
 
-def test_batches_without_end() -> None:
-    """A few bytes must not become many objects."""
+def test_oversized_batches_are_rejected() -> None:
+    """A batch with too many messages is rejected."""
     with pytest.raises(RemoteProtocolError, match="a batch of 16385"):
         decode_messages(peer_pb2.RaftBatch(messages=[WELL] * 16_385).SerializeToString())

@@ -1,4 +1,4 @@
-"""Raft's majorities and logs against what must hold for any input."""
+"""Properties of Raft's majorities and logs."""
 
 from __future__ import annotations
 
@@ -27,10 +27,8 @@ def majorities(config: RaftConfig) -> list[frozenset[NodeId]]:
 
 
 @given(VOTERS, VOTERS)
-def test_no_two_majorities_along_a_change_are_apart(
-    before: set[NodeId], after: set[NodeId]
-) -> None:
-    """Old and joint, joint and new, and each with itself always share a voter."""
+def test_majorities_overlap_during_a_change(before: set[NodeId], after: set[NodeId]) -> None:
+    """Any two majorities of the same or consecutive configs share a voter."""
     old = RaftConfig(tuple(sorted(before)))
     joint = old.towards(after, ())
     new = joint.settled()
@@ -47,8 +45,8 @@ def logs_and_appends(
     terms = sorted(draw(st.lists(st.integers(1, 4), min_size=1, max_size=12)))
     leaders = [RaftEntry(at + 1, term, b"L") for at, term in enumerate(terms)]
     shared = draw(st.integers(0, len(leaders)))
-    # Beyond what is shared the follower has terms that the leader's log does not: equal
-    # (index, term) would mean equal entries.
+    # After the shared prefix the follower uses terms that the leader's log lacks, because equal
+    # (index, term) implies equal entries.
     first = leaders[shared - 1].term if shared else 0
     own = sorted(draw(st.lists(st.integers(first * 10 + 1, 45), max_size=6)))
     others = [RaftEntry(shared + at + 1, term, b"F") for at, term in enumerate(own) if term % 10]
@@ -67,8 +65,8 @@ def logs_and_appends(
 def test_any_order_of_appends_ends_in_the_leaders_log(
     drawn: tuple[list[RaftEntry], list[RaftEntry], list[tuple[int, int, int]]],
 ) -> None:
-    """Lost, doubled and reordered appends never leave committed what is not the leader's, and
-    one append of everything always makes the logs equal."""
+    """Lost, duplicated and reordered appends commit only the leader's entries, and one full append
+    makes the logs equal."""
     leaders, mine, pieces = drawn
     core = Raft(
         CLUSTER,

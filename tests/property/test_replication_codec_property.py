@@ -1,4 +1,4 @@
-"""Messages of replication as bytes: what goes in comes out, and no bytes harm who reads them."""
+"""Replication's message codec: round trips, and safety against arbitrary bytes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ POSITIONS = st.builds(LogPosition, EPOCHS, REVISIONS)
 def appends(draw: st.DrawFn) -> AppendEntries:
     epochs = sorted(draw(st.lists(EPOCHS, min_size=2, max_size=7)))
     if draw(st.booleans()):
-        # What is usual: all of the epoch they are sent in.
+        # The common case: all entries belong to the message's epoch.
         epochs[1:] = [epochs[-1]] * (len(epochs) - 1)
     revision = draw(st.integers(0, REVISION_MAX - len(epochs)))
     entries = [
@@ -66,7 +66,7 @@ MESSAGES: st.SearchStrategy[Message] = st.one_of(
 
 
 def shown(message: Message) -> object:
-    """Return something that is equal for equal messages; entries compare by identity."""
+    """Return a comparable form of a message, since entries compare by identity."""
     if isinstance(message, AppendEntries):
         entries = [(entry.epoch, entry.revision, entry.body) for entry in message.entries]
         return (message.shard, message.epoch, message.prev, entries, message.committed)
@@ -82,7 +82,7 @@ def by_shard_and_kind(messages: list[Message]) -> dict[tuple[int, str], list[obj
 
 
 def assert_well_formed(message: Message) -> None:
-    """Assert what the cores and the log on disk take for granted."""
+    """Assert the preconditions of the cores and the WAL."""
     assert 0 <= message.shard < SHARDS
     assert 0 <= message.epoch <= EPOCH_MAX
     match message:
@@ -103,8 +103,8 @@ def assert_well_formed(message: Message) -> None:
 
 
 @given(st.lists(MESSAGES, max_size=8))
-def test_messages_come_back(messages: list[Message]) -> None:
-    """All that is encoded comes back, that of one shard and kind in its order."""
+def test_messages_round_trip(messages: list[Message]) -> None:
+    """Messages survive a round trip, in order within each shard and kind."""
     back = decode_batch(ME, encode_batch(NODE_EPOCH, messages))
     assert by_shard_and_kind(back) == by_shard_and_kind(messages)
 
@@ -113,7 +113,7 @@ def test_messages_come_back(messages: list[Message]) -> None:
 def test_changed_bytes_are_refused_or_well_formed(
     messages: list[Message], draws: st.DataObject
 ) -> None:
-    """Whatever happened to the bytes: an error of the protocol, or messages the cores may take."""
+    """Corrupted bytes yield either a protocol error or well-formed messages."""
     body = bytearray(encode_batch(NODE_EPOCH, messages))
     for _ in range(draws.draw(st.integers(1, 4))):
         at = draws.draw(st.integers(0, len(body) - 1))
@@ -137,7 +137,7 @@ def test_changed_bytes_are_refused_or_well_formed(
 def test_changed_pieces_are_refused_dropped_or_a_snapshot(
     chunks: list[bytes], position: LogPosition, replaces: LogPosition | None, draws: st.DataObject
 ) -> None:
-    """Pieces give the snapshot they were made from; changed ones no other kind of failure."""
+    """Pieces reassemble into their snapshot, and corrupted ones cause no unexpected error."""
     pieces = list(
         encode_snapshot_pieces(ShardId(7), position.epoch, position, replaces, chunks, transfer=1)
     )

@@ -1,4 +1,4 @@
-"""No session that was heard expires, and none that fell silent stays."""
+"""Sessions that send heartbeats never expire, and silent ones always do."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Wire:
 
 @dataclass
 class Client:
-    """What the test knows of a session: when it was last heard, when its connection closed."""
+    """The model of a session: the times of its last heartbeat and of its disconnect."""
 
     session: ServerSession
     wire: Wire
@@ -44,7 +44,7 @@ ACTIONS = st.lists(
 
 
 def walk(actions: list[tuple[str, int, float]], share: float) -> SessionTable:
-    """Live through `actions`, ticking on time, and check who expires and when."""
+    """Run `actions` with regular ticks, and check which sessions expire and when."""
     table = SessionTable(
         SessionTiming(ttl_ms=TTL, close_grace_ms=GRACE, tick_ms=TICK),
         Protection(ProtectionPolicy(share=share, sessions_min=3, hold_ms=HOLD)),
@@ -97,7 +97,7 @@ def walk(actions: list[tuple[str, int, float]], share: float) -> SessionTable:
 
 @given(ACTIONS)
 def test_expiry_is_neither_early_nor_late(actions: list[tuple[str, int, float]]) -> None:
-    """Whoever was heard within its time lives; whoever was not is gone within two ticks."""
+    """A session expires no earlier than its deadline and at most two ticks later."""
     walk(actions, share=1.0)
 
 
@@ -105,7 +105,7 @@ def test_expiry_is_neither_early_nor_late(actions: list[tuple[str, int, float]])
 def test_protection_delays_but_never_prolongs_for_ever(
     actions: list[tuple[str, int, float]],
 ) -> None:
-    """With protection nobody expires early either, and nobody stays beyond the cap."""
+    """With protection, no session expires early or outlives the cap."""
     walk(actions, share=0.5)
 
 
@@ -113,8 +113,8 @@ def test_protection_delays_but_never_prolongs_for_ever(
     st.lists(st.floats(0.0, 1000.0), min_size=20, max_size=60),
     st.floats(0.0, 250.0),
 )
-def test_no_more_than_the_share_goes_together(phases: list[float], start: float) -> None:
-    """However heartbeats were spread, those cut off at one moment do not all expire."""
+def test_protection_limits_simultaneous_expiry(phases: list[float], start: float) -> None:
+    """Sessions cut off together do not all expire, however their heartbeats were spread."""
     table = SessionTable(
         SessionTiming(ttl_ms=TTL, close_grace_ms=GRACE, tick_ms=TICK),
         Protection(ProtectionPolicy(share=0.5, sessions_min=10, hold_ms=60_000)),
@@ -133,7 +133,7 @@ def test_no_more_than_the_share_goes_together(phases: list[float], start: float)
 
 @given(st.lists(st.floats(251.0, 60_000.0), min_size=1, max_size=10))
 def test_stalls_expire_nobody(stalls: list[float]) -> None:
-    """A session heard right before each stall of the loop is there after it."""
+    """A session that sent a heartbeat just before a loop stall survives it."""
     table = SessionTable(
         SessionTiming(ttl_ms=TTL, close_grace_ms=GRACE, tick_ms=TICK),
         Protection(ProtectionPolicy(share=1.0)),

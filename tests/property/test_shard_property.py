@@ -1,4 +1,4 @@
-"""A shard against a model that is too simple to be wrong, and against its own snapshot."""
+"""A shard compared with a simple model and with its own snapshot."""
 
 from __future__ import annotations
 
@@ -59,19 +59,19 @@ LOGS = st.lists(RECORDS, max_size=60)
 def _registered(
     session: str, instance_id: str, *, persistent: bool, **fields: Any
 ) -> log_pb2.Record:
-    """What belongs to nobody is persistent."""
+    """Build a registration, which is persistent if it has no owner."""
     return registered(session, instance_id, persistent=persistent or not session, **fields)
 
 
 def _comes_back(session: str, instance_id: str, port: int) -> log_pb2.Record:
-    """A client registers again what it had before."""
+    """A client re-registers its earlier instances."""
     record = registered(session, instance_id, port=port)
     record.registered.condition.CopyFrom(native_pb2.Condition(none=True, or_joins=True))
     return record
 
 
 class Naive:
-    """Every rule of the registry once more, as plainly as can be."""
+    """The simplest possible model of the registry's rules."""
 
     def __init__(self) -> None:
         self.revision = 0
@@ -154,7 +154,7 @@ def applied(state: ShardState, log: list[log_pb2.Record]) -> ShardState:
 
 @given(LOGS)
 def test_a_shard_does_what_the_model_does(log: list[log_pb2.Record]) -> None:
-    """Whatever is in the log, the state is what the plain rules say."""
+    """For any log, the shard's state equals the model's."""
     state = ShardState(ShardId(0))
     naive = Naive()
     for record in log:
@@ -213,8 +213,8 @@ OWNED_RECORDS = st.one_of(
 
 @given(st.lists(OWNED_RECORDS, max_size=40), st.integers(0, 60))
 def test_a_shard_with_owners_is_what_its_log_says(log: list[log_pb2.Record], old: int) -> None:
-    """The simulator's own reading of a log and the registry's are the same at every entry, also
-    where the first entries (`old` of them) were written by old rules."""
+    """The simulator's model and the registry agree after every entry, even if the first `old`
+    entries use the old rules."""
     state = ShardState(ShardId(0))
     ledger = ShardLedger()
     for number, record in enumerate(log, start=1):
@@ -258,10 +258,10 @@ def test_a_snapshot_and_the_rest_of_the_log_make_the_same_state(
 
 
 @given(LOGS, LOGS)
-def test_a_captured_shard_does_not_move(
+def test_a_captured_shard_is_immutable(
     log: list[log_pb2.Record], later: list[log_pb2.Record]
 ) -> None:
-    """What was captured is encoded as it was, though the state goes on meanwhile."""
+    """A captured state encodes the same despite later writes."""
     state = applied(ShardState(ShardId(0)), log)
     expected = list(encode_chunks(capture(state)))
     captured = capture(state)

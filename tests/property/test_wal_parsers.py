@@ -1,4 +1,4 @@
-"""The parsers of what is on disk, fed anything."""
+"""The parsers of on-disk formats under arbitrary input."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def as_entry(record: WalRecord) -> LogEntry:
 
 @given(st.lists(entries, max_size=8), lsns)
 def test_records_round_trip(batch: list[LogEntry], lsn: int) -> None:
-    """What was encoded is decoded, field by field."""
+    """Every field of a record survives a round trip."""
     encoded = encode_records(batch, lsn, lsn, SALT)
     parsed = parse_records(encoded, lsn, SALT)
     assert [as_entry(record) for record in parsed.records] == batch
@@ -94,7 +94,7 @@ def test_no_bytes_are_a_record_by_chance(garbage: bytes, lsn: int) -> None:
 def test_any_chunking_reads_the_same(
     batches: list[list[LogEntry]], chunk_bytes: int, data: st.DataObject
 ) -> None:
-    """However small the chunks and wherever the file ends, the whole records come out."""
+    """All complete records are read, for any chunk size and any truncation."""
     content = segment(batches)
     length = data.draw(st.integers(60, len(content)))
     image = image_of({segment_name(1): content[:length]})
@@ -111,7 +111,7 @@ def test_any_chunking_reads_the_same(
 
 @given(st.binary(max_size=300), st.binary(max_size=300))
 def test_recovery_of_noise_is_a_documented_error(first: bytes, second: bytes) -> None:
-    """Files of noise under our names are refused, and nothing else is raised."""
+    """Recovery rejects files of random bytes with a documented error only."""
     image = image_of({segment_name(1): first, segment_name(2): second})
     try:
         recover(image)
@@ -129,9 +129,9 @@ def test_recovery_of_noise_is_a_documented_error(first: bytes, second: bytes) ->
 def test_mutated_logs_give_a_prefix_or_a_documented_error(
     batches: list[list[LogEntry]], seed: int, mutation: str
 ) -> None:
-    """Whatever happens to the bytes: a prefix of the entries, or a refusal; never other entries.
+    """A corrupted log yields a prefix of its entries or a documented error.
 
-    And what is recovered is recovered again; and inspection does not raise.
+    Recovery is repeatable, and inspection does not raise.
     """
     rng = random.Random(seed)
     content = bytearray(segment(batches))

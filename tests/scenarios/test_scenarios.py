@@ -1,12 +1,14 @@
-"""Scenarios in text: what clients do above the line, what they get to see below it.
+"""Node scenarios: client actions above the separator, the expected output below it.
 
-Each file tells one story about the core of a node: one verb per line, one handler per verb, no
-loop and no disk. `pytest tests/scenarios --rewrite` writes what happens now; read the diff.
+Each file drives the core of a node, without a loop or a disk: one verb per line, one handler per
+verb. `pytest tests/scenarios --rewrite` updates the expected output; review the diff.
 
-Clients: `hello a`, `heartbeat a`, `disconnect a`, `goodbye a`, `alive a b` (who sends heartbeats
-while time passes), `register a orders x y [persistent] [weight=5]`, `deregister a orders x [any]`,
-`update a orders x [any] [out=yes|no] [weight=5]`, `get orders`.
+Clients: `hello a`, `heartbeat a`, `disconnect a`, `goodbye a`, `alive a b` (these clients send
+heartbeats while time passes), `register a orders x y [persistent] [weight=5]`,
+`deregister a orders x [any]`, `update a orders x [any] [out=yes|no] [weight=5]`, `get orders`.
+
 Subscribers: `subscribe f orders` (or `ord*`), `leave f`, `resume f`, `stall f`, `read f`.
+
 The node: `time 5000`, `log hold|commit [n]|full|free`, `sessions`, `restart`.
 """
 
@@ -39,7 +41,7 @@ def target_of(text: str) -> Target:
 
 
 class Waiting:
-    """A request on its way: says what became of it, under the name of who asked."""
+    """A pending request that prints its outcome under the client's name."""
 
     def __init__(self, stage: NodeStage, what: str) -> None:
         self._stage = stage
@@ -60,7 +62,7 @@ class Waiting:
 
 
 class Ending(Waiting):
-    """The end of a session, which is repeated if the log refuses it."""
+    """A session end that is retried if the log rejects it."""
 
     def __init__(self, stage: NodeStage, what: str) -> None:
         super().__init__(stage, what)
@@ -72,7 +74,7 @@ class Ending(Waiting):
 
 
 class NodeStage(Stage):
-    """A node's core, and who talks to it."""
+    """A node's core and its clients."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -93,7 +95,7 @@ class NodeStage(Stage):
         self.rig.validate()
 
     def settle(self) -> None:
-        """Commit (unless held), tell, let everybody catch up, and write down what they heard."""
+        """Commit unless held, push, catch subscribers up, and record the pushes they received."""
         if not self.holding:
             self.rig.commit()
         self.rig.tell()
@@ -245,11 +247,11 @@ class NodeStage(Stage):
 
 @scenarios(__file__)
 def test_scenario(path: Path, pytestconfig: pytest.Config) -> None:
-    """What happens is what the scenario says."""
+    """The scenario produces its expected output."""
     check(path, NodeStage(), pytestconfig)
 
 
 def test_a_verb_that_does_not_exist() -> None:
-    """A slip in a scenario fails instead of doing nothing."""
+    """An unknown verb fails the scenario instead of being ignored."""
     with pytest.raises(AssertionError, match="no verb"):
         play("hullo a\n", NodeStage())

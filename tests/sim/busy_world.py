@@ -1,4 +1,4 @@
-"""A world in which much goes wrong: what runs of it agree on, the seed decided.
+"""A world with many faults, used to check that a run depends only on its seed.
 
 `python busy_world.py SEED` prints the digest.
 """
@@ -17,7 +17,7 @@ PORT = 7000
 
 
 class Peer(asyncio.Protocol):
-    """Passes what it hears on to all connections, a few times, in the order of a set."""
+    """Forwards received data to all connections a few times, in set order."""
 
     def __init__(self, peers: set[Peer], runtime: SimRuntime) -> None:
         self.peers = peers
@@ -25,7 +25,7 @@ class Peer(asyncio.Protocol):
         self.transport: asyncio.Transport
 
     def __hash__(self) -> int:
-        # Equal for all: the order of the set is that of insertion, as for tasks it is given.
+        # A constant hash makes set order depend on insertion and not on addresses.
         return 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:

@@ -49,7 +49,7 @@ class Nodes:
         return process
 
     def listen(self, machine: str, protocol: Callable[[], asyncio.BaseProtocol]) -> None:
-        """Let something else than a node listen where one would."""
+        """Start a server that is not a node at a node's address."""
 
         async def main(runtime: SimRuntime) -> None:
             loop = asyncio.get_running_loop()
@@ -80,13 +80,13 @@ class Nodes:
         self.world.run(self.world.now + seconds)
 
     def spawn(self, number: int, body: Awaitable[T]) -> asyncio.Future[T]:
-        """Let a node do something; return what comes of it."""
+        """Start work on a node; return a handle to its outcome."""
         loop = self.processes[number].loop
         assert loop is not None
         return asyncio.ensure_future(body, loop=loop)
 
     def result(self, number: int, body: Awaitable[T], seconds: float = 60.0) -> T:
-        """Let a node do something to its end; return or raise what came of it."""
+        """Run work on a node to completion; return its result or raise its error."""
         task = self.spawn(number, body)
         assert self.world.run_until(task.done, self.world.now + seconds), "no end to it"
         return task.result()

@@ -18,7 +18,7 @@ async def forever(runtime: SimRuntime) -> None:
 
 
 class Line(asyncio.Protocol):
-    """One end of a connection that keeps what it receives and when things happened to it."""
+    """One end of a connection that records received data and the times of events."""
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
@@ -95,7 +95,7 @@ class Pair:
 def spawn(
     world: World, name: str, body: Callable[[], Coroutine[object, object, object]]
 ) -> Process:
-    """Start a process that runs `body` and stays."""
+    """Start a process that runs `body` and then stays alive."""
 
     async def main(runtime: SimRuntime) -> None:
         await body()

@@ -1,4 +1,4 @@
-"""The same program in processes that differ in all that a seed must not depend on."""
+"""Runs a program in processes that differ in ways that must not affect a simulation."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def subprocess_outputs(*arguments: str) -> list[str]:
 
 
 def subprocess_digests(*arguments: str) -> list[str]:
-    """Simulate twice in this way; return the digest of each run."""
+    """Run a simulation in two such processes; return the digest of each run."""
     found = []
     for output in subprocess_outputs("-m", "ssgovern.sim", *arguments):
         [line] = [line for line in output.splitlines() if line.startswith("digest ")]

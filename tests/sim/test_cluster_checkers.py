@@ -1,4 +1,4 @@
-"""What the observer of a cluster lets pass, and what it must not: fed by hand."""
+"""The cluster's invariant checker, tested with hand-written events."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ME = SessionId(b"s" * 16)
 
 
 async def _idle(runtime: SimRuntime) -> None:
-    """Be there."""
+    """Keep the process alive."""
 
 
 class Cluster:
@@ -92,7 +92,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 def test_nodes_that_apply_the_same_are_right(cluster: Cluster) -> None:
-    """A failover in which everything survives breaks nothing."""
+    """A failover that loses nothing violates no invariant."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
     cluster.register(0, 1, 2)
@@ -118,7 +118,7 @@ def test_a_committed_entry_that_is_replaced_is_found(cluster: Cluster) -> None:
 
 
 def test_a_new_primary_that_lacks_what_was_committed_is_found(cluster: Cluster) -> None:
-    """It begins its epoch at a revision that was given already."""
+    """A primary that starts its epoch at an already committed revision is a violation."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
     cluster.register(0, 1, 2)
@@ -129,7 +129,7 @@ def test_a_new_primary_that_lacks_what_was_committed_is_found(cluster: Cluster) 
 
 
 def test_a_gap_and_an_epoch_that_falls_are_found(cluster: Cluster) -> None:
-    """Revisions follow each other and epochs never fall."""
+    """A gap in the revisions or a decreasing epoch is a violation."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
     cluster.register(0, 1, 3)
@@ -137,7 +137,7 @@ def test_a_gap_and_an_epoch_that_falls_are_found(cluster: Cluster) -> None:
 
 
 def test_two_primaries_of_one_epoch_are_found(cluster: Cluster) -> None:
-    """Neither two nodes nor two lives of one lead the same epoch, nor one that has passed."""
+    """Two primaries in the same epoch are a violation."""
     cluster.epoch(0, 1)
     cluster.epoch(0, 1)
     assert not cluster.violation()
@@ -145,16 +145,16 @@ def test_two_primaries_of_one_epoch_are_found(cluster: Cluster) -> None:
     assert cluster.violation() == "P1:"
 
 
-def test_an_epoch_that_was_passed_is_not_led(cluster: Cluster) -> None:
-    """Who comes late finds a newer epoch begun."""
+def test_leading_a_superseded_epoch_is_found(cluster: Cluster) -> None:
+    """Becoming primary of a superseded epoch is a violation."""
     cluster.epoch(0, 2)
     cluster.start(0, 2, 1)
     cluster.epoch(1, 1)
     assert cluster.violation() == "P1:"
 
 
-def test_who_hears_late_that_it_led_does_no_harm(cluster: Cluster) -> None:
-    """Without a lease a node that was cut off may replay that a shard was given to it once."""
+def test_replaying_an_old_promotion_without_a_lease_is_allowed(cluster: Cluster) -> None:
+    """A node without a lease may replay an outdated promotion."""
     cluster.epoch(0, 2)
     cluster.start(0, 2, 1)
     cluster.nodes[1].node = _Unheard()
@@ -162,8 +162,8 @@ def test_who_hears_late_that_it_led_does_no_harm(cluster: Cluster) -> None:
     assert not cluster.violation()
 
 
-def test_what_nobody_asked_for_is_found(cluster: Cluster) -> None:
-    """D2: a registration that was taken back does not come again."""
+def test_an_unrequested_registration_is_found(cluster: Cluster) -> None:
+    """D2: a withdrawn registration must not reappear."""
     cluster.checker._may_register[KEY, "i", ME] = False
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
@@ -172,7 +172,7 @@ def test_what_nobody_asked_for_is_found(cluster: Cluster) -> None:
 
 
 def test_states_are_compared_at_their_own_revision(cluster: Cluster) -> None:
-    """A replica that is behind is right; one that holds something else is not."""
+    """A lagging replica is accepted, but a diverged one is a violation."""
     state = ShardState(SHARD)
     cluster.epoch(0, 1)
     first = log_pb2.Record()
@@ -192,7 +192,7 @@ def test_states_are_compared_at_their_own_revision(cluster: Cluster) -> None:
 def test_a_registration_changes_nothing_unless_its_condition_holds(
     cluster: Cluster, condition: dict[str, int]
 ) -> None:
-    """The observer reads conditions as nodes do."""
+    """The checker evaluates conditional registrations as nodes do."""
     state = ShardState(SHARD)
     changed, conditional = registered(2.0), registered(3.0)
     conditional.registered.condition.CopyFrom(native_pb2.Condition(**condition))
@@ -204,8 +204,8 @@ def test_a_registration_changes_nothing_unless_its_condition_holds(
     assert not cluster.checker.violations
 
 
-def test_a_state_of_no_time_is_found(cluster: Cluster) -> None:
-    """A node is not at a position that the log never had."""
+def test_a_state_at_an_unknown_position_is_found(cluster: Cluster) -> None:
+    """A state at a position that the log never had is a violation."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
     state = ShardState(SHARD)
@@ -215,7 +215,7 @@ def test_a_state_of_no_time_is_found(cluster: Cluster) -> None:
 
 
 def test_terms_have_one_leader_and_do_not_fall(cluster: Cluster) -> None:
-    """C1, over restarts too."""
+    """C1: a second leader in the same term is a violation."""
     checker, [one, two, _] = cluster.checker, cluster.nodes
     checker.on_raft_persisted(one, 3)
     checker.on_elected(one, 3)
@@ -228,14 +228,14 @@ def test_terms_have_one_leader_and_do_not_fall(cluster: Cluster) -> None:
 
 
 def test_a_forgotten_term_is_found(cluster: Cluster) -> None:
-    """A candidate that comes back in an older term may vote twice."""
+    """Restarting in an older term is a violation, since the candidate could vote twice."""
     cluster.checker.on_raft_persisted(cluster.nodes[0], 3)
     cluster.checker.on_raft_started(cluster.nodes[0], 2)
     assert cluster.violation() == "C1:"
 
 
 def test_metadata_is_the_same_everywhere(cluster: Cluster) -> None:
-    """C2: one index, one entry."""
+    """C2: all nodes have the same metadata entry at each index."""
     for watch in cluster.nodes:
         cluster.checker.on_metadata(watch, 1, b"one")
     assert not cluster.violation()
@@ -244,7 +244,7 @@ def test_metadata_is_the_same_everywhere(cluster: Cluster) -> None:
 
 
 def _promote(cluster: Cluster) -> ServerSession:
-    """The session owns something; node 2 becomes primary of it."""
+    """Give the session an instance, then make node 2 the shard's primary."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
     cluster.register(0, 1, 2)
@@ -259,14 +259,14 @@ def _promote(cluster: Cluster) -> ServerSession:
 
 
 def test_a_session_that_ends_right_after_a_promotion_is_found(cluster: Cluster) -> None:
-    """S1: a new primary gives everybody a full time to live, however long they were silent."""
+    """S1: a new primary must give every session a full TTL, however long it was silent."""
     session = _promote(cluster)
     cluster.checker.on_session_end(cluster.nodes[1], session, expired=True)
     assert cluster.violation() == "S1:"
 
 
 def test_a_session_that_ends_in_time_after_a_promotion_is_right(cluster: Cluster) -> None:
-    """After its full time, or when it came and went, it may end."""
+    """A session may expire once a full TTL has passed since the promotion."""
     session = _promote(cluster)
     cluster.world.run(31.0 + cluster.nodes[1].plan.server.session.ttl_ms / 1000.0)
     cluster.checker.on_session_end(cluster.nodes[1], session, expired=True)
@@ -281,7 +281,7 @@ class _Unheard(Node):
 
 
 def test_an_expiry_without_a_lease_is_found(cluster: Cluster) -> None:
-    """S3: whom a node does not hear because it is cut off itself does not expire."""
+    """S3: a node without a lease must not expire sessions."""
     session = _promote(cluster)
     cluster.world.run(31.0 + cluster.nodes[1].plan.server.session.ttl_ms / 1000.0)
     cluster.nodes[1].node = _Unheard()
@@ -292,8 +292,10 @@ def test_an_expiry_without_a_lease_is_found(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("is_held", [True, False])
-def test_an_end_counts_if_its_client_knows_what_it_had(cluster: Cluster, *, is_held: bool) -> None:
-    """What was never acknowledged nobody claims at a new primary: that it ends there is right."""
+def test_a_session_end_counts_only_for_acknowledged_instances(
+    cluster: Cluster, *, is_held: bool
+) -> None:
+    """The checker counts a session's end only if its registration was acknowledged."""
     cluster.checker.is_held = lambda *_: is_held
     _promote(cluster)
     record = log_pb2.Record(time_ms=1)
@@ -304,7 +306,7 @@ def test_an_end_counts_if_its_client_knows_what_it_had(cluster: Cluster, *, is_h
     assert list(cluster.checker.ended) == [ME] * is_held
 
 
-def test_the_ears_are_where_the_cores_are_asked() -> None:
+def test_taps_report_real_cores_to_the_checker() -> None:
     """Real cores, driven inside simulated processes, reach the checker through the taps."""
     with World(2) as world, Taps() as taps:
         cluster = Cluster(world)

@@ -1,4 +1,4 @@
-"""A cluster takes one course for one seed, whatever the process it is simulated in."""
+"""A cluster simulation depends only on its seed, not on the process that runs it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from subprocesses import subprocess_digests
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 7])
-def test_one_seed_one_course(seed: int) -> None:
-    """Processes with different hash seeds and addresses do the very same things."""
+def test_a_seed_determines_the_run(seed: int) -> None:
+    """Processes with different hash seeds and addresses produce identical runs."""
     one, other = subprocess_digests("--cluster", "--seed", str(seed))
     assert one == other

@@ -9,7 +9,7 @@ from ssgovern.sim.cluster.harness import simulate_cluster, simulate_plot
 from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS
 from ssgovern.sim.cluster.plots import PLOTS
 
-# By which invariant the plot of each finds it. What a cast did not show, the next one may.
+# The invariant that each bug's plot violates. It may take several role assignments to show.
 BY_PLOTS = {
     "reads_past_lease": "R2",
     "lease_outlasts_fence": "R2",
@@ -31,7 +31,7 @@ BY_PLOTS = {
     "blames_the_next": "L1",
 }
 
-# Those that showed bugs of the product, which they keep away now.
+# Plots that exposed real bugs and now guard against their return.
 REGRESSIONS = (
     "alone_among_living",
     "back_in_another_session",
@@ -43,7 +43,7 @@ REGRESSIONS = (
     "stuck_disk",
 )
 
-# What every second random seed finds: that they find nothing otherwise is worth something.
+# Bugs that about half of all random seeds find, which shows that a clean run is meaningful.
 BY_SEEDS = {
     "no_full_ttl_after_promotion": 0,
     "client_ignores_changes": 3,
@@ -51,18 +51,18 @@ BY_SEEDS = {
     "client_forgets_its_changes": 0,
     "promoted_forgets_tail": 7,
 }
-"""The first seed of the range that has to find each."""
+"""The first seed of the search range for each bug."""
 
 _CASTS = 6
 _SEEDS = 10
 _SEEDS_MAX = 40
-"""Some seeds give the roles to nodes with which a plot cannot be played."""
+"""Some seeds assign roles in a way that makes a plot impossible to run."""
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", BY_SEEDS)
 def test_a_planted_bug_of_a_cluster_is_found_by_random_seeds(name: str, search: SeedSearch) -> None:
-    """A bug of this kind cannot hide from so many clusters."""
+    """Random seeds find each of these planted bugs within the budget."""
     mutant, first = CLUSTER_MUTANTS[name], BY_SEEDS[name]
     seeds = range(first, first + _SEEDS)
     search.find(seeds, lambda seed: "\n".join(simulate_cluster(seed, mutant=mutant).violations))
@@ -71,7 +71,7 @@ def test_a_planted_bug_of_a_cluster_is_found_by_random_seeds(name: str, search: 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", BY_PLOTS)
 def test_a_planted_bug_is_found_by_its_plot(name: str, search: SeedSearch) -> None:
-    """What random seeds hardly ever meet is met on purpose, and breaks what it has to break."""
+    """Each plot triggers its rare bug and violates the expected invariant."""
     mutant = CLUSTER_MUTANTS[name]
     missed: list[int] = []
 
@@ -93,7 +93,7 @@ def test_a_planted_bug_is_found_by_its_plot(name: str, search: SeedSearch) -> No
 @pytest.mark.slow
 @pytest.mark.parametrize("plot", PLOTS)
 def test_a_plot_without_a_planted_bug_ends_well(plot: str) -> None:
-    """What a plot finds is the planted bug's doing; and every plot can be played."""
+    """Every plot can run, and finds no violation without its planted bug."""
     results = (simulate_plot(PLOTS[plot], seed) for seed in range(_SEEDS_MAX))
     result = next((each for each in results if each.counts.get("played")), None)
     assert result is not None, f"{plot} cannot be played with the first {_SEEDS_MAX} seeds"
@@ -101,6 +101,6 @@ def test_a_plot_without_a_planted_bug_ends_well(plot: str) -> None:
 
 
 def test_every_planted_bug_is_looked_for() -> None:
-    """No mutant is kept that nothing finds, and no plot that finds nothing."""
+    """Every mutant has a test that finds it, and every plot is used."""
     assert set(BY_PLOTS) | set(BY_SEEDS) == set(CLUSTER_MUTANTS)
     assert {CLUSTER_MUTANTS[name].plot for name in BY_PLOTS} | set(REGRESSIONS) == set(PLOTS)

@@ -1,4 +1,4 @@
-"""Faults over processes that do nothing: each begins, ends, and leaves nothing behind."""
+"""Faults injected into idle processes: each starts, ends and leaves no trace."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def _scenario(seed: int, *faults: str, lasting: str = "") -> ClusterScenario:
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_each_fault_ends_with_the_heal(fault: str) -> None:
-    """After a heal every node runs, nothing is cut or full, and nothing strikes any more."""
+    """After healing, every node runs, no link is cut, no disk is full and no new fault occurs."""
     for seed in range(3):
         with World(seed) as world:
             setting = Setting(world, _scenario(seed, fault))
@@ -104,7 +104,7 @@ def test_each_fault_ends_with_the_heal(fault: str) -> None:
 
 @pytest.mark.parametrize("fault", [*LASTING_FAULTS, MUTE_FOR_EVER])
 def test_a_lasting_fault_lasts_and_is_the_only_one(fault: str) -> None:
-    """One thing is broken, at one node, and nothing repairs it."""
+    """A permanent fault affects one node and is never repaired."""
     for seed in range(4):
         with World(seed) as world:
             setting = Setting(world, _scenario(seed, lasting=fault))
@@ -119,7 +119,7 @@ def test_a_lasting_fault_lasts_and_is_the_only_one(fault: str) -> None:
 
 
 def test_partitions_of_every_shape_cut_something() -> None:
-    """A partition that separates nobody from nobody tests nothing."""
+    """Every partition shape separates at least one pair of nodes."""
     for fault in ("isolate", "split", "ring", "bridge", "one_way", "swizzle"):
         cuts = 0
         for seed in range(6):
@@ -132,8 +132,8 @@ def test_partitions_of_every_shape_cut_something() -> None:
         assert cuts > 10, fault
 
 
-def test_scenarios_are_drawn_from_all_there_is() -> None:
-    """Over some seeds every topology and every fault comes up, and every seed draws the same."""
+def test_seeds_cover_all_topologies_and_faults() -> None:
+    """A range of seeds covers every topology and fault, and each seed is repeatable."""
     drawn = [draw_cluster(seed) for seed in range(120)]
     assert {each.topology.name for each in drawn} == {each.name for each in TOPOLOGIES}
     assert {fault for each in drawn for fault in each.faults} == set(FAULTS)

@@ -10,8 +10,8 @@ from ssgovern.sim.cluster.harness import simulate_cluster
 from ssgovern.sim.result import Result
 from ssgovern.sim.swarm import Totals
 
-# A seed takes another course whenever the simulator draws otherwise: what older ones found is kept
-# away by the unit tests that came with it.
+# A seed's run changes whenever the simulator's random draws do, so bugs found by older seeds are
+# guarded by unit tests instead.
 REGRESSIONS = {
     860016: "a candidate that was away could not answer a controller that had joined meanwhile",
     620015: "an order was sent to a candidate without power, and waited for it for 15 s",
@@ -31,7 +31,7 @@ def _checked(result: Result, mode: str) -> Result:
 
 @pytest.mark.parametrize("seed", [0, pytest.param(7, marks=pytest.mark.slow)])
 def test_a_cluster_keeps_its_promises_through_faults(seed: int) -> None:
-    """Every checker holds through faults, and all is well a while after they end."""
+    """All invariants hold during faults, and the cluster recovers afterwards."""
     result = _checked(simulate_cluster(seed), "cluster")
 
     assert result.acknowledged > 20
@@ -61,20 +61,20 @@ def test_the_smoke_set_of_clusters_finds_nothing_and_sees_enough() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", REGRESSIONS)
-def test_what_was_once_found_is_not_found_again(seed: int) -> None:
-    """Seeds that found something."""
+def test_regression_seeds_pass(seed: int) -> None:
+    """Seeds that once found a bug now run clean."""
     _checked(simulate_cluster(seed), "cluster")
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
-def test_one_thing_that_stays_broken_stops_nobody(seed: int) -> None:
-    """With one permanent fault writes go on and terms come to rest."""
+def test_a_cluster_tolerates_one_permanent_fault(seed: int) -> None:
+    """With one permanent fault, writes continue and terms stop rising."""
     _checked(simulate_cluster(seed, liveness=True), "liveness")
 
 
-def test_few_shards_are_few_for_one_world_only() -> None:
-    """Everybody who knows the number of shards knows the other one inside, and none outside."""
+def test_a_reduced_shard_count_is_restored() -> None:
+    """`few_shards` changes the shard count only inside its block."""
     before = (slots.SHARDS, slots.shard_of("default", "default", "orders"))
     with few_shards(8):
         assert slots.SHARDS == 8
@@ -84,7 +84,7 @@ def test_few_shards_are_few_for_one_world_only() -> None:
 
 @pytest.mark.slow
 def test_a_node_that_is_lost_with_its_disk_is_replaced_by_a_new_one() -> None:
-    """What operators are told to do works: a new id, an empty disk, nothing copied by hand."""
+    """A lost node can be replaced by one with a new id and an empty disk, as documented."""
     result = _checked(simulate_cluster(1, minutes=0.2, faults=("lost_disk",)), "cluster")
 
     assert result.counts["node replaced"] == 1

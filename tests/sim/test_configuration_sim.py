@@ -1,4 +1,4 @@
-"""Configuration in whole clusters under faults: the judges see what a bug would do."""
+"""Configuration in simulated clusters under faults, and planted bugs that the judges must find."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ _PUBLISHED = Items._published
 
 
 def _uses_at_once(self: PreparedItems, at: LogPosition, entry: pb.ConfigPrepared) -> Outcome:
-    """Forget that a version is only prepared."""
+    """Planted bug: use a version that is only prepared."""
     outcome = _PREPARED(self, at, entry)
     if outcome.error is None:
         member = pb.ConfigMember.FromString(outcome.encoded)
@@ -56,7 +56,7 @@ _PREPARED = PreparedItems._prepare
 
 
 async def _never_settles(*_: object) -> None:
-    """Leave what dead publishers left."""
+    """Planted bug: never resolve the releases of dead publishers."""
 
 
 @pytest.mark.slow
@@ -65,7 +65,7 @@ async def _never_settles(*_: object) -> None:
     ["parts are used", "prepared is published", "not locked", "nodes settle nothing"],
 )
 def test_a_bug_in_releases_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Programs that see a part, versions that nobody decided, and items that wait for ever."""
+    """The judges detect partial releases, undecided versions and permanently blocked items."""
     match bug:
         case "parts are used":
             monkeypatch.setattr(following, "usable", lambda _used, pending, _: dict(pending))
@@ -83,7 +83,7 @@ def test_a_bug_in_releases_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.slow
 @pytest.mark.parametrize("bug", ["ignores conditions", "snapshots lack items", "program is deaf"])
 def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Or the judges are blind."""
+    """The judges detect a planted configuration bug."""
     match bug:
         case "ignores conditions":
             monkeypatch.setattr(Items, "_published", _publishes_anyway)

@@ -24,7 +24,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 def settled(node_type: type[ControlNode] = ControlNode) -> ControlWorld:
-    """A cluster of three candidates and some more, at rest."""
+    """A stable cluster of three candidates and some other nodes."""
     cluster = ControlWorld(1, node_type=node_type)
     cluster.agreement.is_harsh = False
     for number in range(1, 6):
@@ -56,7 +56,7 @@ def other_than_controller(cluster: ControlWorld) -> NodeId:
 def command(
     cluster: ControlWorld, request: native_pb2.ClusterCommandRequest, wait_s: float = 1.0
 ) -> list[str | SsGovernError]:
-    """Have an operator's command done; return its sentence, or the error."""
+    """Run an operator command; return its message or its error."""
     outcome: list[str | SsGovernError] = []
     life = controller_of(cluster)
     assert life.controller is not None
@@ -88,7 +88,7 @@ def fenced_after(cluster: ControlWorld, node: int, seconds: float) -> float | No
 
 
 def test_a_calm_cluster_fences_nobody(cluster: ControlWorld) -> None:
-    """Nobody is fenced and nobody elected in a minute in which nothing happens."""
+    """A minute without faults causes no fencing and no election."""
     elections = cluster.agreement.elections
     for life in cluster.lives.values():
         life.leased.clear()
@@ -101,7 +101,7 @@ def test_a_calm_cluster_fences_nobody(cluster: ControlWorld) -> None:
 
 
 def test_a_killed_node_is_fenced_when_its_lease_has_run_out(cluster: ControlWorld) -> None:
-    """A process known to be gone is not waited for as long as one that is silent."""
+    """A node known to be dead is fenced sooner than one that is merely silent."""
     cluster.processes[NodeId(5)].kill()
     after = fenced_after(cluster, 5, 10.0)
     assert after is not None
@@ -111,7 +111,7 @@ def test_a_killed_node_is_fenced_when_its_lease_has_run_out(cluster: ControlWorl
 
 @pytest.mark.parametrize("how", ["pause", "cut"])
 def test_a_silent_node_is_fenced_after_its_time(cluster: ControlWorld, how: str) -> None:
-    """Paused or cut off: five seconds of silence, and no lease by then."""
+    """A paused or isolated node is fenced after five seconds, when its lease has expired."""
     process = cluster.processes[NodeId(4)]
     if how == "pause":
         process.pause()
@@ -128,7 +128,7 @@ def test_a_silent_node_is_fenced_after_its_time(cluster: ControlWorld, how: str)
 
 
 def test_a_node_that_starts_again_gets_a_new_session(cluster: ControlWorld) -> None:
-    """At once: its old session is fenced by its registration."""
+    """A restarted node's registration immediately fences its old session."""
     process = cluster.processes[NodeId(4)]
     process.kill()
     process.start()
@@ -139,7 +139,7 @@ def test_a_node_that_starts_again_gets_a_new_session(cluster: ControlWorld) -> N
 
 
 def test_a_controller_that_dies_costs_nobody_its_lease(cluster: ControlWorld) -> None:
-    """Members find the next one before their leases end."""
+    """Members find the new controller before their leases expire."""
     dead = cluster.agreement.leader
     cluster.processes[dead].kill()
     for _ in range(40):
@@ -165,7 +165,7 @@ def test_a_controller_cut_off_grants_no_leases(cluster: ControlWorld) -> None:
 
 
 def test_a_lease_counts_from_when_its_heartbeat_was_sent(cluster: ControlWorld) -> None:
-    """A slow way back makes it no longer."""
+    """A delayed reply does not extend a lease."""
     leader = f"n{cluster.agreement.leader}"
     cluster.world.network.set_link(leader, "n5", latency=0.8, both=False)
     cluster.run(5.0)
@@ -184,7 +184,7 @@ def pause_everything(cluster: ControlWorld, seconds: float) -> None:
 
 
 def test_a_host_that_slept_fences_nobody(cluster: ControlWorld) -> None:
-    """Nobody was silent while nobody could hear."""
+    """No node is fenced for silence while the whole host was suspended."""
     pause_everything(cluster, 30.0)
     cluster.run(10.0)
     assert not cluster.fenced
@@ -192,9 +192,9 @@ def test_a_host_that_slept_fences_nobody(cluster: ControlWorld) -> None:
 
 
 def test_a_stall_taken_for_silence_is_found() -> None:
-    """The planted bug: the test above can fail."""
+    """A planted bug that treats a controller stall as node silence is detected."""
     with settled(node_type=StallIsSilence) as cluster:
-        # Otherwise others elect themselves, and a new controller begins anew.
+        # Otherwise another candidate is elected and starts with fresh deadlines.
         cluster.agreement.candidates = (cluster.agreement.leader,)
         pause_everything(cluster, 30.0)
         cluster.run(10.0)
@@ -212,18 +212,18 @@ def heal_while_the_fencing_is_written(cluster: ControlWorld) -> None:
 
 
 def test_no_lease_while_the_fencing_is_being_written(cluster: ControlWorld) -> None:
-    """A node heard again too late gets no lease that would outlive its fencing."""
+    """A heartbeat that arrives while its node is being fenced is granted no lease."""
     heal_while_the_fencing_is_written(cluster)
 
 
 def test_a_lease_granted_meanwhile_is_found() -> None:
-    """The planted bug: the test above can fail."""
+    """A planted bug that grants a lease during fencing is detected."""
     with settled(node_type=GrantsWhileFencing) as cluster, pytest.raises(ViolationError):
         heal_while_the_fencing_is_written(cluster)
 
 
 def lose_a_push(cluster: ControlWorld) -> int:
-    """Have a decision made whose push is lost; return by how much its target is behind then."""
+    """Drop the push of one decision; return how far its receiver lags afterwards."""
     leader = f"n{cluster.agreement.leader}"
     cluster.world.network.cut(leader, "n5", both=False)
     wanted = native_pb2.ChangeSettings(moves_max=3)
@@ -233,19 +233,19 @@ def lose_a_push(cluster: ControlWorld) -> int:
     return cluster.agreement.reference.index - cluster.lives[NodeId(5)].metadata.index
 
 
-def test_what_a_push_lost_is_fetched(cluster: ControlWorld) -> None:
-    """Though no other follows that would show the gap: heartbeats show it."""
+def test_a_lost_push_is_fetched(cluster: ControlWorld) -> None:
+    """Heartbeats reveal a lost push even if no later push shows the gap."""
     assert lose_a_push(cluster) == 0
 
 
 def test_a_gap_that_nobody_sees_is_found() -> None:
-    """The planted bug: the test above can fail."""
+    """A planted bug that ignores a lost push is detected."""
     with settled(node_type=GapIgnored) as cluster:
         assert lose_a_push(cluster) > 0
 
 
 def test_a_join_is_balanced_though_the_controller_changes(cluster: ControlWorld) -> None:
-    """What was begun goes on under the next controller; nothing is begun twice."""
+    """A new controller continues the moves in progress and starts none twice."""
     cluster.add(6)
 
     def is_moving() -> bool:
@@ -260,7 +260,7 @@ def test_a_join_is_balanced_though_the_controller_changes(cluster: ControlWorld)
 
 
 def test_a_node_leaves(cluster: ControlWorld) -> None:
-    """Its shards go, then it does; it is told, and its id is never taken again."""
+    """A leaving node is emptied, removed and notified, and its id is retired."""
     said = command(cluster, native_pb2.ClusterCommandRequest(leave=5), 20.0)
     assert said == ["Node 5 (n5) was asked to leave."]
     state = cluster.agreement.reference.state
@@ -271,7 +271,7 @@ def test_a_node_leaves(cluster: ControlWorld) -> None:
 
 
 def test_a_candidate_leaves(cluster: ControlWorld) -> None:
-    """It votes until it holds nothing, and then no more; even if it is the controller."""
+    """A leaving candidate, even the controller, votes until it holds no shards."""
     node = cluster.agreement.leader
     command(cluster, native_pb2.ClusterCommandRequest(leave=node), 30.0)
     assert node in cluster.agreement.reference.state.retired
@@ -280,7 +280,7 @@ def test_a_candidate_leaves(cluster: ControlWorld) -> None:
 
 
 def half_a_candidate(cluster: ControlWorld) -> native_pb2.CandidateChange:
-    """Let node 4 listen without a vote, as it does if who was asked to add it is gone."""
+    """Leave node 4 as a learner, as if the controller had died while adding it."""
     cluster.agreement.learners = (NodeId(4),)
     cluster.run(1.0)
     assert cluster.agreement.reference.state.nodes[NodeId(4)].candidate
@@ -288,7 +288,7 @@ def half_a_candidate(cluster: ControlWorld) -> native_pb2.CandidateChange:
 
 
 def test_a_node_leaves_that_was_about_to_vote(cluster: ControlWorld) -> None:
-    """Nobody waits for a vote that it never had."""
+    """A node that is still a learner can leave the cluster."""
     half_a_candidate(cluster)
     command(cluster, native_pb2.ClusterCommandRequest(leave=4), 30.0)
     assert 4 in cluster.agreement.reference.state.retired
@@ -296,7 +296,7 @@ def test_a_node_leaves_that_was_about_to_vote(cluster: ControlWorld) -> None:
 
 
 def test_a_node_that_was_about_to_vote_is_removed_as_a_candidate(cluster: ControlWorld) -> None:
-    """The cluster says that it is one: so that can be taken back."""
+    """A node that is still a learner can be removed from the candidates."""
     change = half_a_candidate(cluster)
     (said,) = command(cluster, native_pb2.ClusterCommandRequest(candidates=change))
     assert said == "Node 4 is no longer a candidate."
@@ -304,7 +304,7 @@ def test_a_node_that_was_about_to_vote_is_removed_as_a_candidate(cluster: Contro
 
 
 def test_the_only_candidate_does_not_leave() -> None:
-    """Without it nobody could decide anything."""
+    """The last candidate is not allowed to leave."""
     with settled() as cluster:
         leader = cluster.agreement.leader
         for node in [node for node in cluster.agreement.candidates if node != leader]:
@@ -321,7 +321,7 @@ def test_the_only_candidate_does_not_leave() -> None:
 
 
 def test_the_controller_is_handed_over(cluster: ControlWorld) -> None:
-    """To a candidate, and to nobody else; the members follow it."""
+    """The controller role can be transferred only to a candidate, and the members follow it."""
     other = other_than_controller(cluster)
     request = native_pb2.ClusterCommandRequest(transfer_controller=other)
     assert command(cluster, request, 3.0) == [f"Node {other} takes over as the controller."]
@@ -339,7 +339,7 @@ def refused(cluster: ControlWorld, node: int) -> str:
 
 
 def test_two_nodes_with_one_id(cluster: ControlWorld) -> None:
-    """The second is refused, and told why; the first notices nothing."""
+    """A second node with the same id is rejected with a reason; the first is unaffected."""
     first = cluster.lives[NodeId(5)]
     cluster.add(5, name="impostor", directory=b"another directory", address="impostor:7420")
     assert "belongs to another data directory" in refused(cluster, 5)
@@ -349,7 +349,7 @@ def test_two_nodes_with_one_id(cluster: ControlWorld) -> None:
 
 
 def test_two_processes_that_register_at_once(cluster: ControlWorld) -> None:
-    """With copies of one directory: what is decided for both together is one session, for one."""
+    """If two copies of a directory register concurrently, exactly one gets a session."""
     process = cluster.processes[NodeId(5)]
     process.kill()
     cluster.run(10.0)
@@ -364,14 +364,14 @@ def test_two_processes_that_register_at_once(cluster: ControlWorld) -> None:
 
 
 def test_a_directory_of_another_cluster(cluster: ControlWorld) -> None:
-    """It is refused, and told which cluster it belongs to."""
+    """A node from another cluster is rejected with an error that names its cluster."""
     cluster.add(6, directory_cluster_id=b"some other one..")
     assert "belongs to cluster" in refused(cluster, 6)
     assert 6 not in cluster.agreement.reference.state.nodes
 
 
 def test_a_retired_id(cluster: ControlWorld) -> None:
-    """An id that left for good is refused, with any directory."""
+    """A retired id is rejected with any directory."""
     command(cluster, native_pb2.ClusterCommandRequest(leave=5), 20.0)
     cluster.processes[NodeId(5)].kill()
     cluster.add(5, name="again", directory=b"an empty directory", address="again:7420")
@@ -379,7 +379,7 @@ def test_a_retired_id(cluster: ControlWorld) -> None:
 
 
 def test_settings_are_changed_and_checked(cluster: ControlWorld) -> None:
-    """What is not named stays; a time that leases do not allow is refused."""
+    """Omitted settings are unchanged, and a timeout incompatible with leases is rejected."""
     wanted = native_pb2.ChangeSettings(copies=2, moves_max=3)
     assert command(cluster, native_pb2.ClusterCommandRequest(settings=wanted), 20.0) == [
         "Changed the settings: copies from 3 to 2, moves_max from 8 to 3."
@@ -393,7 +393,7 @@ def test_settings_are_changed_and_checked(cluster: ControlWorld) -> None:
 
 
 def test_nothing_is_founded_until_all_candidates_are_there() -> None:
-    """The first placement waits for them; then every shard has its copies at once."""
+    """The first placement waits for all candidates, then gives every shard all its copies."""
     with ControlWorld(3, settings=ClusterSettings(copies=3, nodes_initial=3)) as cluster:
         cluster.agreement.is_harsh = False
         cluster.add(1)
@@ -406,7 +406,7 @@ def test_nothing_is_founded_until_all_candidates_are_there() -> None:
 
 
 def test_a_process_is_gone_only_while_nobody_listens(cluster: ControlWorld) -> None:
-    """A node that is back on its address in time, in the same life or not, is not fenced again."""
+    """A node that restarts in time is fenced only once, by its own registration."""
     process: Process = cluster.processes[NodeId(5)]
     process.kill()
     cluster.run(1.0)
@@ -418,7 +418,7 @@ def test_a_process_is_gone_only_while_nobody_listens(cluster: ControlWorld) -> N
 
 
 def test_a_node_becomes_a_candidate_and_the_controller(cluster: ControlWorld) -> None:
-    """It follows the log before it votes; then it can lead; and it can be removed again."""
+    """An added candidate catches up before it votes, can lead, and can be removed again."""
     change = native_pb2.CandidateChange(add=4)
     said = command(cluster, native_pb2.ClusterCommandRequest(candidates=change), 5.0)
     assert said == ["Node 4 is a candidate now."]
@@ -442,7 +442,7 @@ def test_a_node_becomes_a_candidate_and_the_controller(cluster: ControlWorld) ->
 
 
 def test_one_change_of_the_candidates_at_a_time(cluster: ControlWorld) -> None:
-    """A second is refused while the first has not ended."""
+    """A change of candidates is rejected while another is in progress."""
     cluster.processes[NodeId(4)].pause()
     add = native_pb2.ClusterCommandRequest(candidates=native_pb2.CandidateChange(add=4))
     assert command(cluster, add, 0.5) == []
@@ -450,8 +450,8 @@ def test_one_change_of_the_candidates_at_a_time(cluster: ControlWorld) -> None:
     assert isinstance(refusal, OverloadedError)
 
 
-def test_a_candidate_that_does_not_catch_up_is_none(cluster: ControlWorld) -> None:
-    """After a while it is said so, and it is as if nobody had asked."""
+def test_adding_a_candidate_fails_if_it_does_not_catch_up(cluster: ControlWorld) -> None:
+    """Adding a candidate that never catches up times out and is rolled back."""
     cluster.processes[NodeId(4)].pause()
     add = native_pb2.ClusterCommandRequest(candidates=native_pb2.CandidateChange(add=4))
     (refusal,) = command(cluster, add, limits.CANDIDATE_CATCH_UP_MS / 1000.0 + 2.0)

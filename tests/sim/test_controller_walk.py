@@ -1,4 +1,4 @@
-"""The random walk over the controller: clean without planted bugs, and not blind."""
+"""The controller's random walk passes on correct code and finds planted bugs."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ WALKS_TO_FIND = {
     "stale-session-accepted": 60,
     "throttle-ignored": 10,
 }
-"""Four times the worst of ten starts, or more. A walk takes about 30 ms."""
+"""Budgets: at least four times the worst of ten searches. A walk takes about 30 ms."""
 
 
 @pytest.mark.parametrize("seeds", [range(20), pytest.param(range(20, 80), marks=pytest.mark.slow)])
 def test_no_violation_without_planted_bugs(seeds: range) -> None:
-    """Whatever nodes, controllers and late requests do, the rules hold and rest is even."""
+    """Invariants hold under faults and late requests, and the final placement is balanced."""
     check_clean(WALKS, len(seeds), first_seed=seeds.start)
 
 
 @pytest.mark.slow
 def test_the_walk_visits_every_kind_of_trouble() -> None:
-    """A walk in which no decision is cut short proves nothing about resuming."""
+    """The walks cover every kind of fault, including interrupted decisions."""
     expected = {
         "at rest, all checked",
         "at rest, even zones",
@@ -61,6 +61,6 @@ def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
 
 
 @pytest.mark.slow
-def test_a_seed_is_the_whole_walk() -> None:
-    """Nothing but the seed has a say."""
+def test_a_seed_determines_the_walk() -> None:
+    """A walk depends only on its seed."""
     check_seed_is_all(WALKS, 8)

@@ -1,7 +1,6 @@
-"""How long callers of the SDK wait while shards go from node to node in good order.
+"""The latency that SDK callers see during planned hand-overs.
 
-In virtual time, so that nothing but waiting counts: a message that is missed and sent again, or
-somebody who looks again later than there is something to see, costs a tenth of a second or more.
+Time is virtual, so only waiting counts: a retransmission or a late poll costs at least 100 ms.
 """
 
 from __future__ import annotations
@@ -79,7 +78,7 @@ class Rig:
         return node.metadata.controller_id
 
     def transfer(self, service: str) -> None:
-        """Order that the next node is to be the primary of a service's shard."""
+        """Transfer a service's shard to the next node."""
         shard = shard_of(*ServiceKey("default", "default", service))
         primary = self.nodes[self.controller].metadata.state.rows[shard].primary
         self.order(lambda operator: operator.cluster_transfer(shard, primary % 3 + 1))
@@ -93,7 +92,7 @@ class Rig:
         ordered.result()
 
     def longest_wait_s(self, seconds: float) -> float:
-        """Go on for a while; return how long a write took at most since this was last asked."""
+        """Run for a while; return the highest write latency since the previous call."""
         self.world.run(self.world.now + seconds)
         longest_s = max(self.gaps_s.values())
         assert min(self.gaps_s.values()) > 0.0, f"nobody writes: {self.world.errors}"
@@ -113,7 +112,7 @@ def cluster(seed: int) -> Iterator[Rig]:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_transfer_is_hardly_noticed(seed: int) -> None:
-    """What the next primary says before its replicas know of it is not lost on them."""
+    """No write takes 100 ms or more during a shard transfer."""
     with cluster(seed) as rig:
         for service in SERVICES:
             rig.transfer(service)
@@ -123,7 +122,7 @@ def test_a_transfer_is_hardly_noticed(seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_a_node_that_stops_in_good_order_is_hardly_noticed(seed: int) -> None:
-    """Nobody waits for who has left; where it was the controller, for the election alone."""
+    """A graceful stop barely delays writes, apart from the election if the controller stops."""
     with cluster(seed) as rig:
         for number, process in rig.processes.items():
             limit_s = 0.25 if number == rig.controller else 0.1
@@ -134,12 +133,12 @@ def test_a_node_that_stops_in_good_order_is_hardly_noticed(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_who_cannot_lead_a_shard_does_not_keep_it() -> None:
-    """A candidate whose disk is full sees all the same what it is given, and gives it back."""
+def test_a_node_that_cannot_lead_a_shard_gives_it_up() -> None:
+    """A candidate with a full disk still learns of a shard assigned to it, and gives it up."""
     with cluster(1) as rig:
         node = min(number for number in rig.nodes if number != rig.controller)
         for disk in rig.processes[node].machine.disks.values():
-            # The file system keeps no room for logs, so that there is none for the metadata's.
+            # Without preallocation, the metadata log has no space left either.
             disk.give_back_reserved()
             disk.capacity_bytes = disk.used_bytes
         rig.world.run(rig.world.now + 20.0)
@@ -150,7 +149,7 @@ def test_who_cannot_lead_a_shard_does_not_keep_it() -> None:
 
 @pytest.mark.slow
 def test_a_node_that_has_left_is_dialled_no_more() -> None:
-    """Though the others are configured with it: whoever listens there now is not that node."""
+    """A node that has left is no longer dialled, even if the configuration still lists it."""
     with cluster(1) as rig:
         gone = min(number for number in rig.nodes if number != rig.controller)
         rig.order(lambda operator: operator.cluster_leave(gone))

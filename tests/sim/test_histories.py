@@ -1,4 +1,4 @@
-"""What recorded clients say of a service: which answers fit a table that changes."""
+"""The model of a service against which client histories are checked."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def _verdict(*said: tuple[Request, Answer | None]) -> Verdict:
     return histories.judge()[KEY].verdict
 
 
-def test_a_table_does_what_it_is_told() -> None:
+def test_reads_reflect_earlier_writes() -> None:
     """Registrations, updates and removals show in the reads after them."""
     assert (
         _verdict(
@@ -50,7 +50,7 @@ def test_a_table_does_what_it_is_told() -> None:
 
 
 def test_answers_that_do_not_fit_are_found() -> None:
-    """A removal of what is not there, an update of it, and a read of what was are wrong."""
+    """Stale reads, and successful updates or removals of missing instances, are violations."""
     registered = (Request("register", "x", 1.0), True)
     for wrong in (
         (Request("deregister", "y"), True),
@@ -64,15 +64,15 @@ def test_answers_that_do_not_fit_are_found() -> None:
 
 
 def test_a_write_without_an_answer_may_show_or_not() -> None:
-    """Both are right; that it shows and then does not is wrong."""
+    """An unanswered write may or may not be visible, but must not appear and then vanish."""
     lost: tuple[Request, Answer | None] = (Request("register", "x", 1.0), None)
     there, gone = (Request("get"), (("x", 1.0),)), (Request("get"), ())
     assert _verdict(lost, gone, there) is Verdict.LINEARIZABLE
     assert _verdict(lost, there, gone) is Verdict.IMPOSSIBLE
 
 
-def test_what_was_refused_did_not_happen() -> None:
-    """A write that is known to have had no effect must not show."""
+def test_a_rejected_write_has_no_effect() -> None:
+    """A write known to have failed must not be visible."""
     histories = Histories(Clock())
     histories.begin("a", KEY, Request("register", "x", 1.0)).refused()
     _say(histories, Request("get"), (("x", 1.0),))
@@ -83,7 +83,7 @@ def test_what_was_refused_did_not_happen() -> None:
 
 
 def test_a_read_without_an_answer_says_nothing() -> None:
-    """Only what was answered is judged, and writes that may have been done."""
+    """Unanswered reads are ignored when a history is checked."""
     histories = Histories(Clock())
     histories.begin("a", KEY, Request("get"))
     _say(histories, Request("register", "x", 1.0), True, who="b")

@@ -1,4 +1,4 @@
-"""A message may be overtaken by what comes later over another connection."""
+"""A message may be overtaken by a later one on another connection."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from ssgovern.sim.world.world import World
 PORT = 7420
 
 
-def test_what_is_held_back_arrives_late_and_in_order_although_its_sender_died() -> None:
-    """Old connections are slow, new ones are not, and a power cut takes back nothing sent."""
+def test_delayed_data_arrives_in_order_after_its_sender_died() -> None:
+    """The delay affects only existing connections, and sent data survives a power cut."""
     heard: list[tuple[float, bytes]] = []
 
     class Ear(asyncio.Protocol):

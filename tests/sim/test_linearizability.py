@@ -1,4 +1,4 @@
-"""The judge of histories: what it lets pass and what it must not."""
+"""The linearizability checker accepts valid histories and rejects invalid ones."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Op = TimedOperation[Request, Answer]
 
 
 def register_model(state: State, request: Request, answer: Answer | None) -> State | None:
-    """A number that is written, read, or replaced if it is what one thinks."""
+    """A register with read, write and compare-and-set."""
     kind, value = request
     if kind == "write":
         return value
@@ -36,12 +36,12 @@ def judged(*history: Op, steps_max: int = 100_000) -> Judgement:
 
 
 def test_an_empty_history_is_linearizable() -> None:
-    """Nobody saw anything wrong where nobody saw anything."""
+    """A history without operations is linearizable."""
     assert judged().verdict is Verdict.LINEARIZABLE
 
 
-def test_one_after_the_other() -> None:
-    """What was written is read, until something else is."""
+def test_sequential_operations() -> None:
+    """In a sequential history, a read returns the last value written."""
     found = judged(
         op("a", 0, 1, ("write", 7)),
         op("b", 2, 3, ("read", 0), 7),
@@ -52,14 +52,14 @@ def test_one_after_the_other() -> None:
 
 
 def test_a_read_beside_a_write_may_see_either() -> None:
-    """While a write is under way, both what was and what will be is right."""
+    """A read concurrent with a write may return the old or the new value."""
     for seen in (0, 7):
         found = judged(op("a", 0, 10, ("write", 7)), op("b", 4, 5, ("read", 0), seen))
         assert found.verdict is Verdict.LINEARIZABLE
 
 
 def test_a_stale_read_is_found() -> None:
-    """Who reads after a write returned does not see what was before it."""
+    """A read that starts after a write completed must not return the old value."""
     found = judged(
         op("a", 0, 1, ("write", 7)),
         op("b", 2, 3, ("read", 0), 0),
@@ -70,7 +70,7 @@ def test_a_stale_read_is_found() -> None:
 
 
 def test_reads_that_go_back_are_found() -> None:
-    """Two readers one after the other do not see a write come and go."""
+    """Once a read has returned a new value, a later read must not return the old one."""
     found = judged(
         op("a", 0, 10, ("write", 7)),
         op("b", 1, 2, ("read", 0), 7),
@@ -80,7 +80,7 @@ def test_reads_that_go_back_are_found() -> None:
 
 
 def test_a_lost_write_is_found() -> None:
-    """An acknowledged write is seen although another's outcome is not known."""
+    """An acknowledged write must be visible even if another write's outcome is unknown."""
     found = judged(
         op("a", 0, 1, ("write", 7)),
         op("b", 0, 1, ("write", 8), None),
@@ -89,8 +89,8 @@ def test_a_lost_write_is_found() -> None:
     assert found.verdict is Verdict.IMPOSSIBLE
 
 
-def test_what_was_never_answered_may_take_effect_late_or_never() -> None:
-    """A write without an answer is seen at once, after others, or not at all."""
+def test_an_unanswered_write_may_take_effect_late_or_never() -> None:
+    """An unanswered write may take effect immediately, later or never."""
     lost = op("a", 0, 1, ("write", 7), None)
     write = op("b", 2, 3, ("write", 8))
     for first, second in ((8, 8), (7, 7), (8, 7)):
@@ -103,7 +103,7 @@ def test_what_was_never_answered_may_take_effect_late_or_never() -> None:
         assert found.verdict is Verdict.LINEARIZABLE, (first, second)
 
 
-def test_what_was_never_answered_takes_effect_once() -> None:
+def test_an_unanswered_write_takes_effect_at_most_once() -> None:
     """A write without an answer does not come back after it was overwritten."""
     found = judged(
         op("a", 0, 1, ("write", 7), None),
@@ -121,7 +121,7 @@ def test_an_effect_does_not_precede_its_cause() -> None:
 
 
 def test_answers_of_writes_count() -> None:
-    """Two additions that were both told the same sum cannot both have happened."""
+    """Two additions that returned the same sum are not linearizable."""
     fits = judged(op("a", 0, 9, ("add", 1), 1), op("b", 0, 9, ("add", 1), 2))
     assert fits.verdict is Verdict.LINEARIZABLE
     twice = judged(op("a", 0, 9, ("add", 1), 1), op("b", 0, 9, ("add", 1), 1))
@@ -129,7 +129,7 @@ def test_answers_of_writes_count() -> None:
 
 
 def test_a_search_that_takes_too_long_says_so() -> None:
-    """A cut off search claims nothing."""
+    """A search that exceeds its budget gives no verdict."""
     history = [op(f"c{n}", 0, 9, ("add", 1 << n), None) for n in range(12)]
     history.append(op("r", 10, 11, ("read", 0), -1))
     assert judged(*history, steps_max=50).verdict is Verdict.UNDECIDED
@@ -137,7 +137,7 @@ def test_a_search_that_takes_too_long_says_so() -> None:
 
 
 def _simulated(rng: random.Random, clients: int, rounds: int) -> list[Op]:
-    """Operations of one machine: each takes effect at a drawn moment within its time."""
+    """Generate operations that each take effect at a random point between call and return."""
     pending: list[tuple[float, float, float, str, Request]] = []
     for number in range(clients):
         now = 0.0
@@ -161,7 +161,7 @@ def _simulated(rng: random.Random, clients: int, rounds: int) -> list[Op]:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_histories_of_one_machine_pass_and_spoilt_ones_do_not(seed: int) -> None:
-    """What one machine did is linearizable; a read of what never was is not."""
+    """A generated history is linearizable until a read returns a value never written."""
     rng = random.Random(seed)
     history = _simulated(rng, clients=4, rounds=20)
     assert judged(*history).verdict is Verdict.LINEARIZABLE
@@ -174,7 +174,7 @@ def test_histories_of_one_machine_pass_and_spoilt_ones_do_not(seed: int) -> None
 
 
 def _by_trying_all(history: list[Op]) -> bool:
-    """The definition, tried out: some order of some of the unanswered and all others."""
+    """Brute force: try every order of the answered operations plus any unanswered ones."""
     known = [each for each in history if each.answer is not None]
     unknown = [each for each in history if each.answer is None]
     for count in range(len(unknown) + 1):
@@ -202,7 +202,7 @@ def _fits(order: tuple[Op, ...]) -> bool:
 
 @pytest.mark.parametrize("seed", range(60))
 def test_the_search_agrees_with_the_definition(seed: int) -> None:
-    """Small histories, right and wrong ones: the verdict is that of trying every order."""
+    """On small histories, the checker agrees with a brute-force search."""
     rng = random.Random(seed)
     history = []
     for client in range(5):

@@ -1,4 +1,4 @@
-"""Who is refused on the port of a node: nodes of others, impostors, strangers, too many."""
+"""Rejections on a node's port: foreign nodes, impostors, non-nodes and excess connections."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from ssgovern.wire.frames import (
 )
 from ssgovern.wire.pb import native_pb2, peer_pb2
 
-# --- who is not wanted ---------------------------------------------------------------------
+# --- rejected nodes ------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -46,10 +46,10 @@ from ssgovern.wire.pb import native_pb2, peer_pb2
         ({"number": 1, "directory_id": b"copy"}, "two nodes have the id 1"),
     ],
 )
-def test_a_node_that_is_not_wanted_is_asked_seldom_and_named_once(
+def test_a_rejected_node_is_retried_slowly_and_logged_once(
     options: dict[str, Any], reason: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The reason is logged once, and the link comes up when what was wrong has been corrected."""
+    """A rejection is logged once, and the link comes up when its cause is fixed."""
     with World(18) as world, caplog.at_level(logging.INFO, "ssgovern.links"):
         nodes = Nodes(world)
         me = identity_of(1, cluster_id=b"A" * 16)
@@ -65,7 +65,7 @@ def test_a_node_that_is_not_wanted_is_asked_seldom_and_named_once(
         assert one.story == []
         assert len(nodes.posts[2].acceptor) == 0
         named = [record for record in caplog.records if reason in record.getMessage()]
-        # Which secret the dialler has, only the node that answers can tell: both name it.
+        # Only the accepting node can detect a wrong secret, so both nodes log it.
         both = ["WARNING", "ERROR"] if "secret" in options else ["ERROR"]
         assert [record.levelname for record in named] == both
         assert SECRET.decode() not in caplog.text
@@ -80,8 +80,8 @@ def test_a_node_that_is_not_wanted_is_asked_seldom_and_named_once(
         assert one.links.refusal(TWO) == ""
 
 
-def test_who_answers_in_anothers_name_is_not_talked_to() -> None:
-    """The dialler looks at who answered as well: an empty disk under an old id gets nothing."""
+def test_the_dialler_verifies_the_peer_identity() -> None:
+    """The dialler sends nothing to a node that has a known id but a new, empty disk."""
 
     def check(said: PeerHello) -> None:
         if said.directory_id == b"empty":
@@ -104,7 +104,7 @@ def test_who_answers_in_anothers_name_is_not_talked_to() -> None:
 
 
 def test_a_second_node_of_the_same_id_is_refused_while_the_first_is_there() -> None:
-    """Nobody takes the place of a node that has another data directory."""
+    """A node with a different data directory cannot displace a connected node of the same id."""
     with World(19) as world:
         nodes = Nodes(world)
         nodes.add(2, {})
@@ -120,13 +120,13 @@ def test_a_second_node_of_the_same_id_is_refused_while_the_first_is_there() -> N
         second = nodes.posts[1]
         assert "node 1 is here already, from n1:7420" in second.links.refusal(TWO)
         assert len(two.hellos) == 1
-        # A disk that was replaced is another thing: the first life is over.
+        # A replaced disk is different, because the first process has exited.
         first.kill()
         nodes.until(lambda: second.links.is_open(TWO), 2.5)
 
 
 def test_a_message_that_is_refused_ends_its_link_and_no_other() -> None:
-    """The node that sent it hears why, and comes back after a pause."""
+    """A rejected message closes its link; the sender gets the reason and reconnects later."""
     with World(20) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -147,7 +147,7 @@ def test_a_message_that_is_refused_ends_its_link_and_no_other() -> None:
 
 
 def test_a_node_full_of_clients_still_takes_links() -> None:
-    """Clients beyond their number are refused; they cannot keep nodes from each other."""
+    """A node at its client limit rejects further clients but still accepts links."""
     lines: list[Line] = []
 
     async def client(runtime: SimRuntime) -> None:
@@ -182,7 +182,7 @@ def test_a_node_full_of_clients_still_takes_links() -> None:
         assert not world.errors
 
 
-# --- strangers -----------------------------------------------------------------------------
+# --- unauthenticated peers -----------------------------------------------------------------
 
 
 def hello(target: int = 2, **fields: object) -> bytes:
@@ -234,7 +234,7 @@ STRANGERS: dict[str, tuple[list[bytes], float]] = {
 
 @pytest.mark.parametrize("case", sorted(STRANGERS))
 def test_a_stranger_is_closed_and_changes_nothing(case: str) -> None:
-    """Whatever it sends, nothing of it reaches the node, and links of others go on."""
+    """An unauthenticated peer's data never reaches the node or affects other links."""
     frames, seconds = STRANGERS[case]
     lines: list[Line] = []
 
@@ -263,7 +263,7 @@ def test_a_stranger_is_closed_and_changes_nothing(case: str) -> None:
 
 
 def test_strangers_that_wait_make_room_for_nodes() -> None:
-    """Who has not proved itself gives way; who has, does not."""
+    """Only unauthenticated connections are evicted to make room for nodes."""
     lines: list[Line] = []
 
     async def intrude(runtime: SimRuntime) -> None:
@@ -296,7 +296,7 @@ def test_strangers_that_wait_make_room_for_nodes() -> None:
 
 
 def test_a_node_that_never_reads_its_answers_is_closed() -> None:
-    """What it asks for piles up to a limit, and for a limited time."""
+    """Unread replies are queued only up to a size limit and a time limit."""
     lines: list[Line] = []
 
     async def ask(runtime: SimRuntime) -> None:
@@ -335,8 +335,7 @@ def test_a_node_that_never_reads_its_answers_is_closed() -> None:
 
 
 def test_an_impostor_learns_nothing_by_answering() -> None:
-    """A system that does not know the secret is told who dialled, and given a proof that is good
-    for that connection. It has none of its own, so it hears nothing else."""
+    """An impostor learns only the dialler's identity and a proof valid for that connection."""
 
     class Impostor(FrameConnection):
         def on_frame(self, frame: Frame) -> None:
@@ -369,8 +368,8 @@ def test_an_impostor_learns_nothing_by_answering() -> None:
 
 
 def test_the_secret_is_changed_while_nodes_talk() -> None:
-    """Each node accepts the new one, then gives up the old one, one after the other: all links
-    are there at each step. Who has the old one only is dropped, and refused from then on."""
+    """Links stay up at each step of a secret rotation, and a node with only the old secret is then
+    disconnected and rejected."""
     old, new = b"the old secret", b"the new secret"
     with World(26) as world:
         nodes = Nodes(world)
@@ -406,8 +405,8 @@ def test_the_secret_is_changed_while_nodes_talk() -> None:
         nodes.until(lambda: linked(*numbers), 10.0)
 
 
-def test_a_refusal_is_heard_although_the_connection_closes_behind_it() -> None:
-    """Why a node was refused counts for more than that it was hung up on."""
+def test_a_rejection_is_reported_although_the_connection_closes() -> None:
+    """The reason for a rejection takes precedence over the close that follows it."""
 
     class Curt(FrameConnection):
         def on_frame(self, frame: Frame) -> None:
@@ -424,8 +423,8 @@ def test_a_refusal_is_heard_although_the_connection_closes_behind_it() -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_whoever_answers_with_nonsense_is_no_node(seed: int) -> None:
-    """A server of another kind is left after one answer, and asked again now and then."""
+def test_a_server_with_another_protocol_is_not_a_node(seed: int) -> None:
+    """A server with another protocol is dropped after one reply and retried occasionally."""
     answers = (b"HTTP/1.1 400 Bad Request\r\n\r\n", PUSH, encode_frame(Kind.RESPONSE, 1, 1, b""))
 
     class Other(asyncio.Protocol):

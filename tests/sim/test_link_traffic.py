@@ -1,4 +1,4 @@
-"""Much to say over links between nodes: order, bounds, damage, and who does not keep up."""
+"""Heavy traffic on links between nodes: ordering, limits, corruption and slow peers."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ssgovern.sim.world.world import World
 
 
 def test_a_node_that_does_not_read_costs_a_bounded_memory() -> None:
-    """What is told to it is dropped beyond the limit; its link is aborted, and made again."""
+    """If a peer does not read, excess messages are dropped and its link is reconnected."""
     with World(10) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -34,7 +34,7 @@ def test_a_node_that_does_not_read_costs_a_bounded_memory() -> None:
 
 
 def test_a_busy_slow_link_is_not_a_silent_one() -> None:
-    """Pings wait behind seconds of what was said before them, and the link stays."""
+    """A link stays up even if its pings are queued behind seconds of data."""
     with World(11) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -48,8 +48,8 @@ def test_a_busy_slow_link_is_not_a_silent_one() -> None:
         assert [int(body[:2].rstrip(b"x")) for _, _, body in two.told] == list(range(count))
 
 
-def test_a_row_of_messages_lets_others_pass() -> None:
-    """On a slow link, what is told meanwhile waits for one message of the row, not for all."""
+def test_a_bulk_transfer_lets_other_messages_pass() -> None:
+    """On a slow link, a message waits for only one message of a bulk transfer."""
     with World(12) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -68,8 +68,8 @@ def test_a_row_of_messages_lets_others_pass() -> None:
         assert one.story == ["link 2"]
 
 
-def test_a_row_of_messages_arrives_in_order_or_is_said_to_be_lost() -> None:
-    """On a fast link it takes no time; without the link it ends soon."""
+def test_a_bulk_transfer_arrives_in_order_or_is_reported_lost() -> None:
+    """A bulk transfer is quick on a fast link and fails promptly without a link."""
     with World(13) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -85,7 +85,7 @@ def test_a_row_of_messages_arrives_in_order_or_is_said_to_be_lost() -> None:
 
 
 def test_a_message_longer_than_a_frame_arrives_whole() -> None:
-    """It travels in several frames; those of others come before or after it."""
+    """A message that spans several frames arrives intact, before or after other messages."""
     with World(14) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -96,8 +96,8 @@ def test_a_message_longer_than_a_frame_arrives_whole() -> None:
         assert [body for _, _, body in two.told] == [b"before", long, b"after"]
 
 
-def test_the_end_of_a_read_is_told_after_what_it_brought() -> None:
-    """Whoever collects answers can send them then; pings alone are nothing to tell of."""
+def test_the_end_of_a_read_is_signalled_after_its_messages() -> None:
+    """The handler is notified after each read's messages, unless they were only pings."""
     with World(15) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -114,8 +114,8 @@ def test_the_end_of_a_read_is_told_after_what_it_brought() -> None:
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_what_is_damaged_on_its_way_is_not_taken(seed: int) -> None:
-    """One turned bit costs the link; what arrives is what was sent; soon there is a new link."""
+def test_corrupted_data_is_not_delivered(seed: int) -> None:
+    """A flipped bit closes the link without delivering bad data, and the link reconnects."""
     with World(seed) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -133,8 +133,8 @@ def test_what_is_damaged_on_its_way_is_not_taken(seed: int) -> None:
         nodes.until(lambda: one.links.is_open(TWO), 7.0)
 
 
-def test_a_node_that_takes_and_takes_and_never_answers_is_given_up() -> None:
-    """That its system acknowledges is a sign of life for a while, not for ever."""
+def test_a_node_that_reads_but_never_replies_times_out() -> None:
+    """TCP acknowledgements keep a link alive only for a limited time."""
     with World(26) as world:
         nodes = Nodes(world)
         nodes.listen("n2", Answering)

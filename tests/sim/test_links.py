@@ -1,4 +1,4 @@
-"""Links between nodes over a simulated network: made, lost, made again, ended."""
+"""The life cycle of links between nodes on a simulated network."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from ssgovern.sim.world.world import World
 
 
 def test_two_nodes_that_dial_each_other_have_two_links() -> None:
-    """Each can tell the other, and knows what it said of itself."""
+    """Two linked nodes can send to each other and know each other's identity."""
     with World(1) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -39,8 +39,8 @@ def test_two_nodes_that_dial_each_other_have_two_links() -> None:
         assert not world.errors
 
 
-def test_who_is_told_hears_when_nothing_more_comes() -> None:
-    """The link by which a node tells is lost, not the one by which it is told; or made anew."""
+def test_a_receiver_is_notified_when_an_inbound_link_ends() -> None:
+    """When a link closes, its receiving node is notified of the lost sender."""
     with World(1) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -60,7 +60,7 @@ def test_who_is_told_hears_when_nothing_more_comes() -> None:
 @pytest.mark.parametrize("both", [True, False])
 @pytest.mark.parametrize("seed", range(3))
 def test_links_are_back_within_three_seconds_of_a_heal(cut_s: float, both: bool, seed: int) -> None:
-    """However long a partition was, and whether of one direction or both, what is told arrives."""
+    """Messages flow again within 3 s of healing a one-way or two-way partition of any length."""
     with World(seed) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -71,7 +71,7 @@ def test_links_are_back_within_three_seconds_of_a_heal(cut_s: float, both: bool,
         told: list[bool] = []
 
         def tell() -> bool:
-            """Tell again and again, as those do who tell: what came before may be lost."""
+            """Send repeatedly, as real senders do, since earlier messages may be lost."""
             one.told.clear()
             two.told.clear()
             return True
@@ -88,7 +88,7 @@ def test_links_are_back_within_three_seconds_of_a_heal(cut_s: float, both: bool,
 
 @pytest.mark.parametrize("source", ["n1", "n2"])
 def test_a_cut_of_one_direction_is_noticed_by_both_ends(source: str) -> None:
-    """Within 2.6 s by the end that pings, within 3.6 s by the end that is pinged."""
+    """A one-way cut is detected within 2.6 s by the pinging end and 3.6 s by the other."""
     with World(2) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -103,7 +103,7 @@ def test_a_cut_of_one_direction_is_noticed_by_both_ends(source: str) -> None:
 
 
 def test_a_process_that_stops_is_noticed_although_its_system_answers() -> None:
-    """A paused node answers no pings; when it goes on, its links are made again."""
+    """A paused node is detected by missed pings, and its links reconnect when it resumes."""
     with World(3) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -115,14 +115,14 @@ def test_a_process_that_stops_is_noticed_although_its_system_answers() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_a_stall_of_this_process_is_nobodys_silence(seed: int) -> None:
-    """Who stood still finds its links as they were: nobody could have been heard meanwhile."""
+def test_a_local_stall_does_not_count_as_peer_silence(seed: int) -> None:
+    """A node does not time out its links because of its own stall."""
     with World(seed) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
         nodes.run(1.0 + 0.1 * seed)
         nodes.processes[1].pause()
-        # The far end aborts what it dialled itself; what this one dialled it gives 3 s.
+        # The peer aborts its outbound link, but allows its inbound link 3 s.
         nodes.run(2.4)
         nodes.processes[1].resume()
         nodes.run(5.0)
@@ -132,7 +132,7 @@ def test_a_stall_of_this_process_is_nobodys_silence(seed: int) -> None:
 
 @pytest.mark.parametrize("latency", [0.1, 0.4, 0.9])
 def test_a_far_node_is_not_silent(latency: float) -> None:
-    """Answers that come later than the next ping is due are signs of life all the same."""
+    """A reply counts as a sign of life even if it arrives after the next ping is due."""
     with World(4) as world:
         nodes = Nodes(world)
         one, _ = nodes.pair()
@@ -144,9 +144,11 @@ def test_a_far_node_is_not_silent(latency: float) -> None:
 # --- processes and machines that are gone --------------------------------------------------
 
 
-def test_who_has_a_link_to_this_node_is_not_gone() -> None:
-    """Though nobody listens at its address, or a firewall refuses in its name. The controller
-    would take it out of every in-sync set, and the primaries back in, again and again."""
+def test_a_node_with_an_inbound_link_is_not_down() -> None:
+    """A node with a link to this one is not reported down, even if dialling it is refused.
+
+    Otherwise the controller would keep removing it from in-sync sets, and primaries re-adding it.
+    """
     with World(5) as world:
         nodes = Nodes(world)
         nodes.add(1, {2: "n2:1"})
@@ -159,8 +161,8 @@ def test_who_has_a_link_to_this_node_is_not_gone() -> None:
         nodes.until(lambda: one.links.is_refused(TWO), 0.5)
 
 
-def test_a_process_that_is_gone_is_told_from_one_that_is_slow() -> None:
-    """A system without the process refuses; one without power, or cut off, says nothing."""
+def test_a_dead_process_is_distinguished_from_a_slow_one() -> None:
+    """A dead process's host refuses connections; an unpowered or isolated host is silent."""
     with World(5) as world:
         nodes = Nodes(world)
         one, _ = nodes.pair()
@@ -190,7 +192,7 @@ def test_a_process_that_is_gone_is_told_from_one_that_is_slow() -> None:
 
 
 def test_an_answer_that_was_on_its_way_fails_with_its_link() -> None:
-    """A request ends when its link does, and one without a link ends at once."""
+    """A request fails when its link closes, or immediately if there is no link."""
     with World(6) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -211,8 +213,8 @@ def test_an_answer_that_was_on_its_way_fails_with_its_link() -> None:
         assert one.links.pushes_dropped == 1
 
 
-def test_what_ends_with_its_owner_is_not_told_of() -> None:
-    """A node that stops is not called any more by the links it leaves."""
+def test_a_stopped_node_gets_no_callbacks() -> None:
+    """A stopping node gets no callbacks from the links it closes."""
     with World(27) as world:
         nodes = Nodes(world)
         stories: list[list[str]] = []
@@ -236,11 +238,11 @@ def test_what_ends_with_its_owner_is_not_told_of() -> None:
         assert not world.errors
 
 
-# --- asking --------------------------------------------------------------------------------
+# --- requests ------------------------------------------------------------------------------
 
 
-def test_a_question_ends_with_its_answer_its_error_or_its_deadline() -> None:
-    """Answers of any length come back whole, errors with their code and fields."""
+def test_a_request_ends_with_a_reply_an_error_or_a_timeout() -> None:
+    """Replies of any length arrive intact, and errors keep their code and fields."""
     with World(7) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -269,8 +271,8 @@ def test_a_question_ends_with_its_answer_its_error_or_its_deadline() -> None:
         assert one.links.is_open(TWO)
 
 
-def test_questions_without_an_answer_are_limited() -> None:
-    """Beyond the limit they are refused here before anything is sent, and there as well."""
+def test_pending_requests_are_limited() -> None:
+    """Both the sender and the receiver reject requests over the in-flight limit."""
     with World(8) as world:
         nodes = Nodes(world)
         one, two = nodes.pair()
@@ -292,7 +294,7 @@ def test_questions_without_an_answer_are_limited() -> None:
         assert one.links.is_open(TWO)
         nodes.run(6.0)
         assert all(isinstance(task.exception(), SsGovernError) for task in waiting)
-        # Given up here, they keep the far end busy all the same, and it says so.
+        # Requests abandoned here still occupy the peer, which reports that it is busy.
         for _ in range(limits.PEER_IN_FLIGHT_MAX - two.asked):
             nodes.spawn(1, one.links.request(TWO, ASK, b"", nodes.now(1) + 5))
         nodes.run(1.0)
@@ -300,8 +302,8 @@ def test_questions_without_an_answer_are_limited() -> None:
             nodes.result(1, one.links.request(TWO, ASK, b"", nodes.now(1) + 5))
 
 
-def test_anybody_can_be_asked_once_without_a_link() -> None:
-    """`ask` says who answered; who is asked hears who asks, and has no link of it."""
+def test_a_single_request_needs_no_link() -> None:
+    """`ask` identifies both nodes to each other without creating a link."""
     with World(9) as world:
         nodes = Nodes(world)
         nodes.add(1, {})
@@ -325,11 +327,11 @@ def test_anybody_can_be_asked_once_without_a_link() -> None:
             nodes.result(1, one.links.ask(f"n2:{PORT}", ASK, b"", nodes.now(1) + 30), 1.1)
 
 
-# --- who is dialled ------------------------------------------------------------------------
+# --- the set of peers ----------------------------------------------------------------------
 
 
-def test_exactly_those_are_dialled_that_were_named_last() -> None:
-    """A node that is not named any more loses its link; one that moved is found again."""
+def test_only_the_current_peers_are_dialled() -> None:
+    """A removed peer loses its link, and a moved peer is dialled at its new address."""
     with World(16) as world:
         nodes = Nodes(world)
         nodes.add(1, {1: f"n1:{PORT}", 2: f"n2:{PORT}"})
@@ -347,7 +349,7 @@ def test_exactly_those_are_dialled_that_were_named_last() -> None:
         nodes.run(1.0)
         assert one.story == ["link 2", "link 3", "lost 2"]
         assert len(nodes.posts[2].acceptor) == 0
-        # The same node 3, at home on another machine now.
+        # Node 3 has moved to another machine.
         nodes.processes[3].kill()
         nodes.add(3, {}, machine="elsewhere")
         nodes.run(1.0)
@@ -361,7 +363,7 @@ def test_exactly_those_are_dialled_that_were_named_last() -> None:
 
 
 def test_a_newer_link_of_a_node_ends_the_one_before() -> None:
-    """A node that comes back has one link, whatever its last life left behind."""
+    """A restarted node's new link replaces the one from its previous process."""
     with World(17) as world:
         nodes = Nodes(world)
         _, two = nodes.pair()

@@ -1,7 +1,7 @@
-"""Many connections close at once: whose client is dead, and who comes back?
+"""Mass disconnects: distinguishing dead clients from those that will reconnect.
 
-A node, clients of the SDK and a caller, in one simulated world. Ten thousand whole clients would
-take minutes: for these the session table runs under its real driver, without connections.
+A node, SDK clients and a caller run in one simulated world. Ten thousand full clients would take
+minutes, so that test runs the session table and its real driver without connections.
 """
 
 from __future__ import annotations
@@ -104,19 +104,19 @@ class Rig:
         return clients
 
     def settle(self, count: int) -> None:
-        """Wait until the caller knows so many, and a little longer."""
+        """Wait until the caller sees this many instances, and a little longer."""
         self.reaches(count, 10.0)
         self.world.run(self.world.now + 3.0)
 
     def reaches(self, count: int, seconds: float) -> None:
-        """Assert that the caller is told of so many instances in time."""
+        """Assert that the caller sees this many instances in time."""
         until = self.world.now + seconds
         while self.listed != count:
             assert self.world.now < until, f"{self.listed} are listed"
             self.world.run(self.world.now + 0.05)
 
     def fewest(self, seconds: float) -> int:
-        """Return the fewest instances that the caller was told of while so much time passes."""
+        """Run for a while; return the lowest instance count that the caller saw."""
         until, fewest = self.world.now + seconds, self.listed
         while self.world.now < until:
             self.world.run(self.world.now + 0.05)
@@ -149,7 +149,7 @@ def test_most_replicas_end_at_once(rig: Rig) -> None:
 
 
 def test_a_switch_resets_all_connections(rig: Rig) -> None:
-    """Everybody connects again, and nobody was gone."""
+    """After all connections are reset, clients reconnect and no instance is removed."""
     clients = rig.add(50)
     rig.settle(50)
     for each in clients:
@@ -160,10 +160,7 @@ def test_a_switch_resets_all_connections(rig: Rig) -> None:
 
 @pytest.mark.parametrize("direct", [0, 4])
 def test_a_balancer_restarts(rig: Rig, direct: int) -> None:
-    """Clients behind it are gone for 10 s, and no caller is told that they died.
-
-    Neither do a few that are connected directly prove anything against them.
-    """
+    """A 10 s balancer outage removes no instance, even if a few clients connect directly."""
     rig.add(direct)
     behind = rig.add(40, "balancer")
     rig.settle(40 + direct)
@@ -172,13 +169,13 @@ def test_a_balancer_restarts(rig: Rig, direct: int) -> None:
     rig.balancer.start()
     behind[0].kill()
     assert rig.fewest(5.0) == 40 + direct
-    # Who does not come back although it could is found out long before protection ends.
+    # A client that could reconnect but does not expires long before protection ends.
     rig.reaches(39 + direct, 5.0)
     assert rig.fewest(10.0) == 39 + direct
 
 
 def test_a_balancer_restarts_and_many_clients_do_not_need_it(rig: Rig) -> None:
-    """Then its clients look dead if it is away for longer than a time to live; they come back."""
+    """With many direct clients, those behind a failed balancer expire and later re-register."""
     rig.add(10)
     rig.add(40, "balancer")
     rig.settle(50)
@@ -192,7 +189,7 @@ def test_a_balancer_restarts_and_many_clients_do_not_need_it(rig: Rig) -> None:
 
 @pytest.mark.parametrize("cut_off", [35, 50])
 def test_a_network_that_lost_most_clients_works_again(rig: Rig, cut_off: int) -> None:
-    """The last of them to come back are not taken for dead because the first are there."""
+    """After a partition heals, early reconnects do not cause slower clients to expire."""
     clients = rig.add(50)
     rig.settle(50)
     rig.world.network.partition(["node"], [each.name for each in clients[:cut_off]])
@@ -213,7 +210,7 @@ class Wire:
 
 
 class Crowd:
-    """The sessions of a node, as `SessionDriver` sees a registry; and the clients they are of."""
+    """A node's sessions and their clients; acts as the registry for `SessionDriver`."""
 
     def __init__(self, count: int) -> None:
         timing = SessionTiming()
@@ -234,16 +231,16 @@ class Crowd:
         return 0
 
     def sweep(self) -> None:
-        """Nothing to do as a server."""
+        """Do nothing: there are no connections to sweep."""
 
 
 @pytest.mark.parametrize("others", [0, 15_000])
 def test_a_switch_resets_ten_thousand_connections(others: int) -> None:
-    """Clients come back within two seconds, and none of them was ended, many others or none."""
+    """No session expires when 10,000 reset clients reconnect within two seconds."""
     crowd = Crowd(10_000 + others)
     sessions, rng = crowd.sessions, random.Random(1)
     hit = crowd.members[:10_000]
-    # For the node the resets take a third of a second.
+    # The resets reach the node over a third of a second.
     resets = sorted((rng.uniform(5.0, 5.3), number) for number in range(len(hit)))
     returns = sorted((when + rng.uniform(0.1, 2.0), number) for when, number in resets)
 
@@ -263,7 +260,7 @@ def test_a_switch_resets_ten_thousand_connections(others: int) -> None:
                 sessions.detach(session, session.connection, now_ms, by_peer=True)
             while returns and returns[0][0] <= now_s:
                 sessions.attach(hit[returns.pop(0)[1]], cast("Connection", Wire()), now_ms)
-            # A tenth of them with each step: a heartbeat a second.
+            # A tenth of the clients per step gives one heartbeat per client per second.
             for session in crowd.members[step % 10 :: 10]:
                 if session.connection is not None:
                     sessions.touch(session, now_ms)

@@ -15,7 +15,7 @@ _SEEDS_OF_RARE_BUGS = {"retry_failed_sync": 300}
 @pytest.mark.slow
 @pytest.mark.parametrize("name", NODE_MUTANTS)
 def test_a_planted_bug_is_found_within_its_budget(name: str, search: SeedSearch) -> None:
-    """The bug itself is found, not a mutant that no longer fits the code it replaces."""
+    """Each mutant is caught for its bug, not for being out of date with the code it replaces."""
     _, violation = search.find(
         range(_SEEDS_OF_RARE_BUGS.get(name, _SEEDS)),
         lambda seed: "\n".join(simulate_node(seed, mutant=NODE_MUTANTS[name]).violations),

@@ -1,4 +1,4 @@
-"""What TCP makes of links that are slow, lossy or cut, and of peers that are gone."""
+"""Simulated TCP with slow, lossy or cut links and with dead peers."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def test_bandwidth_is_shared_by_the_connections_of_a_link(count: int) -> None:
 
 
 def test_a_long_link_carries_a_window_per_round_trip() -> None:
-    """Acknowledgements and windows keep up with a bulk of data: no time-out is waited for."""
+    """A bulk transfer sends one window per round trip, without waiting for timeouts."""
     with World(1) as world:
         client, server = Pair(world).connect()
         world.network.set_link("c", "s", latency=0.05, jitter=0.0)
@@ -67,7 +67,7 @@ def test_a_long_link_carries_a_window_per_round_trip() -> None:
 
 
 def test_a_reader_that_resumes_opens_the_window_at_once() -> None:
-    """However long it had been closed, and however patient the sender had become."""
+    """Resuming a reader reopens the window immediately, however far the sender backed off."""
     with World(1) as world:
         client, server = Pair(world).connect()
         server.transport.pause_reading()
@@ -79,8 +79,8 @@ def test_a_reader_that_resumes_opens_the_window_at_once() -> None:
         assert len(server.received) == 400_000
 
 
-def test_a_window_that_opens_behind_an_acknowledgement_is_told_as_well() -> None:
-    """The reader resumes while the news of a full buffer is still on its way to the sender."""
+def test_a_window_update_follows_an_acknowledgement_in_flight() -> None:
+    """The window reopens even if the zero-window acknowledgement is still in flight."""
     with World(1) as world:
         client, server = Pair(world).connect()
         world.network.set_link("c", "s", latency=0.05, jitter=0.0)
@@ -93,8 +93,8 @@ def test_a_window_that_opens_behind_an_acknowledgement_is_told_as_well() -> None
         assert world.now - began < 0.4
 
 
-def test_what_is_not_lost_is_sent_once() -> None:
-    """Acknowledgements reach the sender before its patience ends, also on a slow link."""
+def test_nothing_is_retransmitted_without_loss() -> None:
+    """Acknowledgements arrive before the retransmission timeout, even on a slow link."""
     with World(1) as world:
         client, server = Pair(world).connect()
         world.network.set_link("c", "s", latency=0.5, jitter=0.3, bytes_per_second=50_000)
@@ -121,7 +121,7 @@ def test_loss_is_seen_as_delay_only() -> None:
 
 
 def test_reads_are_split_and_merged() -> None:
-    """Borders of writes do not survive."""
+    """Reads do not preserve write boundaries."""
     with World(1) as world:
         client, server = Pair(world).connect()
         for _ in range(100):
@@ -137,7 +137,7 @@ def test_reads_are_split_and_merged() -> None:
 
 
 def test_connecting_to_an_unknown_machine_fails_to_resolve() -> None:
-    """A name that no machine has is a `gaierror`, at once."""
+    """An unknown host name raises `gaierror` immediately."""
     with World(1) as world:
         pair = Pair(world)
         pair.c.start()
@@ -174,7 +174,7 @@ def test_a_machine_without_power_does_not_even_refuse() -> None:
 
 @pytest.mark.parametrize("direction", [("c", "s"), ("s", "c")])
 def test_a_handshake_goes_on_when_the_cut_heals(direction: tuple[str, str]) -> None:
-    """Cut in either direction, connecting waits, and succeeds with the next SYN."""
+    """A connect waits during a cut in either direction, and succeeds on the next SYN after it."""
     with World(1) as world:
         pair = Pair(world)
         pair.s.start()
@@ -192,7 +192,7 @@ def test_a_handshake_goes_on_when_the_cut_heals(direction: tuple[str, str]) -> N
         assert len(pair.accepted) == 1
 
 
-def test_what_is_on_the_way_when_a_link_is_cut_is_lost() -> None:
+def test_packets_in_flight_are_lost_in_a_cut() -> None:
     """A SYN, a segment and a reset that left before the cut do not arrive after it."""
     with World(1) as world:
         pair = Pair(world)
@@ -219,7 +219,7 @@ def test_what_is_on_the_way_when_a_link_is_cut_is_lost() -> None:
 
 
 def test_a_cut_is_silent_and_retransmission_backs_off() -> None:
-    """Nobody is told; after 30 s of it, what was written arrives up to 25 s after the heal."""
+    """A 30 s cut raises no error, and backoff delays data by up to 25 s after it heals."""
     with World(1) as world:
         client, server = Pair(world).connect()
         world.network.cut("c", "s")
@@ -236,7 +236,7 @@ def test_a_cut_is_silent_and_retransmission_backs_off() -> None:
 
 
 def test_a_one_way_cut_stops_acknowledgements_too() -> None:
-    """Data passes the open direction for as long as the window lasts, and arrives once."""
+    """In a one-way cut, data flows in the open direction until the window fills, exactly once."""
     with World(1) as world:
         client, server = Pair(world).connect()
         world.network.cut("s", "c", both=False)
@@ -250,7 +250,7 @@ def test_a_one_way_cut_stops_acknowledgements_too() -> None:
 
 
 def test_the_user_timeout_ends_a_connection_that_gets_no_answer() -> None:
-    """Set to 2 s it does after 2 s, and not while there is nothing to be answered."""
+    """A 2 s user timeout closes a connection after 2 s, but only if data is unacknowledged."""
     with World(1) as world:
         client, server = Pair(world).connect()
         sock = client.transport.get_extra_info("socket")
@@ -267,7 +267,7 @@ def test_the_user_timeout_ends_a_connection_that_gets_no_answer() -> None:
 
 
 def test_the_kernel_accepts_and_buffers_for_a_paused_process() -> None:
-    """A paused server looks alive: connecting works, and a window full of bytes is taken."""
+    """A paused server's kernel accepts connections and buffers one window of data."""
     with World(1) as world:
         pair = Pair(world)
         pair.s.start()
@@ -288,7 +288,7 @@ def test_the_kernel_accepts_and_buffers_for_a_paused_process() -> None:
 
 
 def test_a_full_backlog_lets_nobody_in() -> None:
-    """More connections than a paused server's backlog wait, and get in when it wakes."""
+    """Connections beyond a paused server's backlog wait until it resumes."""
     connected: list[int] = []
 
     async def serve(runtime: SimRuntime) -> None:
@@ -313,8 +313,8 @@ def test_a_full_backlog_lets_nobody_in() -> None:
         assert sorted(connected) == [0, 1, 2, 3, 4]
 
 
-def test_a_killed_process_says_goodbye() -> None:
-    """Its kernel closes its sockets: the peer sees the end of the stream, and reconnects fail."""
+def test_a_killed_process_closes_its_sockets() -> None:
+    """When a process is killed, its peer sees EOF and reconnects fail."""
     with World(1) as world:
         pair = Pair(world)
         client, _ = pair.connect()
@@ -329,8 +329,8 @@ def test_a_killed_process_says_goodbye() -> None:
         assert isinstance(pair.failure, ConnectionRefusedError)
 
 
-def test_what_a_killed_process_wrote_still_arrives() -> None:
-    """What its kernel had taken is delivered, though nobody is left."""
+def test_data_written_before_a_kill_still_arrives() -> None:
+    """Data in the kernel's send buffer is delivered after the process is killed."""
     with World(1) as world:
         pair = Pair(world)
         client, server = pair.connect()
@@ -357,7 +357,7 @@ def test_unread_bytes_of_a_killed_process_are_a_reset() -> None:
 
 
 def test_a_power_cut_leaves_the_peer_half_open() -> None:
-    """No word comes; a write is answered by a reset only once the machine is up again."""
+    """A power cut is silent; the peer's write gets a reset only after the machine reboots."""
     with World(1) as world:
         pair = Pair(world)
         client, _ = pair.connect()
@@ -407,7 +407,7 @@ def test_the_end_of_a_stream_survives_a_cut() -> None:
 
 
 def test_connections_can_be_reset_from_outside() -> None:
-    """As by a firewall: both ends see a reset, others are left alone."""
+    """An injected reset reaches both ends and leaves other connections alone."""
     with World(1) as world:
         client, server = Pair(world).connect()
         lines: list[Line] = []
@@ -426,7 +426,7 @@ def test_connections_can_be_reset_from_outside() -> None:
 
 
 def test_a_partition_separates_the_sides_only() -> None:
-    """Each side goes on within; `isolate` is a side of one; `heal` ends it all."""
+    """`partition` and `isolate` block only traffic between the sides, until `heal`."""
     with World(1) as world:
         for name in "abcd":
             world.machine(name)
@@ -474,7 +474,7 @@ def test_loopback_servers_are_reached_from_their_machine_only() -> None:
 
 
 def test_a_lost_connection_is_not_written_to() -> None:
-    """uvloop raises for it where asyncio is silent, so the simulator raises."""
+    """Writing to a lost connection raises, as in uvloop, although asyncio ignores it."""
     with World(1) as world:
         client, _ = Pair(world).connect()
         client.transport.close()
@@ -491,8 +491,8 @@ def test_a_lost_connection_is_not_written_to() -> None:
                 late()
 
 
-def test_what_is_not_simulated_is_refused_by_name() -> None:
-    """TLS, foreign sockets and unknown options fail where they are asked for."""
+def test_unsupported_features_are_rejected_by_name() -> None:
+    """TLS, external sockets and unknown options fail at the call that requests them."""
     refused: list[str] = []
 
     async def body() -> None:

@@ -1,4 +1,4 @@
-"""Candidates on simulated disks, clocks and TCP: nothing appended is lost, and no bug hides."""
+"""Raft drivers on simulated disks, clocks and TCP lose no entry, and planted bugs are found."""
 
 from __future__ import annotations
 
@@ -22,20 +22,20 @@ SEEDS_TO_FIND = {
     "promise-lost-at-release": 60,
     "vote-not-persisted": 20,
 }
-"""Six times the mean, or more. A seed takes about half a second."""
+"""Budgets: at least six times the mean. A seed takes about half a second."""
 
 LATE = {"answers-before-applying": 7_030, "forgets-beginning": 7_076}
-"""Rarely met: where they were last found."""
+"""For rarely triggered bugs, the seed at which each was last found."""
 
 
 def test_no_violation_without_planted_bugs() -> None:
-    """One leader per term, one sequence for all, nothing appended is lost, and agreement."""
+    """Each term has one leader, and all nodes agree on one log that loses no appended entry."""
     check_clean(WALKS, 2)
 
 
 @pytest.mark.slow
 def test_the_runs_see_enough() -> None:
-    """Without elections and snapshots nothing is proven about them."""
+    """The runs include enough elections and snapshots."""
     expected = {"acknowledged": 1000, "read": 300, "election": 20, "snapshot restored": 5}
     check_visits(WALKS, 10, expected)
 
@@ -44,12 +44,12 @@ def test_the_runs_see_enough() -> None:
 @pytest.mark.parametrize("name", sorted(WALKS.mutants))
 def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
     """Each planted bug is found within its stated number of seeds."""
-    # Where most come early.
+    # Most bugs are found soon after seed 7,000.
     check_finds(search, WALKS, name, SEEDS_TO_FIND[name], first_seed=LATE.get(name, 7_000))
 
 
 @pytest.mark.slow
-def test_a_seed_is_the_whole_run() -> None:
+def test_a_seed_determines_the_run() -> None:
     """The same seeds give the same events in processes with different hash seeds."""
     program = (
         "from ssgovern.sim.control.candidates import CandidatesRun\n"
@@ -65,7 +65,7 @@ def test_a_seed_is_the_whole_run() -> None:
 
 @contextmanager
 def group() -> Iterator[CandidatesRun]:
-    """A group that has a leader, and in which nothing goes wrong but what the test does."""
+    """A group with a leader and no faults other than those the test injects."""
     run = CandidatesRun(1)
     with run.world:
         run.start()
@@ -83,7 +83,7 @@ def leader_of(run: CandidatesRun) -> NodeId:
 
 
 def test_a_leader_whose_disk_is_full_lets_another_lead() -> None:
-    """It cannot write what it decides; the others can, and go on."""
+    """A leader with a full disk is replaced, and the group continues."""
     with group() as run:
         old = leader_of(run)
         for disk in run.processes[old].machine.disks.values():
@@ -115,8 +115,8 @@ def test_slow_syncs_make_nobody_stand_for_election() -> None:
         assert run.judge.acknowledged > acknowledged
 
 
-def test_who_slept_does_not_stand_for_election() -> None:
-    """A process that was stopped for long comes back as a follower of who leads."""
+def test_a_paused_node_does_not_campaign() -> None:
+    """A node resumes from a long pause as a follower of the current leader."""
     with group() as run:
         leader, elections = leader_of(run), run.judge.elections
         sleeper = next(node for node in run.nodes if node != leader)
@@ -128,8 +128,8 @@ def test_who_slept_does_not_stand_for_election() -> None:
         assert (leader_of(run), run.judge.elections) == (leader, elections)
 
 
-def test_a_leader_that_slept_says_nothing_of_the_meantime() -> None:
-    """When it wakes, it was confirmed before it slept, and not since."""
+def test_a_paused_leader_is_not_confirmed_during_the_pause() -> None:
+    """A leader's confirmation time does not advance while it is paused."""
     with group() as run:
         leader = leader_of(run)
         process = run.processes[leader]
@@ -147,7 +147,7 @@ def test_a_leader_that_slept_says_nothing_of_the_meantime() -> None:
 
 @pytest.mark.slow
 def test_a_candidate_that_was_gone_for_long_takes_a_snapshot() -> None:
-    """What it missed is not in anybody's log any more."""
+    """A candidate receives a snapshot if the entries it missed were compacted."""
     with group() as run:
         gone = next(node for node in run.nodes if node != leader_of(run))
         run.processes[gone].kill(power=True)

@@ -1,4 +1,4 @@
-"""The random walks over bare Raft cores: clean without planted bugs, and not blind."""
+"""The random walks over bare Raft cores pass on correct code and find planted bugs."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ WALKS_TO_FIND = {
     "reads-at-once": 50,
     "reads-before-own-commit": 50,
     "vote-without-log-check": 100,
-    # These need a long chain of mishaps.
+    # These bugs need a long sequence of faults.
     "counts-old-terms": 3000,
     "reads-by-older-round": 5000,
     "vote-not-persisted": 6000,
 }
-"""Several times the mean. A walk takes about 10 ms."""
+"""Budgets: several times the mean. A walk takes about 10 ms."""
 
 
 def test_no_violation_without_planted_bugs() -> None:
@@ -57,6 +57,6 @@ def test_planted_bugs_of_raft_are_found(name: str, search: SeedSearch) -> None:
 
 
 @pytest.mark.slow
-def test_a_seed_is_the_whole_walk() -> None:
-    """Nothing but the seed has a say."""
+def test_a_seed_determines_the_walk() -> None:
+    """A walk depends only on its seed."""
     check_seed_is_all(WALKS, 30)

@@ -1,4 +1,4 @@
-"""The random walks over replication: clean without planted bugs, and not blind."""
+"""The random walks over replication pass on correct code and find planted bugs."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ WALKS_TO_FIND = {
     "truncate-to-committed": 100,
     "unclean-election": 50,
 }
-"""Four times the mean of three, or more. A walk of a thousand steps takes about 10 ms."""
+"""Budgets: at least four times the mean of three searches. 1,000 steps take about 10 ms."""
 
 
 def test_no_violation_without_planted_bugs() -> None:
-    """Nothing committed is lost, changed or seen early, and after the faults all are equal."""
-    # A walk that never cuts a log or sends a snapshot proves nothing about it.
+    """No entry is visible before its commit or lost or changed after it, and copies converge."""
+    # The walks must cover log truncation and snapshots.
     expected = {
         "convergence",
         "crash",
@@ -57,13 +57,13 @@ def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
 
 
 @pytest.mark.slow
-def test_a_seed_is_the_whole_walk() -> None:
-    """Nothing but the seed has a say."""
+def test_a_seed_determines_the_walk() -> None:
+    """A walk depends only on its seed."""
     check_seed_is_all(WALKS, 20)
 
 
-def test_a_failure_tells_how_to_see_it_again(capsys: pytest.CaptureFixture[str]) -> None:
-    """The command ends with the broken invariant, the command that repeats it, and a 1."""
+def test_a_failure_prints_how_to_reproduce_it(capsys: pytest.CaptureFixture[str]) -> None:
+    """A failing walk prints the invariant and a command to reproduce it, and exits with 1."""
     mutant = ["--mutant", "unclean-election"]
     assert WALKS.main(["--walks", "30", *mutant]) == 1
     *_, violation, again = capsys.readouterr().out.splitlines()

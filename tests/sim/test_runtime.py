@@ -1,4 +1,4 @@
-"""What a simulated process is given: chance, clocks, disks; and what machines do to them."""
+"""A simulated process's randomness, clocks and disks, and the effect of machine faults on them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def runtime_of(process: Process) -> SimRuntime:
 
 
 def test_it_is_a_runtime() -> None:
-    """It has all that production code may ask for."""
+    """The simulated runtime implements the whole `Runtime` interface."""
     with World(1) as world:
         process = world.process("p", forever)
         process.start()
@@ -31,8 +31,8 @@ def test_it_is_a_runtime() -> None:
         runtime.failpoint("nothing is set here")
 
 
-def test_chance_depends_on_seed_name_and_incarnation_only() -> None:
-    """Equal lives draw equal numbers, whatever others draw; any other life draws others."""
+def test_randomness_depends_on_seed_name_and_incarnation_only() -> None:
+    """Each incarnation has its own repeatable random sequence, unaffected by other processes."""
 
     def draw(seed: int, name: str, *, lives: int = 1, clutter: int = 0) -> tuple[float, bytes]:
         with World(seed) as world:
@@ -70,7 +70,7 @@ def test_the_wall_clock_steps_and_monotonic_time_does_not_notice() -> None:
 
 
 def test_a_boot_begins_a_new_monotonic_clock_and_a_restart_does_not() -> None:
-    """What a process wrote down of its `loop.time()` means nothing after a power cut."""
+    """The monotonic clock is reset by a reboot but not by a process restart."""
     with World(1) as world:
         process = world.process("p", forever)
         process.start()
@@ -95,7 +95,7 @@ def writer(*, sync: bool) -> Any:
 
 @pytest.mark.parametrize("power", [False, True])
 def test_only_a_power_cut_loses_what_was_not_synced(power: bool) -> None:
-    """A killed process leaves its page cache; the power takes it along."""
+    """Unsynced data survives a kill but not a power cut."""
     with World(1) as world:
         process = world.process("p", writer(sync=False))
         process.machine.power_cut = PowerCut.ALL_LOST
@@ -106,8 +106,8 @@ def test_only_a_power_cut_loses_what_was_not_synced(power: bool) -> None:
         assert runtime_of(process).open_disk("data").size("log") == (0 if power else 100)
 
 
-def test_what_was_synced_survives_a_power_cut() -> None:
-    """Bytes and names that were synced are there after the restart."""
+def test_synced_data_survives_a_power_cut() -> None:
+    """Synced bytes and file names survive a power cut."""
     with World(1) as world:
         process = world.process("p", writer(sync=True))
         process.machine.power_cut = PowerCut.ALL_LOST
@@ -119,7 +119,7 @@ def test_what_was_synced_survives_a_power_cut() -> None:
 
 
 def test_a_power_cut_ends_every_process_of_the_machine() -> None:
-    """They share it; processes of other machines go on."""
+    """A power cut kills all processes on its machine and no others."""
     with World(1) as world:
         first = world.process("first", forever, machine="m")
         second = world.process("second", forever, machine="m")
@@ -135,7 +135,7 @@ def test_a_power_cut_ends_every_process_of_the_machine() -> None:
 
 
 def test_an_absolute_path_is_shared_by_the_processes_of_a_machine() -> None:
-    """A relative one belongs to the process."""
+    """Processes on a machine share absolute paths, while relative paths are private."""
 
     async def write(runtime: SimRuntime) -> None:
         for path in ("/shared", "own"):
@@ -151,7 +151,7 @@ def test_an_absolute_path_is_shared_by_the_processes_of_a_machine() -> None:
 
 
 def test_disks_take_the_time_their_machine_says() -> None:
-    """Syncs take from least to most; a slow disk takes seconds now and then."""
+    """Sync latency stays in the configured range; a slow disk sometimes takes seconds."""
     took: list[float] = []
 
     async def main(runtime: SimRuntime) -> None:
@@ -185,7 +185,7 @@ def test_disks_take_the_time_their_machine_says() -> None:
 
 
 def test_operations_on_a_disk_end_in_the_order_in_which_they_began() -> None:
-    """Whatever each of them takes."""
+    """Disk operations complete in submission order, whatever their latencies."""
     ended: list[int] = []
 
     async def main(runtime: SimRuntime) -> None:

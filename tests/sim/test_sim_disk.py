@@ -23,7 +23,7 @@ def written(synced: bytes, unsynced: bytes) -> DiskImage:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_what_was_synced_survives_every_power_cut(mode: PowerCut) -> None:
+def test_synced_data_survives_every_power_cut(mode: PowerCut) -> None:
     """Synced bytes under a synced name are never lost or changed."""
     for seed in range(CUTS):
         image = written(b"s" * 700, b"u" * 1500)
@@ -41,7 +41,7 @@ def outcomes(mode: PowerCut) -> list[bytes]:
 
 
 def test_all_lost_keeps_nothing_unsynced() -> None:
-    """The unluckiest cut: as if nothing had been written since the sync."""
+    """The worst power cut loses everything written since the last sync."""
     assert set(outcomes(PowerCut.ALL_LOST)) == {b""}
 
 
@@ -62,7 +62,7 @@ def test_sectors_may_leave_holes() -> None:
 
 
 def test_unsynced_names_may_each_survive_or_not() -> None:
-    """Creation, rename and removal are durable one without the other until a directory sync."""
+    """Before a directory sync, each creation, rename and removal may survive independently."""
     seen = set()
     for seed in range(CUTS):
         image = DiskImage()
@@ -113,7 +113,7 @@ def test_a_sync_covers_what_was_written_before_it_began() -> None:
 
 
 def test_a_failed_sync_lies_ever_after() -> None:
-    """Fsyncgate: the cache shows the bytes, the next sync succeeds, the platter has a hole."""
+    """After a failed sync, reads and later syncs succeed but the data is not on disk."""
     image = written(b"synced", b"")
     image.append("file", [b"lost"])
     image.fail_syncs = 1
@@ -136,7 +136,7 @@ def test_eviction_drops_no_dirty_page() -> None:
 
 
 def test_a_full_disk_takes_a_part() -> None:
-    """A write that does not fit leaves its beginning; cutting it gives the space back."""
+    """A full disk causes a partial write, and truncating it frees the space."""
     image = DiskImage(capacity_bytes=10)
     image.append("file", [b"12345"])
     with pytest.raises(OSError, match="no space left"):
@@ -148,7 +148,7 @@ def test_a_full_disk_takes_a_part() -> None:
 
 
 def test_a_flipped_bit_is_on_the_platter() -> None:
-    """Rot survives a restart."""
+    """A flipped bit survives a restart."""
     image = written(b"\0\0", b"")
     image.flip_bit("file", 1, 3)
     assert image.read("file") == b"\0\x08"

@@ -1,4 +1,4 @@
-"""The whole stack, production node and SDK, takes one course for one seed."""
+"""A simulation of the production node and SDK depends only on its seed."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ from ssgovern.sim.cluster.harness import simulate_node
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [2, 15])
-def test_one_seed_one_course_whatever_the_process(seed: int) -> None:
-    """Processes with different hash seeds and addresses do the very same things."""
+def test_a_seed_determines_the_run_in_any_process(seed: int) -> None:
+    """Processes with different hash seeds and addresses produce identical runs."""
     assert subprocess_digests("--seed", str(seed)) == [simulate_node(seed).digest] * 2

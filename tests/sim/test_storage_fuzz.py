@@ -1,4 +1,4 @@
-"""The crash fuzz of storage: clean without planted bugs, and not blind."""
+"""The storage crash fuzzer passes on correct code and finds planted bugs."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ RUNS_TO_FIND = {
     "repetition-before-cut": 4000,
     "replaced-written-again": 100,
 }
-"""Four to seven times the mean, or more. A run takes about 6 ms."""
+"""Budgets: at least four to seven times the mean. A run takes about 6 ms."""
 
 
 def test_no_violation_without_planted_bugs() -> None:
     """Nothing acknowledged is lost, nothing refused comes back, no damage goes unnoticed."""
-    # A fuzz that never fills the disk or fails a sync proves nothing about it.
+    # The runs must cover full disks and failed syncs.
     expected = {
         "append",
         "batch refused",
@@ -73,6 +73,6 @@ def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
 
 
 @pytest.mark.slow
-def test_a_seed_is_the_whole_run() -> None:
-    """Nothing but the seed has a say."""
+def test_a_seed_determines_the_run() -> None:
+    """A run depends only on its seed."""
     check_seed_is_all(WALKS, 60)

@@ -1,4 +1,4 @@
-"""The bookkeeping of a TCP stream: whatever order segments come in, bytes come out in one."""
+"""TCP stream reassembly: bytes are delivered in order, however segments arrive."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _sendable(stream: SendStream) -> list[TcpSegment]:
 def test_segments_in_any_order_and_number_make_the_same_stream(
     chunks: list[bytes], rng: st.DataObject
 ) -> None:
-    """Duplicates and overtaking change nothing, and nothing is waited for that has come."""
+    """Duplicated and reordered segments yield the same stream without needless delay."""
     segments = segments_of(chunks)
     arriving = segments + rng.sample(segments, len(segments) // 2)
     rng.shuffle(arriving)
@@ -43,7 +43,7 @@ def test_segments_in_any_order_and_number_make_the_same_stream(
 
 
 def test_no_more_is_sent_than_the_window_allows() -> None:
-    """What does not fit the peer's buffer waits for an acknowledgement with a new limit."""
+    """Data beyond the peer's window waits for a window update."""
     sender, receiver = SendStream(1), ReceiveStream(1)
     sender.write(b"x" * (RECEIVE_BUFFER_BYTES + 10))
     first = _sendable(sender)
@@ -60,7 +60,7 @@ def test_no_more_is_sent_than_the_window_allows() -> None:
 
 
 def test_a_stream_is_finished_when_its_last_segment_is_acknowledged() -> None:
-    """Not when it was sent."""
+    """A stream is finished when its last segment is acknowledged, not when it is sent."""
     sender = SendStream(0)
     sender.write(b"abc")
     sender.finish()

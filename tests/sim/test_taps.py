@@ -1,4 +1,4 @@
-"""Watching and changing production classes from outside, and leaving them as they were."""
+"""Taps observe and patch production classes, and restore them afterwards."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ class Inheriting(Counter):
     pass
 
 
-def test_watchers_hear_of_calls_in_a_process_and_of_no_others() -> None:
-    """A watcher is told who called what on which object, before and after it was done."""
+def test_watchers_see_only_calls_in_simulated_processes() -> None:
+    """A watcher receives the process, object and call, before and after the call runs."""
     heard: list[tuple[str, str, int]] = []
 
     def note(when: str) -> Callable[..., None]:
@@ -49,7 +49,7 @@ def test_watchers_hear_of_calls_in_a_process_and_of_no_others() -> None:
 
 
 def test_a_method_can_be_replaced_and_is_put_back() -> None:
-    """What one world plants, the next one does not find."""
+    """A method replaced in one world is restored for the next."""
     before = dict(Counter.__dict__)
     with Taps() as taps:
         taps.replace(Counter, "add", lambda add: lambda self, amount: add(self, -amount))
@@ -61,6 +61,6 @@ def test_a_method_can_be_replaced_and_is_put_back() -> None:
 
 
 def test_a_name_that_is_gone_is_noticed() -> None:
-    """A watcher of a method that was renamed would watch nothing."""
+    """Watching a method that does not exist is an error."""
     with Taps() as taps, pytest.raises(AssertionError, match="renamed"):
         taps.replace(Counter, "remove", lambda remove: remove)

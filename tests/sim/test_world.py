@@ -18,7 +18,7 @@ from ssgovern.sim.world.world import World
 
 
 def test_events_run_in_the_order_of_time_and_then_of_calls() -> None:
-    """Equal times keep the order in which events were added; time ends where it was told to."""
+    """Simultaneous events run in insertion order, and a run stops at the requested time."""
     seen: list[object] = []
     with World(1) as world:
         world.at(2.0, seen.append, "late")
@@ -31,7 +31,7 @@ def test_events_run_in_the_order_of_time_and_then_of_calls() -> None:
 
 
 def test_time_cannot_be_turned_back() -> None:
-    """An event in the past is a mistake of whoever adds it."""
+    """Scheduling an event in the past is an error."""
     with World(1) as world:
         world.run(1.0)
         with pytest.raises(AssertionError):
@@ -39,7 +39,7 @@ def test_time_cannot_be_turned_back() -> None:
 
 
 def test_run_until_stops_at_the_event_that_made_it_true() -> None:
-    """The condition is looked at after every event, and not met is reported."""
+    """`run_until` checks its condition after every event and reports if it is never met."""
     seen: list[int] = []
     with World(1) as world:
         for number in range(10):
@@ -51,7 +51,7 @@ def test_run_until_stops_at_the_event_that_made_it_true() -> None:
 
 
 def test_observers_see_the_world_after_every_event() -> None:
-    """One call for each event."""
+    """An observer is called once per event."""
     calls: list[float] = []
     with World(1) as world:
         world.observers.append(lambda: calls.append(world.now))
@@ -62,7 +62,7 @@ def test_observers_see_the_world_after_every_event() -> None:
 
 
 def test_sleeping_takes_virtual_time_only() -> None:
-    """A day passes at once, and monotonic clocks of machines have nothing in common."""
+    """Sleeping for a day takes no real time, and machines have independent monotonic clocks."""
     clocks: dict[str, tuple[float, float]] = {}
 
     def sleeper(name: str) -> Any:
@@ -83,7 +83,7 @@ def test_sleeping_takes_virtual_time_only() -> None:
 
 
 def test_a_fast_clock_fires_its_timers_early() -> None:
-    """A clock that runs 2 % fast calls 102 seconds what the world calls 100."""
+    """A clock that runs 2 % fast measures 102 seconds in 100 seconds of world time."""
     done: list[tuple[float, float]] = []
 
     async def main(runtime: SimRuntime) -> None:
@@ -100,7 +100,7 @@ def test_a_fast_clock_fires_its_timers_early() -> None:
 
 
 def test_a_killed_process_runs_no_more_code() -> None:
-    """No `finally`, no handler of a cancellation, no callback: as after SIGKILL."""
+    """A killed process runs no `finally` block, cancellation handler or callback."""
     seen: list[str] = []
 
     async def body() -> None:
@@ -125,7 +125,7 @@ def test_a_killed_process_runs_no_more_code() -> None:
 
 
 def test_a_failpoint_stops_a_process_at_that_line() -> None:
-    """`crash` ends the callback; what its `finally` blocks still do has no effect."""
+    """`crash` aborts the callback, and its `finally` blocks have no effect."""
     seen: list[str] = []
 
     async def main(runtime: SimRuntime) -> None:
@@ -173,7 +173,7 @@ def test_a_restart_is_a_new_incarnation() -> None:
 
 
 def test_a_paused_process_does_nothing_and_then_catches_up() -> None:
-    """Its timers fire late, in order, after the time of the pause has passed."""
+    """A paused process's timers fire in order after it resumes."""
     seen: list[tuple[str, float]] = []
 
     async def main(runtime: SimRuntime) -> None:
@@ -220,8 +220,8 @@ def test_callbacks_cost_time() -> None:
         assert ends["slow"] / ends["fast"] == pytest.approx(100, rel=0.1)
 
 
-def test_what_nobody_handles_is_recorded_with_the_name_of_the_process() -> None:
-    """Failing callbacks, failing mains and tasks whose failure nobody saw are errors."""
+def test_unhandled_errors_are_recorded_with_the_process_name() -> None:
+    """Unhandled exceptions in callbacks, main functions and tasks are recorded as errors."""
 
     async def failing_main(runtime: SimRuntime) -> None:
         raise ZeroDivisionError
@@ -254,7 +254,7 @@ def test_what_nobody_handles_is_recorded_with_the_name_of_the_process() -> None:
 
 
 def test_a_main_that_ends_ends_the_process() -> None:
-    """Returning and `sys.exit` are exits, with their cause; only failures are errors."""
+    """Returning or calling `sys.exit` ends a process with that cause; only failures are errors."""
 
     async def returns(runtime: SimRuntime) -> None:
         asyncio.get_running_loop().create_task(asyncio.sleep(100), name="left alone")
@@ -276,7 +276,7 @@ def test_a_main_that_ends_ends_the_process() -> None:
 
 
 def test_sigterm_reaches_its_handler_or_kills() -> None:
-    """A process with a handler stops as it likes; one without is killed."""
+    """SIGTERM runs a process's handler, or kills the process if it has none."""
     seen: list[str] = []
 
     async def graceful(runtime: SimRuntime) -> None:
@@ -320,7 +320,7 @@ def test_a_value_that_leaks_into_another_process_is_caught() -> None:
 
 
 def test_threads_are_refused() -> None:
-    """`run_in_executor` says what is wrong instead of starting one."""
+    """`run_in_executor` raises a clear error instead of starting a thread."""
     messages: list[str] = []
 
     async def body() -> None:
@@ -335,7 +335,7 @@ def test_threads_are_refused() -> None:
 
 
 def test_tasks_are_cancelled_in_an_order_that_the_seed_decides() -> None:
-    """`TaskGroup` cancels in the order of a set, which is not that of addresses here."""
+    """The order in which `TaskGroup` cancels tasks does not depend on memory addresses."""
 
     def order() -> list[int]:
         seen: list[int] = []
@@ -371,7 +371,7 @@ def test_tasks_are_cancelled_in_an_order_that_the_seed_decides() -> None:
     assert first == second
 
 
-def test_closing_a_world_makes_no_sound() -> None:
+def test_closing_a_world_reports_nothing() -> None:
     """Whatever state killed processes were in, nothing is reported when they are dropped."""
 
     async def generator() -> AsyncIterator[int]:
@@ -424,8 +424,8 @@ def test_closing_a_world_makes_no_sound() -> None:
             gc.collect()
 
 
-def test_the_trace_tells_the_story_when_asked_to() -> None:
-    """A kept trace has an entry for each thing that happened, with its time."""
+def test_the_trace_records_events_when_enabled() -> None:
+    """When enabled, the trace records every event with its time."""
     with World(1, trace=True) as world:
         process = spawn(world, "p", asyncio.Event().wait)
         world.run(1.0)

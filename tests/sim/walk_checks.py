@@ -32,7 +32,7 @@ def check_visits(
 def check_finds(
     search: SeedSearch, walks: Walks[Any], mutant: str, count: int, *, first_seed: int
 ) -> None:
-    """A planted bug is found within so many walks, and again with the same seed."""
+    """A planted bug is found within the budget, and again with the same seed."""
     seeds = range(first_seed, first_seed + count)
     seed, violation = search.find(seeds, lambda seed: walks.walk(seed, mutant).violation)
     assert walks.walk(seed, mutant).violation == violation

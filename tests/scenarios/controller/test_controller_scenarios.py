@@ -1,14 +1,14 @@
-"""The controller in text: what happens to nodes above the line, what is decided below it.
+"""Controller scenarios: node events above the separator, the controller's decisions below it.
 
-`pytest tests/scenarios/controller --rewrite` writes what happens now; read the diff.
+`pytest tests/scenarios/controller --rewrite` updates the expected output; review the diff.
 
-Verbs: `cluster shards=2 copies=3 min=2 moves=8 initial=3`, `join 1 [zone=a]`, `start 1
-[damaged=0,1]` (its process, anew), `silent 1 2`, `time 5000` (all others are heard at its end),
-`pass`, `obey` (nodes do what the map asks: catch up, hand over), `settle` (both until nothing is
-left to do), `take_over` (another candidate replays the log and is controller), `in_sync 0 1,2
-[sessions=1,1] [version=3]` (the primary of shard 0 asks), `leave 1`, `stay 1`, `transfer 0 2`,
-`unclean 0 2`, `gone 1` (silent, and its process is known to be gone), `stuck 1` and `well 1` (it
-neither catches up nor hands over; it does again), `shards`, `nodes`.
+Verbs: `cluster shards=2 copies=3 min=2 moves=8 initial=3`, `join 1 [zone=a]`,
+`start 1 [damaged=0,1]` (restart the process), `silent 1 2`, `time 5000` (nodes that are not silent
+then send a heartbeat), `pass`, `obey` (nodes catch up and hand over as the map requires), `settle`
+(repeat both until stable), `take_over` (another candidate replays the log and becomes controller),
+`in_sync 0 1,2 [sessions=1,1] [version=3]` (a request by shard 0's primary), `leave 1`, `stay 1`,
+`transfer 0 2`, `unclean 0 2`, `gone 1` (silent and known to be dead), `stuck 1` (stops catching up
+and handing over), `well 1` (undoes `stuck`), `shards`, `nodes`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from ssgovern.sim.cores.controller_scale import TameCluster
 
 
 class LoggedCluster(TameCluster):
-    """A tame cluster that keeps its log, so that another controller can replay it."""
+    """A model cluster that keeps its log, so that another controller can replay it."""
 
     def __init__(self, settings: ClusterSettings, shards: int) -> None:
         super().__init__(settings, shards)
@@ -59,7 +59,7 @@ def joined(nodes: tuple[NodeId, ...]) -> str:
 
 
 class ControllerStage(Stage):
-    """A controller, and nodes that do as they are told."""
+    """A controller, and nodes that follow its decisions."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -185,5 +185,5 @@ class ControllerStage(Stage):
 
 @scenarios(__file__)
 def test_controller_scenario(path: Path, pytestconfig: pytest.Config) -> None:
-    """What is decided is what the scenario says."""
+    """The controller's decisions match the scenario's expected output."""
     check(path, ControllerStage(), pytestconfig)

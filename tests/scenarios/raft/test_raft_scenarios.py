@@ -1,13 +1,13 @@
-"""Scenarios in text about bare Raft cores: what is done above the line, what follows below it.
+"""Scenarios for bare Raft cores: the script above the separator, the expected output below it.
 
-`pytest tests/scenarios/raft --rewrite` writes what happens now; read the diff. Messages and
-syncs wait until the scenario lets them go, so that every order can be told.
+`pytest tests/scenarios/raft --rewrite` updates the expected output; review the diff. Messages and
+syncs wait until the script releases them, so any order can be expressed.
 
 Verbs: `group 1 2 3 [outside 4 5]`, `set <setting> <number>`, `campaign 1`, `tick 1 [n]`,
 `propose 1 x [y ...]`, `read 1 name`, `change 1 voters 1,2 [learners 3]`, `transfer 1 2`,
-`sync 1 [...]` (write what waits, send what it promised), `deliver 2 [n]` (all or the next n
-messages for node 2), `lose 2` (those for node 2), `settle [quiet]` (sync and deliver until
-nothing happens), `cut 1 2`, `heal`, `crash 1` (forget what was not synced, start again),
+`sync 1 [...]` (sync pending writes and send the messages that waited for them), `deliver 2 [n]`
+(all or the next n messages for node 2), `lose 2` (drop the messages for node 2), `settle [quiet]`
+(sync and deliver until idle), `cut 1 2`, `heal`, `crash 1` (lose unsynced writes and restart),
 `compact 1 [keep]`, `status [1 ...]`, `log 1`, `story 1`.
 """
 
@@ -119,12 +119,12 @@ class RaftStage(Stage):
 
 @scenarios(__file__)
 def test_raft_scenario(path: Path, pytestconfig: pytest.Config) -> None:
-    """What happens is what the scenario says."""
+    """The scenario produces its expected output."""
     check(path, RaftStage(), pytestconfig)
 
 
 def test_every_message_reads_as_one_line() -> None:
-    """What the group said before it was started is nothing, and lines name both ends."""
+    """A message is described in one line that names its sender and receiver."""
     lines: list[str] = []
     group = Group(lines.append)
     group.start([NodeId(1), NodeId(2)], [])

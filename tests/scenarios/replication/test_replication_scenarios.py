@@ -1,14 +1,13 @@
-"""Scenarios in text: how the log of one shard is replicated. Above the line what befalls the
-nodes, below it what they say to each other.
+"""Replication scenarios for one shard: events above the separator, messages below it.
 
-The cores are the real ones, disks and controller a model, messages arrive in order unless held.
-`pytest tests/scenarios/replication --rewrite` writes what happens now; read the diff.
+The cores are real, disks and controller are modelled, and messages arrive in order unless held.
+`pytest tests/scenarios/replication --rewrite` updates the expected output; review the diff.
 
-The first line makes the shard: `nodes 3 primary=1 epoch=4 entries=17 [min_in_sync=2] [acks=1]`.
-Then: `put via=1 key=a [times=3]`, `tick 1`, `pause 1` and `resume 1`, `promote 2` (and fence the
-primary there was), `fence 3`, `reprieve 3`, `transfer 2`, `crash 2 [lost=1]`, `cut 1 C` (both
-ways), `heal`, `disk 1 hold|go|full`, `snapshot 1`, `replay ProposeInSync` (the last of its kind,
-again), `show`.
+The first line creates the shard: `nodes 3 primary=1 epoch=4 entries=17 [min_in_sync=2] [acks=1]`.
+Then: `put via=1 key=a [times=3]`, `tick 1`, `pause 1` and `resume 1`, `promote 2` (also fences the
+old primary), `fence 3`, `reprieve 3`, `transfer 2`, `crash 2 [lost=1]`, `cut 1 C` (both ways),
+`heal`, `disk 1 hold|go|full`, `snapshot 1`, `replay ProposeInSync` (resend the last message of that
+kind), `show`.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ PARCELS_MAX = 5_000
 
 
 def describe(parcel: Parcel) -> str:
-    """Return what a message says, without what is the same in all of them."""
+    """Describe a message, omitting the fields that all messages share."""
     match parcel:
         case AppendEntries():
             text = f"epoch={parcel.epoch} prev={parcel.prev}"
@@ -89,7 +88,7 @@ class TellingTruth(CommitHistory):
 
 
 class TellingCluster(ModelCluster):
-    """Says what is sent; lines that differ in the receiver only become one."""
+    """Traces sent messages, merging lines that differ only in the receiver."""
 
     said: list[tuple[str, list[str], str]]
 
@@ -125,7 +124,7 @@ class ReplicationStage(Stage):
         self.flush()
 
     def trace(self, line: str) -> None:
-        """Say something in its place among the messages."""
+        """Add a line to the output, in order with the messages."""
         self.cluster.said.append(("", [], line))
 
     def flush(self) -> None:
@@ -263,5 +262,5 @@ class ReplicationStage(Stage):
 
 @scenarios(__file__)
 def test_replication_scenario(path: Path, pytestconfig: pytest.Config) -> None:
-    """What happens is what the scenario says."""
+    """The scenario produces its expected output."""
     check(path, ReplicationStage(), pytestconfig)

@@ -1,4 +1,4 @@
-"""Found by following the docs without their last line: a cluster that nobody could ever use."""
+"""Regression: skipping the last step of the documentation created an unusable cluster."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ HASH = "0123456789:" + "ab" * 32
 
 @pytest.mark.parametrize("hash_", ["", HASH])
 def test_a_cluster_is_founded_only_if_somebody_can_use_it(hash_: str) -> None:
-    """Nodes that other machines reach, with nobody set up, wait and all say what to run."""
+    """Remotely reachable nodes without an admin wait and report which command to run."""
     said: dict[int, str] = {}
     nodes: dict[int, Node] = {}
 

@@ -1,4 +1,4 @@
-"""Found by seed 2: a reader of the prefix `orders` was told what one of the service asked for."""
+"""Found by seed 2: a subscriber of the prefix `orders` got updates meant for that service."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from ssgovern.model import Pattern, ServiceKey
 
 
 def test_a_pattern_equals_no_service_key() -> None:
-    """What is kept by target tells the service `orders` from the prefix `orders`."""
+    """The service `orders` and the prefix `orders` are distinct subscription keys."""
     key, pattern = ServiceKey("a", "b", "orders"), Pattern("a", "b", "orders")
 
     by_target: dict[ServiceKey | Pattern, str] = {key: "service", pattern: "prefix"}

@@ -1,4 +1,4 @@
-"""Found by seed 252: a prefix waited for ever to be told of a service that never was."""
+"""Found by seed 252: a prefix subscription waited forever for a service that never existed."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ async def _wait_for_ghost(registry: Registry) -> None:
         await registry.subscribe("ghost", timeout=0.5).open()
 
 
-def test_a_prefix_is_current_whatever_else_was_asked_for_in_vain() -> None:
-    """A service that nobody could tell us of does not keep a prefix that covers it waiting."""
+def test_an_unanswered_service_subscription_does_not_block_a_prefix() -> None:
+    """An unanswered subscription to a service does not block a prefix that covers it."""
     following: list[PrefixSubscription] = []
 
     async def node(runtime: SimRuntime) -> None:

@@ -1,4 +1,4 @@
-"""Found by seed 12: sessions expired right after a start that took longer than their time."""
+"""Found by seed 12: sessions expired right after a startup that took longer than their TTL."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ CONFIG = ServerConfig(
 )
 
 
-def test_a_slow_start_is_not_held_against_those_who_could_not_speak() -> None:
-    """A session has its full time to live from the moment at which its node listens again."""
+def test_a_slow_start_does_not_expire_sessions() -> None:
+    """A session gets its full TTL from the moment its node listens again."""
     nodes: list[Node] = []
     clients: list[Registry] = []
 

@@ -1,4 +1,4 @@
-"""Found by seed 122: a node that stood still right after its start expired who was alive."""
+"""Found by seed 122: a node that stalled right after startup expired live sessions."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from ssgovern.registry.sessions import SessionTable, SessionTiming
 
 
 def test_a_stall_before_the_first_tick_is_not_held_against_sessions() -> None:
-    """Time in which the loop stood still does not count, from the table's first moment on."""
+    """A loop stall does not count toward a TTL, even before the session table's first tick."""
     table = SessionTable(SessionTiming(ttl_ms=5000, tick_ms=250), Protection(ProtectionPolicy()))
     table.start(1000.0)
     table.open(SessionId(bytes(16)), 1000.0)
