@@ -129,7 +129,7 @@ def test_a_new_primary_that_lacks_what_was_committed_is_found(cluster: Cluster) 
 
 
 def test_a_gap_and_an_epoch_that_falls_are_found(cluster: Cluster) -> None:
-    """A gap in the revisions or a decreasing epoch is a violation."""
+    """A gap in the revisions is a violation."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
     cluster.register(0, 1, 3)
