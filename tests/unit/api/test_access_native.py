@@ -1,4 +1,4 @@
-"""Access control on the native port: who is let in, what each request takes, what changes do."""
+"""Access control on the native port: authentication, required rights and changes of rights."""
 
 from __future__ import annotations
 
@@ -65,15 +65,14 @@ async def refused(what: Any) -> ErrorCode:
 
 
 async def set_up(stage: Stage) -> tuple[Raw, str]:
-    """Make an admin, by which access begins to be controlled; return it and its token."""
+    """Create an admin, which enables access control; return its client and token."""
     raw = await stage.client("before")
     token = await new_token(raw, "admin")
     return await who(stage, token, "admin"), token
 
 
-def test_what_is_set_up_first_closes_the_door() -> None:
-    """While nobody is set up all may do all; with the first token, strangers who are there are
-    sent away, and those who come are refused."""
+def test_the_first_token_enables_access_control() -> None:
+    """Creating the first token disconnects anonymous clients and rejects new ones."""
 
     async def body(stage: Stage) -> None:
         stranger = await stage.client("stranger")
@@ -87,8 +86,8 @@ def test_what_is_set_up_first_closes_the_door() -> None:
     simulate(body)
 
 
-def test_the_answer_to_a_hello_says_who_one_is() -> None:
-    """The principal is named where access is controlled, and nobody where it is not."""
+def test_the_hello_reply_names_the_principal() -> None:
+    """The hello reply names the principal only if access control is enabled."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.connect("a")
@@ -101,8 +100,8 @@ def test_the_answer_to_a_hello_says_who_one_is() -> None:
 
 
 @pytest.mark.parametrize("change", ["tampered", "cut", "unknown"])
-def test_what_is_not_the_token_is_refused(change: str) -> None:
-    """A token with a digit changed, cut, or of nobody is refused."""
+def test_an_invalid_token_is_rejected(change: str) -> None:
+    """An altered, truncated or unknown token is rejected."""
 
     async def body(stage: Stage) -> None:
         _, token = await set_up(stage)
@@ -119,7 +118,7 @@ def test_what_is_not_the_token_is_refused(change: str) -> None:
 
 
 def test_a_revoked_token_ends_its_connections_within_a_second() -> None:
-    """Who is connected by a token is sent away when it is revoked, and does not come back."""
+    """Revoking a token disconnects its clients, and they cannot reconnect."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -134,8 +133,8 @@ def test_a_revoked_token_ends_its_connections_within_a_second() -> None:
     simulate(body)
 
 
-def test_it_is_known_which_tokens_are_in_use() -> None:
-    """Now, by which sessions, or when last: up to the end of the last connection."""
+def test_token_usage_is_reported() -> None:
+    """Token usage lists the current sessions, or the time the last connection ended."""
 
     async def body(stage: Stage) -> None:
         admin, admin_token = await set_up(stage)
@@ -161,7 +160,7 @@ def test_it_is_known_which_tokens_are_in_use() -> None:
 
 
 def test_a_session_at_several_nodes_is_one() -> None:
-    """What nodes say together; of a node that is older, or does not answer, nothing is claimed."""
+    """Token usage is merged across nodes, assuming nothing about old or unresponsive ones."""
 
     def told(ago: int, count: int, *ids: bytes) -> native_pb2.AccessResponse:
         use = native_pb2.TokenUse(token_id="t", minutes_ago=ago, sessions=count, session_ids=ids)
@@ -176,7 +175,7 @@ def test_a_session_at_several_nodes_is_one() -> None:
 
 
 def test_an_expired_token_ends_its_connections() -> None:
-    """A connection ends with the time of what it showed."""
+    """A connection is closed when its token expires."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -188,9 +187,8 @@ def test_an_expired_token_ends_its_connections() -> None:
     simulate(body, session={"ttl_ms": 60_000})
 
 
-def test_a_role_that_changes_counts_for_who_is_connected() -> None:
-    """Rights that are taken are gone with the next request; who follows what it may no longer
-    see is sent away."""
+def test_a_role_change_applies_to_open_connections() -> None:
+    """Losing a right fails the next request and disconnects subscribers that needed it."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -211,8 +209,8 @@ def test_a_role_that_changes_counts_for_who_is_connected() -> None:
 
 
 def test_a_right_is_for_its_services() -> None:
-    """Another namespace, group or name is refused, for reading as for registering, and the error
-    names the right that is missing."""
+    """Reads and registrations outside a right's scope fail with an error naming the missing
+    right."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -323,8 +321,7 @@ EVERYWHERE = {"sessions", "read-shard"}
 
 @pytest.mark.parametrize("role", ROLES)
 def test_each_role_may_do_what_it_is_for(role: str) -> None:
-    """For each request and each built-in role, and one for some services: it is refused for lack
-    of a right exactly if the role has not the right."""
+    """For every request type and role, access is denied exactly if the role lacks the right."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -342,13 +339,13 @@ def test_each_role_may_do_what_it_is_for(role: str) -> None:
     simulate(body)
 
 
-def test_every_request_says_what_it_takes() -> None:
-    """A type of request that is added has to be named with what it takes."""
+def test_every_request_type_declares_its_right() -> None:
+    """Every request type declares the right it requires."""
     assert set(NativeServer.handlers) == set(GUARDS)
 
 
-def test_a_type_that_is_not_named_takes_the_right_to_everything() -> None:
-    """What nobody thought of is refused to all but admins."""
+def test_an_undeclared_request_type_requires_admin() -> None:
+    """A request type without a declared right is allowed for admins only."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -363,7 +360,8 @@ def test_a_type_that_is_not_named_takes_the_right_to_everything() -> None:
 
 
 def test_a_backup_has_the_hashes_if_an_admin_takes_it() -> None:
-    """Nobody else, not from a node that may not know who was revoked, and the audit says so."""
+    """Only admins can back up credential hashes, only from an up-to-date node, and it is
+    audited."""
 
     async def body(stage: Stage) -> None:
         admin, token = await set_up(stage)
@@ -382,8 +380,8 @@ def test_a_backup_has_the_hashes_if_an_admin_takes_it() -> None:
     simulate(body)
 
 
-def test_hashes_and_tokens_are_told_to_nobody() -> None:
-    """What is listed has no hash in it, and a token is in one answer only."""
+def test_hashes_and_tokens_are_never_listed() -> None:
+    """Listings contain no hashes, and a token appears in only one response."""
 
     async def body(stage: Stage) -> None:
         admin, token = await set_up(stage)
@@ -398,8 +396,8 @@ def test_hashes_and_tokens_are_told_to_nobody() -> None:
     simulate(body)
 
 
-def test_it_holds_after_a_restart() -> None:
-    """Who was set up is there again when the node is, before anybody can connect."""
+def test_access_control_survives_a_restart() -> None:
+    """A restarted node restores its principals before it accepts connections."""
     tokens: list[str] = []
 
     def life(body: Callable[[Stage], Any]) -> Callable[[SimRuntime], Any]:
@@ -427,7 +425,7 @@ def test_it_holds_after_a_restart() -> None:
 
 
 def test_the_last_admin_stays() -> None:
-    """Nobody locks everybody out by mistake, themselves included."""
+    """The last admin cannot be removed."""
 
     async def body(stage: Stage) -> None:
         admin, token = await set_up(stage)
@@ -441,9 +439,8 @@ def test_the_last_admin_stays() -> None:
     simulate(body)
 
 
-def test_changes_of_operators_and_refusals_are_written_down() -> None:
-    """Who changed access, or what is another's, and who was refused: with what, from where, and
-    without any secret. What clients do with their own is not."""
+def test_operator_changes_and_denials_are_audited() -> None:
+    """Operator changes and denials are audited without secrets; a client's own writes are not."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -485,9 +482,9 @@ def test_changes_of_operators_and_refusals_are_written_down() -> None:
     simulate(body)
 
 
-def test_who_writes_and_may_not_read_is_told_of_its_own_instances_alone() -> None:
-    """Of others' it learns id, revision and lease. Its own it has to keep as they are now, so that
-    it can register them again."""
+def test_a_write_only_client_sees_only_its_own_instances() -> None:
+    """A write-only client sees its own instances in full, but only id, revision and lease of
+    others."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -519,7 +516,8 @@ def test_who_writes_and_may_not_read_is_told_of_its_own_instances_alone() -> Non
 
 
 def test_a_token_is_revoked_by_its_whole_text_too() -> None:
-    """Also if there is none: its secret is neither in an answer nor in the audit."""
+    """Revoking by the full token, even an unknown one, leaks its secret to neither reply nor
+    audit."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -539,9 +537,9 @@ def test_a_token_is_revoked_by_its_whole_text_too() -> None:
     simulate(body)
 
 
-def test_a_change_is_written_down_with_what_was_before() -> None:
-    """When it is committed, field by field; one that was not possible with why, and what was
-    wanted; of an instance that is gone where it was."""
+def test_the_audit_records_previous_values() -> None:
+    """The audit has the old values of a committed change, and the request and error of a failed
+    one."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
@@ -580,7 +578,7 @@ def test_a_change_is_written_down_with_what_was_before() -> None:
 
 
 def test_the_audit_is_there_after_a_restart() -> None:
-    """What was written down is read again, and numbers go on."""
+    """Audit entries survive a restart, and their numbering continues."""
     tokens: list[str] = []
 
     async def first(runtime: SimRuntime) -> None:

@@ -1,7 +1,7 @@
-"""Who may read some services only, on native ports: told of these by every request, wherever the
-shards are, and of others as soon as its rights are others.
+"""Read rights limited to some services, on the native port.
 
-What it may not read has `hidden` in its names.
+Every response is filtered by the caller's current rights, wherever the shards are. Services that
+the caller may not read have `hidden` in their names.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def shown(name: str) -> str:
 
 
 async def both(stage: Stage) -> tuple[Raw, Raw]:
-    """Let there be services, some of them to be read by `some`; return it and an admin."""
+    """Register services, some readable by `some`; return that client and an admin."""
     grant(stage.node.access, "default/pay-*")
     some, admin = [await stage.connect(name) for name in ("some", "admin")]
     for raw in (some, admin):
@@ -67,8 +67,8 @@ async def both(stage: Stage) -> tuple[Raw, Raw]:
 
 
 @pytest.mark.parametrize("type_", MANY)
-def test_lists_tell_of_what_may_be_read(type_: MessageType) -> None:
-    """No name of another service or namespace is in the answer, whatever the request says."""
+def test_lists_contain_only_readable_services(type_: MessageType) -> None:
+    """No list request reveals the name of an unreadable service or namespace."""
 
     async def body(stage: Stage) -> None:
         some, admin = await both(stage)
@@ -84,9 +84,8 @@ def test_lists_tell_of_what_may_be_read(type_: MessageType) -> None:
     simulate(body)
 
 
-def test_a_node_asks_for_others_with_their_reach() -> None:
-    """What it says of that is heeded, as it may itself read everything; what others say is not:
-    they could have a node look for whatever takes longest."""
+def test_only_nodes_may_query_with_a_callers_scope() -> None:
+    """A scope in a request is honoured only from nodes, since a client could make it expensive."""
 
     async def body(stage: Stage) -> None:
         _, admin = await both(stage)
@@ -102,8 +101,8 @@ def test_a_node_asks_for_others_with_their_reach() -> None:
     simulate(body)
 
 
-def test_who_waits_for_events_is_told_what_may_be_read_by_then() -> None:
-    """Rights that are others when something happens count, and not those of the question."""
+def test_an_event_wait_uses_current_rights() -> None:
+    """Events are filtered by the rights held when they occur, not when the wait began."""
 
     async def body(stage: Stage) -> None:
         some, admin = await both(stage)
@@ -133,8 +132,9 @@ def test_who_waits_for_events_is_told_what_may_be_read_by_then() -> None:
     simulate(body)
 
 
-def test_who_follows_a_pattern_is_sent_away_when_its_rights_change() -> None:
-    """Whether they are more or less: it is to follow anew. Who may read everything stays."""
+def test_a_rights_change_disconnects_pattern_subscribers() -> None:
+    """A pattern subscriber is disconnected when its rights change, unless it may read
+    everything."""
 
     async def body(stage: Stage) -> None:
         some, admin = await both(stage)
@@ -155,7 +155,7 @@ def has(following: ssgovern.PrefixSubscription, *services: str) -> Callable[[], 
 
 
 def test_clients_see_services_come_and_go_with_their_rights() -> None:
-    """A subscription by prefix has what may be read, all the time, and lists agree with it."""
+    """A prefix subscription and listings both track the services the client may currently read."""
 
     async def program(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:

@@ -1,6 +1,6 @@
-"""Bad input, a table: each gets the documented error or a closed connection, and nothing else.
+"""Bad input gets the documented error or a closed connection, and has no other effect.
 
-After every case the same node still serves others, and what they registered is still there.
+After each case the node still serves other clients and has their registrations.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ REGISTER, UPDATE, SUBSCRIBE = MessageType.REGISTER, MessageType.UPDATE, MessageT
 GET, LIST, DEREGISTER = MessageType.GET, MessageType.LIST_SERVICES, MessageType.DEREGISTER
 
 REQUESTS: dict[str, tuple[int, Message | bytes, ErrorCode]] = {
-    # bytes that are no message
+    # undecodable bytes
     "truncated body": (REGISTER, registration().SerializeToString()[:-3], INVALID),
     "garbage body": (REGISTER, b"\xff" * 50, INVALID),
     "garbage body of a get": (GET, b"\x0a\xff", INVALID),
@@ -185,7 +185,7 @@ REQUESTS: dict[str, tuple[int, Message | bytes, ErrorCode]] = {
 
 
 async def others_are_served(stage: Stage) -> None:
-    """A client that comes now finds what was acknowledged and can write."""
+    """Check that a new client sees the acknowledged writes and can write."""
     other = await stage.client("other")
     assert set(await other.ids()) >= {"mine", "theirs"}
     await other.register("others", key=BILLING)
@@ -193,7 +193,7 @@ async def others_are_served(stage: Stage) -> None:
 
 
 async def a_moment() -> None:
-    """Let the log commit and the other ends of connections notice."""
+    """Wait for the log to commit and for peers to notice."""
     await asyncio.sleep(0.1)
 
 
@@ -227,16 +227,16 @@ def check_requests(run: Callable[[Body], None]) -> None:
 
 
 def test_every_bad_request_gets_its_error() -> None:
-    """Each request of the table is refused with its code, and its connection goes on."""
+    """Each bad request is rejected with its error code, and the connection stays open."""
     check_requests(simulate)
 
 
 def test_every_bad_request_gets_its_error_on_this_machine(tmp_path: Path) -> None:
-    """The same with real sockets and a real disk."""
+    """Each bad request is rejected with its error code on real sockets and a real disk."""
     check_requests(lambda body: for_real(body, tmp_path))
 
 
-# --- bytes that are not the protocol -------------------------------------------------------
+# --- protocol violations -------------------------------------------------------------------
 
 GARBAGE: dict[str, bytes] = {
     "garbage": b"\x00\x01\x02" * 20,
@@ -255,8 +255,8 @@ GARBAGE: dict[str, bytes] = {
 
 
 @pytest.mark.parametrize("welcomed", [False, True])
-def test_what_is_not_the_protocol_closes_its_connection(welcomed: bool) -> None:
-    """Protocol garbage ends the connection it came on, before a hello or after, and no other."""
+def test_garbage_closes_only_its_connection(welcomed: bool) -> None:
+    """Garbage before or after the hello closes only the connection it arrived on."""
 
     async def body(stage: Stage) -> None:
         await prepared(stage)
@@ -273,8 +273,8 @@ def test_what_is_not_the_protocol_closes_its_connection(welcomed: bool) -> None:
 
 
 @pytest.mark.parametrize("welcomed", [False, True])
-def test_a_stranger_sends_short_frames(welcomed: bool) -> None:
-    """What would make the node wait for a long one closes the connection before its hello."""
+def test_long_frames_are_rejected_before_hello(welcomed: bool) -> None:
+    """Announcing a long frame before the hello closes the connection."""
 
     async def body(stage: Stage) -> None:
         raw = await (stage.client("a") if welcomed else stage.connect())
@@ -292,7 +292,7 @@ def test_a_stranger_sends_short_frames(welcomed: bool) -> None:
 
 
 def test_a_good_request_before_garbage_is_answered() -> None:
-    """What came before the garbage in the same bytes was a request like any other."""
+    """A valid request is processed even if garbage follows it in the same read."""
 
     async def body(stage: Stage) -> None:
         await prepared(stage)
@@ -304,7 +304,7 @@ def test_a_good_request_before_garbage_is_answered() -> None:
             + GARBAGE["garbage"]
         )
         await raw.closed()
-        # The session has its grace: what it registered is there until it ends.
+        # The session's instances remain during its grace period.
         await a_moment()
         other = await stage.client("c")
         assert "kept" in await other.ids()
@@ -333,7 +333,7 @@ HELLOS: dict[str, tuple[Hello, ErrorCode]] = {
 
 
 def test_bad_hellos() -> None:
-    """A hello that cannot be granted says why; a good one on the same connection still can."""
+    """A bad hello is rejected with a reason, and a valid one on that connection still succeeds."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.connect("a")
@@ -352,7 +352,7 @@ _HELLOS = (MessageType.HELLO, MessageType.CHALLENGE, MessageType.HEARTBEAT, Mess
 
 @pytest.mark.parametrize("type_", [t for t in MessageType if t not in _HELLOS])
 def test_no_request_before_hello(type_: MessageType) -> None:
-    """Whatever is asked before a hello is refused with one and the same code."""
+    """All requests before the hello are rejected with the same code."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.connect()
@@ -363,8 +363,8 @@ def test_no_request_before_hello(type_: MessageType) -> None:
     simulate(body)
 
 
-def test_a_node_that_is_alone_takes_no_links() -> None:
-    """A node's hello is told that this one belongs to no cluster, and what to set."""
+def test_a_standalone_node_rejects_peer_links() -> None:
+    """A standalone node rejects a peer's hello and names the setting to change."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.connect()
@@ -377,7 +377,7 @@ def test_a_node_that_is_alone_takes_no_links() -> None:
 
 
 def test_heartbeat_of_no_session() -> None:
-    """A heartbeat before hello is told to say hello, not that all is well."""
+    """A heartbeat before the hello gets an error that asks for a hello."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.connect()
@@ -388,8 +388,8 @@ def test_heartbeat_of_no_session() -> None:
     simulate(body)
 
 
-def test_a_session_that_expired_is_told_so() -> None:
-    """A client that was silent too long is told, and what it registered is gone."""
+def test_an_expired_session_is_notified() -> None:
+    """A client that was silent too long is notified, and its instances are removed."""
 
     async def body(stage: Stage) -> None:
         client = await stage.client("a")
@@ -403,8 +403,8 @@ def test_a_session_that_expired_is_told_so() -> None:
     simulate(body)
 
 
-def test_a_superseded_connection_is_told_so() -> None:
-    """A newer connection of a session ends the older one, and keeps what it registered."""
+def test_a_superseded_connection_is_notified() -> None:
+    """A session's new connection closes the old one and keeps its registrations."""
 
     async def body(stage: Stage) -> None:
         first = await stage.client("a")
@@ -421,7 +421,7 @@ def test_a_superseded_connection_is_told_so() -> None:
 
 
 def test_registrations_in_flight_when_superseded_are_kept() -> None:
-    """What an old connection asked for and was not answered belongs to the session all the same."""
+    """Registrations still in flight on a superseded connection belong to the session."""
 
     async def body(stage: Stage) -> None:
         first = await stage.client("a")
@@ -439,7 +439,7 @@ def test_registrations_in_flight_when_superseded_are_kept() -> None:
 
 
 def test_goodbye_removes_what_is_in_flight_too() -> None:
-    """A goodbye right behind a registration leaves nothing, and both are answered."""
+    """A goodbye pipelined after a registration removes the instance, and both get replies."""
 
     async def body(stage: Stage) -> None:
         client = await stage.client("a")
@@ -460,7 +460,7 @@ def test_goodbye_removes_what_is_in_flight_too() -> None:
 
 
 def test_subscriptions_are_limited() -> None:
-    """Beyond the limit of subscriptions the next is refused; those there are stay."""
+    """A subscription over the limit is rejected, and existing ones are unaffected."""
 
     async def body(stage: Stage) -> None:
         client = await stage.client("a")
@@ -482,8 +482,8 @@ def test_subscriptions_are_limited() -> None:
     simulate(body)
 
 
-def test_a_node_that_stops_says_so() -> None:
-    """While a node stops, requests are refused with a code that sends clients elsewhere."""
+def test_a_stopping_node_rejects_requests() -> None:
+    """A stopping node rejects requests with a code that makes clients try another node."""
 
     async def body(stage: Stage) -> None:
         client = await stage.client("a")

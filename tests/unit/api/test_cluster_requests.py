@@ -1,4 +1,4 @@
-"""What a node of a cluster says to clients: the map, what is elsewhere, and the cluster itself."""
+"""Client requests to a cluster node: shard map, remote shards, sessions and cluster commands."""
 
 from __future__ import annotations
 
@@ -49,11 +49,11 @@ async def claimed(raw: Raw, *ids: str) -> list[str]:
     return [each for item in answer.missing for each in item.instance_ids]
 
 
-# --- a node that is all there is ----------------------------------------------------------
+# --- standalone node ----------------------------------------------------------------------
 
 
 def test_a_single_node_has_a_map() -> None:
-    """A node without a cluster names itself as the primary of everything, at no address."""
+    """A standalone node's map names it as primary of every shard, with an empty address."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.client("a")
@@ -70,7 +70,7 @@ def test_a_single_node_has_a_map() -> None:
 
 @pytest.mark.parametrize("type_", [MessageType.CLUSTER_STATUS, MessageType.CLUSTER_COMMAND])
 def test_a_single_node_is_no_cluster(type_: MessageType) -> None:
-    """What only a cluster can answer is refused by a single node with what to do."""
+    """A standalone node rejects cluster-only requests with advice."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.client("a")
@@ -85,7 +85,7 @@ def test_a_single_node_is_no_cluster(type_: MessageType) -> None:
 
 
 def test_following_the_map() -> None:
-    """A follower is pushed what changed, everyone else hears of it with the next heartbeat."""
+    """Map changes are pushed to subscribers; other clients learn of them by the next heartbeat."""
 
     async def body(lites: Lites) -> None:
         follower = await lites.nodes[1].client("a")
@@ -102,7 +102,7 @@ def test_following_the_map() -> None:
 
 
 def test_a_follower_that_reads_nothing_gets_one_update_for_many() -> None:
-    """Updates that a follower could not take reach it as one, from the version it was told."""
+    """A slow map subscriber gets one merged update, based on the last version it received."""
 
     async def body(lites: Lites) -> None:
         node = lites.nodes[1]
@@ -122,8 +122,8 @@ def test_a_follower_that_reads_nothing_gets_one_update_for_many() -> None:
     simulate_lites(2, body)
 
 
-def test_many_who_ask_for_the_map_cost_one_encoding() -> None:
-    """After a failover all clients ask at once, from the same version; each has the newest."""
+def test_map_requests_share_one_encoding() -> None:
+    """Map requests from the same version share one encoding of the newest map."""
 
     async def body(lites: Lites) -> None:
         node = lites.nodes[1]
@@ -144,9 +144,8 @@ def test_many_who_ask_for_the_map_cost_one_encoding() -> None:
     simulate_lites(2, body)
 
 
-def test_who_is_told_anything_is_sent_away_from_a_node_that_is_cut_off() -> None:
-    """Of services or of the map: both would grow old. Who only asks may stay, unless it waits for
-    an answer that this node may not be able to give."""
+def test_an_isolated_node_disconnects_subscribers() -> None:
+    """An isolated node disconnects subscribers and clients with pending requests, but no others."""
 
     async def body(lites: Lites) -> None:
         node = lites.nodes[1]
@@ -165,7 +164,7 @@ def test_who_is_told_anything_is_sent_away_from_a_node_that_is_cut_off() -> None
 
 
 def test_a_follower_that_is_gone_is_forgotten() -> None:
-    """A closed connection follows nothing."""
+    """Closing a connection removes its map subscription."""
 
     async def body(lites: Lites) -> None:
         node = lites.nodes[1]
@@ -180,11 +179,11 @@ def test_a_follower_that_is_gone_is_forgotten() -> None:
     simulate_lites(2, body)
 
 
-# --- what is elsewhere --------------------------------------------------------------------
+# --- remote shards ------------------------------------------------------------------------
 
 
-def test_what_is_elsewhere_is_refused_and_nothing_is_done() -> None:
-    """Writes, reads and subscriptions of a shard that is elsewhere name it and the map."""
+def test_requests_for_remote_shards_are_rejected() -> None:
+    """Requests for a remote shard fail with an error that names the shard and the map version."""
 
     async def body(lites: Lites) -> None:
         raw = await lites.nodes[1].client("a")
@@ -228,8 +227,8 @@ def test_what_is_elsewhere_is_refused_and_nothing_is_done() -> None:
     simulate_lites(2, body)
 
 
-def test_a_replica_answers_those_who_let_it() -> None:
-    """A replica is read if the request allows it, followed, listed, and never written."""
+def test_a_replica_serves_reads_that_allow_it() -> None:
+    """A replica serves subscriptions, listings and reads that allow it, but no writes."""
 
     async def body(lites: Lites) -> None:
         owner = await lites.nodes[1].client("owner")
@@ -252,8 +251,8 @@ def test_a_replica_answers_those_who_let_it() -> None:
     simulate_lites(2, body)
 
 
-def test_a_primary_that_may_not_act() -> None:
-    """A primary without its lease says that nothing was done and that a newer map may help."""
+def test_a_primary_without_a_lease_rejects_requests() -> None:
+    """A primary without its lease rejects a request as retryable after a map refresh."""
 
     async def body(lites: Lites) -> None:
         raw = await lites.nodes[1].client("a")
@@ -271,7 +270,8 @@ def test_a_primary_that_may_not_act() -> None:
 
 
 def test_masks_in_requests() -> None:
-    """A list and a pattern with a mask are of these shards only; a mask of nothing is refused."""
+    """A shard mask restricts listings and patterns, and a mask that selects no shard is
+    rejected."""
 
     async def body(lites: Lites) -> None:
         raw = await lites.nodes[1].client("a")
@@ -303,7 +303,7 @@ def test_masks_in_requests() -> None:
 
 
 def test_a_list_of_shards_that_are_elsewhere() -> None:
-    """A list without a mask is refused by a node that does not hold everything, never cut."""
+    """A node that lacks some shards rejects an unmasked listing instead of truncating it."""
 
     async def body(lites: Lites) -> None:
         raw = await lites.nodes[1].client("a")
@@ -320,7 +320,7 @@ def test_a_list_of_shards_that_are_elsewhere() -> None:
 
 
 def test_claiming_after_a_change_of_primary() -> None:
-    """The new primary knows what the session registered, and names what is not there or not its."""
+    """A new primary answers a claim with the instances that are missing or have another owner."""
 
     async def body(lites: Lites) -> None:
         raw = await lites.nodes[1].client("a")
@@ -335,8 +335,8 @@ def test_claiming_after_a_change_of_primary() -> None:
     simulate_lites(2, body)
 
 
-def test_a_client_that_wants_its_requests_forwarded_is_told_where_the_shard_is() -> None:
-    """Fields of older versions in a hello (`forward`, `relayed`, `silent_ms`) change nothing."""
+def test_legacy_forwarding_fields_are_ignored() -> None:
+    """The legacy hello fields `forward`, `relayed` and `silent_ms` have no effect."""
 
     async def body(lites: Lites) -> None:
         lites.place(ORDERS, 2)
@@ -356,8 +356,8 @@ def test_a_client_that_wants_its_requests_forwarded_is_told_where_the_shard_is()
     simulate_lites(2, body)
 
 
-def test_a_new_primary_lets_sessions_live_and_ends_those_that_do_not_come() -> None:
-    """After a change of primary a session has a full time to live there, connected or not."""
+def test_a_new_primary_gives_sessions_a_full_ttl() -> None:
+    """A new primary gives every session a full TTL, whether or not it is connected."""
 
     async def body(lites: Lites) -> None:
         raw = await lites.nodes[1].client("a")
@@ -380,7 +380,7 @@ def test_a_new_primary_lets_sessions_live_and_ends_those_that_do_not_come() -> N
 
 
 def test_a_node_ends_no_session_in_shards_of_another() -> None:
-    """When a session expires on a node that lost its shards, what it registered stays."""
+    """A session that expires on a former primary keeps its instances in the shards that moved."""
 
     async def body(lites: Lites) -> None:
         raw = await lites.nodes[1].client("a")
@@ -397,8 +397,8 @@ def test_a_node_ends_no_session_in_shards_of_another() -> None:
     simulate_lites(2, body)
 
 
-def test_goodbye_ends_what_is_here() -> None:
-    """A goodbye ends the session where this node is primary, and waits for no other node."""
+def test_goodbye_ends_the_session_in_local_shards() -> None:
+    """A goodbye ends the session in the shards this node leads, without waiting for other nodes."""
 
     async def body(lites: Lites) -> None:
         raw = await lites.nodes[1].client("a")
@@ -415,8 +415,8 @@ def test_goodbye_ends_what_is_here() -> None:
 # --- the cluster --------------------------------------------------------------------------
 
 
-def test_status_and_commands_are_the_nodes() -> None:
-    """Status is answered at once, a command when it is decided, and neither holds up the rest."""
+def test_status_and_commands_do_not_block_requests() -> None:
+    """Status returns immediately and a command once decided; neither blocks other requests."""
     decided = asyncio.Event()
 
     def status(request: native_pb2.ClusterStatusRequest) -> native_pb2.ClusterStatusResponse:
@@ -454,7 +454,7 @@ def test_status_and_commands_are_the_nodes() -> None:
 
 
 def test_commands_are_bounded() -> None:
-    """More commands than a node sees to at once are refused, and room returns with answers."""
+    """Commands over the concurrency limit are rejected until earlier ones complete."""
     decided = asyncio.Event()
 
     async def command(

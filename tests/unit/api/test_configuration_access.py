@@ -1,4 +1,4 @@
-"""Rights to configuration are rights of their own, whichever way items are asked for."""
+"""Configuration has separate rights, enforced on every access path."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ async def client(runtime: SimRuntime, stage: Stage, token: str) -> AsyncIterator
         yield found
 
 
-def test_rights_to_services_are_none_to_configuration() -> None:
-    """Neither by name, nor in lists, nor as what services are followed by; and the other way."""
+def test_service_and_configuration_rights_are_separate() -> None:
+    """Service rights grant no access to configuration, and vice versa."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
@@ -58,8 +58,8 @@ def test_rights_to_services_are_none_to_configuration() -> None:
     run_world(0, life)
 
 
-def test_as_topics_items_take_the_same_right() -> None:
-    """What a client of its own making would try with the requests for services."""
+def test_items_read_as_topics_require_the_same_right() -> None:
+    """Accessing items through the service requests still requires the configuration right."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
@@ -87,7 +87,7 @@ def test_as_topics_items_take_the_same_right() -> None:
 
 
 def test_a_role_for_some_items_sees_no_others() -> None:
-    """In lists, too; and who may not read any more is told nothing more."""
+    """A scoped role cannot read or list other items, and updates stop when the right is revoked."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
@@ -122,7 +122,7 @@ def test_a_role_for_some_items_sees_no_others() -> None:
 
 
 def test_the_audit_says_what_changed() -> None:
-    """Of each way to another version, compared with what programs had before."""
+    """Every kind of version change is audited with a diff against the previously served version."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
@@ -151,7 +151,7 @@ def test_the_audit_says_what_changed() -> None:
 
 
 def test_a_backup_of_configuration_needs_the_right_to_read_it() -> None:
-    """A shard's snapshot is no way around `config-read`."""
+    """Backing up a configuration shard requires `config-read`."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:

@@ -1,4 +1,4 @@
-"""What a role allows somebody to approve is published by nobody alone."""
+"""Items for which a role grants approval need a second person to publish them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def connect(
 
 
 async def protect(raw: Raw, namespace: str = "prod") -> tuple[str, str]:
-    """Let some approve in a namespace; return tokens of ann, who may publish, and of bob."""
+    """Require approval in a namespace; return tokens for ann, who may publish, and bob."""
     grant = access_pb2.AccessGrant(
         namespace=namespace, service="*", actions=["config-read", "config-approve"]
     )
@@ -45,7 +45,7 @@ async def protect(raw: Raw, namespace: str = "prod") -> tuple[str, str]:
 
 
 def test_a_proposal_is_published_by_somebody_else() -> None:
-    """Nobody runs with it before; the version names both."""
+    """A proposal takes effect only once approved, and the version names author and approver."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
@@ -76,7 +76,7 @@ def test_a_proposal_is_published_by_somebody_else() -> None:
                 assert "of bob" in published.approved_by
                 assert (await his.config("a.txt", str)).value == "1"
                 assert await his.configuration.proposals() == []
-                # Sent again after its answer was lost.
+                # A retry after a lost response.
                 assert await his.configuration.approve("a.txt", number) == published
                 with pytest.raises(NotFoundError, match="it was decided"):
                     await his.configuration.refuse("a.txt", number)
@@ -91,8 +91,8 @@ def test_a_proposal_is_published_by_somebody_else() -> None:
     run_world(0, life)
 
 
-def test_every_change_takes_the_same_way() -> None:
-    """Trials, their end, deletions and restores; elsewhere nothing is asked for."""
+def test_every_kind_of_change_needs_approval() -> None:
+    """Trials, ending them, deletions and restores need approval, but only for protected items."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
@@ -124,9 +124,8 @@ def test_every_change_takes_the_same_way() -> None:
     run_world(0, life)
 
 
-def test_what_is_approved_is_what_was_looked_at() -> None:
-    """Another version since, and it has to be proposed again; a refused one is gone, and one in
-    whose place the same person proposed another."""
+def test_approval_applies_only_to_the_reviewed_proposal() -> None:
+    """An outdated, rejected or replaced proposal cannot be approved."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
@@ -155,8 +154,8 @@ def test_what_is_approved_is_what_was_looked_at() -> None:
     run_world(0, life)
 
 
-def test_one_takes_back_what_is_ones_own() -> None:
-    """Without the right to approve; what others proposed stays, and the audit has the attempt."""
+def test_authors_withdraw_only_their_own_proposals() -> None:
+    """A non-approver can withdraw only their own proposals, and other attempts are audited."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:
@@ -181,8 +180,8 @@ def test_one_takes_back_what_is_ones_own() -> None:
     run_world(0, life)
 
 
-def test_proposals_outlive_a_node_and_a_key() -> None:
-    """Also those with a secret, which a rotation encrypts anew."""
+def test_proposals_survive_restart_and_key_rotation() -> None:
+    """Proposals, including secret ones, survive a restart and a key rotation."""
     old, new = "0a" * 32, "0b" * 32
     tokens: list[str] = []
 

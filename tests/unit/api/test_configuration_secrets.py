@@ -1,4 +1,4 @@
-"""Secret items: encrypted wherever a node keeps them, and shown to who has the right."""
+"""Secret items are encrypted at rest and revealed only to authorized callers."""
 
 from __future__ import annotations
 
@@ -44,9 +44,8 @@ def bytes_on_disk(runtime: SimRuntime, *directories: str) -> bytes:
     return b"".join(disk.read(name) for disk in disks for name in disk.names())
 
 
-def test_nothing_on_disk_says_a_secret() -> None:
-    """Neither log, snapshots nor audit of the node, nor what the program keeps; it has the value
-    and hears of changes all the same."""
+def test_secrets_are_never_on_disk_in_plaintext() -> None:
+    """A client receives a secret and its updates, but no node or client file has the plaintext."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -58,7 +57,7 @@ def test_nothing_on_disk_says_a_secret() -> None:
             assert (published.secret, published.checksum) == (True, "")
             password = await registry.config("db.txt", str)
             assert password.value == SECRET
-            # Nobody says so again.
+            # The item stays secret without repeating the flag.
             await configuration.publish("db.txt", f"{SECRET}-2")
             assert await password.changed() == f"{SECRET}-2"
             await configuration.delete("db.txt")
@@ -83,7 +82,7 @@ def test_nothing_on_disk_says_a_secret() -> None:
 
 
 def test_a_secret_is_not_there_without_servers() -> None:
-    """A program that needs one waits for a node; its other items are on its disk."""
+    """With no node reachable, a client loads ordinary items from disk but waits for secrets."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -107,7 +106,8 @@ def test_a_secret_is_not_there_without_servers() -> None:
 
 
 def test_the_same_secret_makes_no_version() -> None:
-    """Also while the key is changed. Said to be none any more, it is told to everybody."""
+    """Republishing a secret creates no version, even during key rotation, unless it is made
+    public."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(having(OLD), runtime) as stage, connect(runtime, stage) as registry:
@@ -121,7 +121,7 @@ def test_the_same_secret_makes_no_version() -> None:
             open_now = await configuration.publish("db.txt", SECRET, secret=False)
             assert (open_now.version, open_now.secret, len(open_now.checksum)) == (2, False, 64)
             assert (await configuration.get("db.txt", masked=True)).text == SECRET
-            # What was open stays open in the history; what comes back of it does not.
+            # Old plaintext versions stay readable in the history, but are restored as secrets.
             await configuration.publish("db.txt", "other", secret=True)
             restored = await configuration.restore("db.txt", 2)
             assert restored.secret
@@ -130,8 +130,8 @@ def test_the_same_secret_makes_no_version() -> None:
     run_world(0, life, later)
 
 
-def test_a_secret_takes_a_key() -> None:
-    """The refusal says how to make one."""
+def test_a_secret_requires_a_key() -> None:
+    """Publishing a secret without a key fails with instructions for creating one."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage, connect(runtime, stage) as registry:
@@ -143,7 +143,8 @@ def test_a_secret_takes_a_key() -> None:
 
 
 def test_after_a_rotation_the_old_key_is_not_needed(caplog: pytest.LogCaptureFixture) -> None:
-    """Before it, a node without that says so, at its start and when it is asked."""
+    """A missing old key is reported at startup and on reads, until a rotation makes it
+    unnecessary."""
 
     async def write(runtime: SimRuntime) -> None:
         async with serving(having(OLD), runtime) as stage, connect(runtime, stage) as registry:
@@ -191,7 +192,7 @@ def test_after_a_rotation_the_old_key_is_not_needed(caplog: pytest.LogCaptureFix
 def test_keys_are_read_again_when_their_file_changes(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """What is wrong with the file changes nothing."""
+    """A changed key file is reloaded, and an invalid one leaves the keys unchanged."""
     file = tmp_path / "keys"
     file.write_text(OLD, encoding="utf-8")
 
@@ -213,8 +214,8 @@ def test_keys_are_read_again_when_their_file_changes(
     run_world(0, life)
 
 
-def test_a_secret_takes_a_right_of_its_own() -> None:
-    """Who may read and publish all else neither reads it nor learns from a guess."""
+def test_a_secret_requires_a_separate_right() -> None:
+    """Read and publish rights allow neither reading a secret nor confirming a guess."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(having(OLD), runtime) as stage:
@@ -246,8 +247,8 @@ def test_a_secret_takes_a_right_of_its_own() -> None:
     run_world(0, life)
 
 
-def test_a_secret_of_others_keeps_nothing_else_from_a_program() -> None:
-    """Of a prefix it has all other items; of an item that becomes secret, the last value."""
+def test_an_unreadable_secret_does_not_block_other_items() -> None:
+    """A client barred from secrets gets the other items, and keeps the last non-secret value."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(having(OLD), runtime) as stage:
@@ -276,8 +277,8 @@ def test_a_secret_of_others_keeps_nothing_else_from_a_program() -> None:
     run_world(0, life)
 
 
-def test_what_is_wrong_with_a_secret_is_not_quoted() -> None:
-    """Errors are kept in audits and logs. A schema is for everybody and cannot be secret."""
+def test_errors_do_not_quote_secrets() -> None:
+    """Validation errors never quote a secret, and a schema cannot be secret."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(having(OLD), runtime) as stage, connect(runtime, stage) as registry:

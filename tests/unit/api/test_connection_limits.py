@@ -12,8 +12,7 @@ from ssgovern.errors import OverloadedError
 
 
 def test_few_descriptors_are_shared_too(caplog: pytest.LogCaptureFixture) -> None:
-    """Where the process may have fewer files than one address may have connections, the address
-    leaves some; the log says so once a minute."""
+    """One address cannot exhaust a low file descriptor limit, and this is logged once a minute."""
     places = ConnectionLimits(100_000, 20_000, descriptors=limits.DESCRIPTORS_SPARED + 90)
     for _ in range(80):
         assert places.may_open("10.0.0.1")
@@ -31,7 +30,7 @@ def test_few_descriptors_are_shared_too(caplog: pytest.LogCaptureFixture) -> Non
 
 
 def test_addresses_of_one_network_count_together() -> None:
-    """Of IPv6 somebody may have any number; other nodes have room until they say what they are."""
+    """Addresses in one IPv6 network share a limit, with room for peers not yet identified."""
     places = ConnectionLimits(100_000, 2, spare=1)
     for number in range(3):
         assert places.may_open(f"2001:db8::{number}")

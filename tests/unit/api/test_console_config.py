@@ -1,4 +1,4 @@
-"""Configuration in the console: who sees which buttons, and what a form does."""
+"""Configuration in the console: buttons by role, and form submissions."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ def send(
 
 
 def reviewed(site: Guarded, form: Mapping[str, str]) -> dict[str, str]:
-    """Return a form with what the review of it adds."""
+    """Return a form with the fields that its review step adds."""
     page = send(site, f"/review{ITEM}", form)
     assert page.status_code == 200, page.text
     return {**form, **dict(re.findall(r'type="hidden" name="(\w+)" value="(\w+)"', page.text))}
 
 
-def test_who_may_only_read_sees_no_buttons(site: Guarded) -> None:
-    """Nor gets the form; who may publish has both."""
+def test_readers_see_no_buttons(site: Guarded) -> None:
+    """Publishers get the buttons and the edit form; readers get neither."""
     for role, may in (("config-reader", False), ("config-publisher", True)):
         headers = {"accept": "text/html", **bearer(role)}
         page = site.ask(ITEM, headers=headers)
@@ -64,14 +64,14 @@ def test_who_may_only_read_sees_no_buttons(site: Guarded) -> None:
 
 
 def test_items_are_found_by_what_is_in_them(site: Guarded) -> None:
-    """With the line, in a list that says what is on trial."""
+    """A content search shows the matching line, and the list marks items on trial."""
     headers = {"accept": "text/html", **bearer("config-reader")}
     assert "<code>1: pool: 4</code>" in site.ask("/config?ns=prod&text=POOL", headers=headers).text
     assert "orders.yaml" not in site.ask("/config?ns=prod&text=none", headers=headers).text
 
 
-def test_an_item_that_is_not_there_is_said_to_be_missing(site: Guarded) -> None:
-    """On a page like that of others, which shows it once there is one."""
+def test_a_missing_item_has_a_page(site: Guarded) -> None:
+    """A missing item has a normal item page, which shows the item once it exists."""
     page = site.ask(
         "/config/prod/default/other", headers={"accept": "text/html", **bearer("admin")}
     )
@@ -81,8 +81,8 @@ def test_an_item_that_is_not_there_is_said_to_be_missing(site: Guarded) -> None:
 
 
 def test_a_form_publishes_what_was_reviewed(site: Guarded) -> None:
-    """In the name of who sent it, with lines that end as they did; another version by then, or
-    another text, is refused."""
+    """A form publishes as its sender, keeps the item's line endings, and fails if the version or
+    the reviewed text has changed."""
     form = {"content": "pool: 5\r\n", "type": "yaml", "version": "2", "labels": "team=shop\r\n"}
     assert send(site, f"/do{ITEM}/publish", form).status_code == 400
     ready = reviewed(site, form)
@@ -101,14 +101,14 @@ def test_a_form_publishes_what_was_reviewed(site: Guarded) -> None:
     assert not any("/review" in target for _, target in entries)
 
 
-def test_a_syntax_that_is_wrong_is_not_offered_for_publishing(site: Guarded) -> None:
-    """The review says what is wrong with it instead."""
+def test_invalid_syntax_cannot_be_published(site: Guarded) -> None:
+    """The review shows a syntax error instead of offering to publish."""
     page = send(site, f"/review{ITEM}", {"content": "a: [", "type": "yaml", "version": "2"})
     assert "not valid yaml" in page.text
     assert "publish" not in page.text
 
 
-def test_what_does_not_fit_its_schema_is_not_offered_for_publishing(site: Guarded) -> None:
+def test_a_schema_violation_cannot_be_published(site: Guarded) -> None:
     schema = KEY._replace(service="orders.yaml.schema.json")
     site.publish('{"properties": {"pool": {"type": "integer"}}}', schema, type_="json")
     form = {"type": "yaml", "content": "pool: many\n"}
@@ -118,7 +118,7 @@ def test_what_does_not_fit_its_schema_is_not_offered_for_publishing(site: Guarde
 
 
 def test_a_trial_is_shown_and_ended(site: Guarded) -> None:
-    """With whom it is, to all who may read; buttons to who may publish; no edit ends it unseen."""
+    """Readers see a trial's audience, publishers get its buttons, and no edit ends it silently."""
     form = {"content": "pool: 5\n", "type": "yaml", "version": "2"}
     ready = {**reviewed(site, form), "to": "some", "percent": "10 %", "zones": "east， west,"}
     for wrong in ({"percent": "0"}, {"percent": "few"}, {"percent": "100", "zones": ""}):
@@ -151,7 +151,7 @@ def test_a_trial_is_shown_and_ended(site: Guarded) -> None:
 
 
 def test_a_long_content_fits_into_the_form(site: Guarded) -> None:
-    """The longest there may be, with every character written as three; other forms stay short."""
+    """The edit form accepts the largest content fully percent-encoded; other forms stay limited."""
 
     async def body() -> None:
         async with serving(site) as port:
@@ -170,7 +170,7 @@ def test_a_long_content_fits_into_the_form(site: Guarded) -> None:
 
 
 def test_a_group_is_exported_and_imported(site: Guarded) -> None:
-    """What is published was shown; who may not publish has no way to it."""
+    """Importing an exported group publishes the previewed items and requires the publish right."""
     headers = {"accept": "text/html", **bearer("config-publisher")}
     exported = site.ask("/config/export?ns=prod", headers=headers)
     assert exported.headers["content-type"] == "application/zip"
@@ -195,7 +195,7 @@ def test_a_group_is_exported_and_imported(site: Guarded) -> None:
 
 
 def test_a_secret_is_shown_on_a_click(site: Guarded) -> None:
-    """To who has the right, and the audit says so; no page, form or comparison has it."""
+    """A secret is revealed only by an authorized, audited click, never in a page, form or diff."""
     site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)
     form = {"content": "hush-1\n", "type": "yaml", "version": "2", "secret": "yes"}
     assert send(site, f"/do{ITEM}/publish", reviewed(site, form)).status_code == 200
@@ -223,7 +223,7 @@ def test_a_secret_is_shown_on_a_click(site: Guarded) -> None:
 
 
 def test_a_secret_leaves_its_node_encrypted(site: Guarded, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also when a form is only looked at: the primary may be another node."""
+    """A secret is encrypted before it is sent to the primary, even for a review."""
     site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)
     asked: list[bytes] = []
     call = site.gateway.call
@@ -240,9 +240,8 @@ def test_a_secret_leaves_its_node_encrypted(site: Guarded, monkeypatch: pytest.M
     assert b"hush" not in b"".join(asked)
 
 
-def test_a_change_waits_for_somebody_else(site: Guarded) -> None:
-    """Pages show it with what it would change, also of an item that is not there yet; who may
-    approve has the buttons."""
+def test_a_change_waits_for_approval(site: Guarded) -> None:
+    """Pages show a proposal's diff, even for a new item, and approvers get the buttons."""
     site.rig.configuration.is_protected = lambda _: True
     form = {"content": "pool: 5\n", "type": "yaml", "version": "2"}
     told = send(site, f"/do{ITEM}/publish", reviewed(site, form)).json()["told"]

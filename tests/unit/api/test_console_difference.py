@@ -1,4 +1,4 @@
-"""What the console shows of the difference between two texts."""
+"""Text diffs in the console."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from ssgovern.capabilities.configuration.console.difference import difference
 TEXTS = st.lists(st.sampled_from(["a\n", "b\n", "c\r\n", "\n", "d"]), max_size=30).map("".join)
 
 
-def test_a_change_is_shown_with_what_is_around_it() -> None:
-    """With the numbers of the lines in both texts; what is far from any change is left out."""
+def test_a_diff_shows_context() -> None:
+    """A diff shows context with the line numbers of both texts and omits distant lines."""
     old = "".join(f"{number}\n" for number in range(1, 21))
     new = old.replace("\n10\n", "\nten\n").removesuffix("\n")
     shown = [(each.sign, each.old, each.new, each.text, each.ends) for each in difference(old, new)]
@@ -35,8 +35,8 @@ def test_a_change_is_shown_with_what_is_around_it() -> None:
 
 
 @given(old=TEXTS, new=TEXTS, most=st.sampled_from([0, 5_000]))
-def test_what_is_shown_leads_from_one_text_to_the_other(old: str, new: str, most: int) -> None:
-    """Nothing that changed is left out, however much is compared; the same texts show nothing."""
+def test_a_diff_is_complete(old: str, new: str, most: int) -> None:
+    """A diff contains every change, and is empty for equal texts."""
     shown = difference(old, new, most)
     assert bool(shown) is (old != new)
     lines: list[str | None] = list(old.splitlines(keepends=True))

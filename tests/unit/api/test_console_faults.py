@@ -1,4 +1,4 @@
-"""Errors of nodes, as a Chinese console says them."""
+"""Node errors translated for the Chinese console."""
 
 from __future__ import annotations
 
@@ -50,16 +50,16 @@ STATE = AccessState(
         (RemoveUser("ann"), "拥有角色 admin 的用户"),
     ],
 )
-def test_what_is_refused_on_the_access_page(command: AccessCommand, said: str) -> None:
-    """Names and numbers are those of the error; an English console has its own sentence."""
+def test_access_page_errors_are_translated(command: AccessCommand, said: str) -> None:
+    """A translated error keeps its names and numbers; English uses the original message."""
     with pytest.raises(SsGovernError) as refused:
         decide_access(STATE, command, 0)
     assert said in fault("zh", refused.value)
     assert fault("en", refused.value) == refused.value.message
 
 
-def test_other_errors_that_people_meet() -> None:
-    """A password too short, a pause after failures, nodes that do not answer."""
+def test_other_common_errors_are_translated() -> None:
+    """Errors for short passwords, login throttling and unresponsive nodes are translated."""
     with pytest.raises(InvalidArgumentError) as refused:
         check_password("short")
     assert fault("zh", refused.value) == "密码至少 10 个字符，最多 256 字节"
@@ -67,14 +67,14 @@ def test_other_errors_that_people_meet() -> None:
     assert "暂时无法应答" in fault("zh", UnavailableError("connection to 10.0.0.1:7420 lost"))
 
 
-def test_what_is_not_known_stays_as_it_is() -> None:
-    """Without the fields a text wants, or without a text, the node's own sentence is said."""
+def test_an_unknown_error_stays_untranslated() -> None:
+    """The original message is shown if the translation or one of its fields is missing."""
     for error in (InvalidArgumentError("not now", field="node_id"), UnsupportedTypeError("what")):
         assert fault("zh", error) == error.message
 
 
-def test_the_page_says_it_in_its_language_and_the_audit_in_english() -> None:
-    """What is answered to a page is for who reads it; what is written down is for everybody."""
+def test_errors_are_localized_in_pages_but_not_in_the_audit() -> None:
+    """An error appears in the reader's language on the page and in English in the audit."""
     site = Guarded()
     site.front = HttpApp(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
     target = "/do/services/prod/default/orders/a/disable"

@@ -76,13 +76,13 @@ Entry = native_pb2.AuditEntry
     ],
 )
 def test_the_audit_says_what_was_done(entry: Entry, english: str, chinese: str) -> None:
-    """What is a request to programs is a sentence to people, in their language."""
+    """The audit page describes each request as a sentence in the reader's language."""
     assert describe(renderers()["en"], entry) == english
     assert describe(renderers()["zh"], entry) == (chinese or describe(renderers()["zh"], entry))
 
 
 def test_every_command_and_refused_request_has_words() -> None:
-    """What nodes write down of requests of their own protocol is never the name of a message."""
+    """Audited native requests are shown as descriptions, never as message type names."""
     commands = native_pb2.ClusterCommandRequest.DESCRIPTOR.fields
     entries = [Entry(way="native", action="cluster_command", detail=each.name) for each in commands]
     entries += [Entry(way="native", action=name_of(type_), target="x") for type_ in GUARDS]
@@ -91,8 +91,8 @@ def test_every_command_and_refused_request_has_words() -> None:
         assert said[0].isupper(), entry
 
 
-def test_the_audit_is_read_on_and_says_who_is_missing() -> None:
-    """Older entries are a link away, of the same person; a node that did not answer is named."""
+def test_the_audit_is_paged_and_names_missing_nodes() -> None:
+    """The audit page links to older entries for the same user and names unresponsive nodes."""
     page = AuditPage((), "1.7-2.9", ((2, "it is down"),))
     pager = audit(renderers()["en"], page, NAMES, "a&b", "1.9").pieces["audit-pager"]
     assert "q=a%26b&amp;after=1.7-2.9" in pager
@@ -108,8 +108,8 @@ def shown(
     return [view.pieces[id_] for id_ in view.lists["events"]]
 
 
-def test_a_session_that_ends_is_told_of_each_of_its_services() -> None:
-    """Also where they share a shard, and the process has one id in all of them."""
+def test_a_session_end_is_shown_for_each_service() -> None:
+    """A session's end is shown for each service, even if they share a shard and an instance id."""
     rows = shown(
         *(
             Event(EventKind.EXPIRED, 5, LogPosition(1, 7), 3, ServiceKey(*names), "pod-1")
@@ -125,8 +125,8 @@ def moved(shard: int, to: int, time_ms: int) -> Event:
     return Event(EventKind.CLUSTER, time_ms, LogPosition(0, shard), reason=reason, fact=fact)
 
 
-def test_decisions_are_told_in_the_language_of_the_page() -> None:
-    """With names of nodes, from facts; why, the controller says in English alone."""
+def test_controller_decisions_are_localized() -> None:
+    """Controller decisions are localized and use node names; their reasons stay in English."""
     event = moved(7, 2, 1_000)
     assert "n2 is primary of shard 7, instead of n1" in shown(event)[0]
     assert "handed shard 7 over" in shown(event)[0]
@@ -136,7 +136,7 @@ def test_decisions_are_told_in_the_language_of_the_page() -> None:
 
 
 def test_many_moves_of_shards_are_one_line() -> None:
-    """As long as they are alike and close to each other; nothing else is put together."""
+    """Only similar shard moves that are close together are merged into one row."""
     rows = shown(
         moved(99, 2, 0),
         *(moved(shard, 2, 100_000 + shard) for shard in range(40)),
@@ -151,16 +151,16 @@ def test_many_moves_of_shards_are_one_line() -> None:
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
-def test_every_fact_has_words(language: Language) -> None:
-    """Whatever a node says that changed."""
+def test_every_fact_has_a_text(language: Language) -> None:
+    """Every kind of change that a node reports has a console text."""
     for kind in native_pb2.ClusterFactKind.keys():  # noqa: SIM118
         fact = ClusterFact(kind.removeprefix("FACT_").lower(), (1,), (2,), (3,), ("ann",))
         event = Event(EventKind.CLUSTER, 1, LogPosition(0, 1), reason="why", fact=fact)
         assert "{" not in shown(event, language=language)[0]
 
 
-def test_a_query_says_which_events() -> None:
-    """Times are those of the reader's zone; what a query cannot mean is passed over."""
+def test_a_query_filters_events() -> None:
+    """Event filters use the reader's time zone and ignore invalid values."""
     query = {"from": "2026-12-21T08:30", "zone": "-480", "kind": "gone", "q": " Pay ", "more": "1"}
     wanted = EventSelection.of(query)
     assert wanted.only.from_ms == 1_797_813_000_000

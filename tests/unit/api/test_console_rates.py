@@ -1,4 +1,4 @@
-"""What charts show, of what several nodes remember."""
+"""Chart data merged from the histories of several nodes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ BOUNDS_S = (0.001, 0.01)
 
 
 class Memory:
-    """A node that commits as many entries each second, and measures periods in its own beat."""
+    """A node with a constant commit rate and its own sampling schedule."""
 
     def __init__(self, per_s: int, beat_ms: int) -> None:
         self.per_s = per_s
@@ -35,8 +35,8 @@ class Memory:
         return native_pb2.StatusResponse(details=details)
 
 
-def test_the_last_minutes_are_there_with_the_first_answer() -> None:
-    """One round of questions fills the charts, with the sum over all nodes whatever their beat."""
+def test_the_first_poll_fills_the_charts() -> None:
+    """One poll fills the charts with the sum over all nodes, whatever their sampling schedules."""
     rates = Rates()
     nodes = {NodeId(1): Memory(10, 0), NodeId(2): Memory(20, 700), NodeId(3): Memory(30, 1_900)}
     asked_ms = rates.wanted_ms(BEGIN_MS)
@@ -51,7 +51,7 @@ def test_the_last_minutes_are_there_with_the_first_answer() -> None:
 
 
 def test_answers_add_what_is_new_and_count_nothing_twice() -> None:
-    """Answers that are under way longer or shorter neither double a period nor lose one."""
+    """Varying response latency neither duplicates nor drops a period."""
     rates = Rates()
     nodes = {NodeId(1): Memory(10, 0), NodeId(2): Memory(20, 700)}
     now_ms = BEGIN_MS
@@ -69,8 +69,8 @@ def test_answers_add_what_is_new_and_count_nothing_twice() -> None:
     assert {point.changes_per_s for point in rates.points} == {30.0}
 
 
-def test_a_node_that_says_nothing_is_waited_for_a_moment_only() -> None:
-    """Charts go on without a node of another version, and without one that left."""
+def test_a_silent_node_delays_charts_only_briefly() -> None:
+    """Charts keep updating without a node that runs another version or has left."""
     rates = Rates()
     memory = Memory(10, 0)
     for turn in range(12):
@@ -97,6 +97,6 @@ def test_a_node_that_says_nothing_is_waited_for_a_moment_only() -> None:
 def test_a_quantile_lies_between_its_bounds(
     counts: list[int], share: float, expected: float | None
 ) -> None:
-    """It is read off a line between two bounds; above all bounds, the highest is said."""
+    """A quantile is interpolated between bucket bounds and capped at the highest bound."""
     found = quantile_ms(BOUNDS_S, counts, share)
     assert found == (None if expected is None else pytest.approx(expected))

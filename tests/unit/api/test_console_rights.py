@@ -1,4 +1,4 @@
-"""Changes of access that the console asks for: what is asked, what is refused, what is noted."""
+"""Access changes made in the console: requests, rejections and audit entries."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ STATE = AccessState(
 
 
 class Administration:
-    """Takes everything, and remembers what it was asked."""
+    """Accepts and records every request."""
 
     def __init__(self) -> None:
         self.asked: list[tuple[str, tuple[Any, ...], dict[str, Any]]] = []
@@ -46,7 +46,7 @@ class Administration:
 def ask(
     kind: str, action: str, form: dict[str, list[str]], name: str = ""
 ) -> tuple[FormResult, Administration]:
-    """Ask as ann, who is admin."""
+    """Send a request as the admin ann."""
     administration = Administration()
     wanted = AccessForm(kind, name, action, form, "ann")
     asked: Any = administration
@@ -54,8 +54,8 @@ def ask(
     return done, administration
 
 
-def test_a_password_that_is_not_said_is_made_and_shown_once() -> None:
-    """Who types one is not shown it again; who types none is told the one that was made."""
+def test_an_omitted_password_is_generated_and_shown_once() -> None:
+    """A generated password is shown to the admin; a typed one is not."""
     done, asked = ask("users", "add", {"name": ["eve"], "roles": ["reader"]})
     assert len(done.secret) >= limits.ACCESS_PASSWORD_CHARS_MIN
     assert asked.asked == [
@@ -69,7 +69,7 @@ def test_a_password_that_is_not_said_is_made_and_shown_once() -> None:
 
 @pytest.mark.parametrize("action", ["disable", "remove", "roles"])
 def test_nobody_locks_themselves_out(action: str) -> None:
-    """What an admin administers with is for another admin to take."""
+    """Admins cannot remove their own admin access."""
     with pytest.raises(InvalidArgumentError, match="another admin"):
         ask("users", action, {"roles": ["reader"]}, "ann")
     _, asked = ask("users", action, {"roles": ["reader"]}, "bob")
@@ -79,7 +79,7 @@ def test_nobody_locks_themselves_out(action: str) -> None:
 
 
 def test_a_token_needs_a_time_and_a_right() -> None:
-    """Neither is guessed: what is missing is said beside its field."""
+    """A token form without a lifetime or a right shows an error beside the missing field."""
     for form, field in (
         ({"roles": ["reader"]}, "days"),
         ({"roles": ["reader"], "days": ["100000"]}, "days"),
@@ -95,7 +95,7 @@ def test_a_token_needs_a_time_and_a_right() -> None:
 
 
 def test_a_role_is_made_of_the_lines_that_allow_something() -> None:
-    """A line without an action is none; an empty pattern stands for everything."""
+    """The role form ignores rows without an action and treats an empty pattern as a wildcard."""
     form = {
         "name": ["team"],
         "namespace.0": ["prod"],
@@ -109,8 +109,8 @@ def test_a_role_is_made_of_the_lines_that_allow_something() -> None:
     assert asked.asked == [("set_role", ("team", grants), {})]
 
 
-def test_no_secret_is_noted() -> None:
-    """The audit is told roles before and after, and of a password only that it is another."""
+def test_passwords_are_not_audited() -> None:
+    """The audit records old and new roles, but only the fact that a password changed."""
     form = {"name": ["eve"], "password": ["correct horse"], "roles": ["reader"]}
     for action, name in (("add", ""), ("password", "bob"), ("roles", "bob")):
         said = noted(AccessForm("users", name, action, form, "ann"), STATE)
@@ -121,8 +121,8 @@ def test_no_secret_is_noted() -> None:
     ]
 
 
-def test_forms_are_for_what_there_is() -> None:
-    """The first user is to be an admin; a form for nobody, or for nothing, is not there."""
+def test_forms_exist_only_for_valid_targets() -> None:
+    """The first user's form proposes an admin, and there is no form for an unknown target."""
     assert sheet_of(EMPTY_ACCESS, "users", "", "add").chosen == ("admin",)
     assert sheet_of(STATE, "users", "", "add").chosen == ()
     assert sheet_of(STATE, "users", "bob", "roles").chosen == ("reader",)
@@ -139,7 +139,8 @@ def test_forms_are_for_what_there_is() -> None:
 
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_every_role_and_right_there_is_can_be_chosen(language: Language) -> None:
-    """Those that came with a capability, too; each role that is built in says what it is."""
+    """Forms offer all roles and rights, including those of capabilities, and describe built-in
+    roles."""
     renderer = renderers()[language]
     assert renderer.piece("roles", BUILT_IN.values(), [])
     for kind in ("users", "roles"):

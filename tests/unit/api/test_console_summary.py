@@ -1,4 +1,4 @@
-"""What the console shows of services that other nodes keep."""
+"""The console's summary of services held by other nodes."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Nodes(FarNodes):
 
 
 class Part(Site):
-    """A node of two, that keeps some of the shards."""
+    """One of two nodes, holding some of the shards."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -67,7 +67,7 @@ def site() -> Part:
 
 
 def shown(site: Part, summary: ClusterSummary) -> list[ServiceKey]:
-    """Return what a picture shows when it has been brought up to date."""
+    """Refresh the summary and return its content."""
 
     async def collect() -> None:
         summary._fetched_s = summary._counted_s = float("-inf")
@@ -78,12 +78,13 @@ def shown(site: Part, summary: ClusterSummary) -> list[ServiceKey]:
 
 
 def test_services_are_shown_wherever_they_are(site: Part) -> None:
-    """Also those of a namespace of which this node keeps nothing."""
+    """The summary includes remote services, even in namespaces absent from this node."""
     assert shown(site, ClusterSummary(site)) == [BILLING, ORDERS, ALONE]
 
 
-def test_what_nodes_do_not_tell_stays_as_it_was(site: Part) -> None:
-    """Once, however often they refuse; also while nobody is primary."""
+def test_a_failed_refresh_keeps_the_last_summary(site: Part) -> None:
+    """Services stay listed, without duplicates, while nodes reject listings or there is no
+    primary."""
     site.register("a", key=ALONE._replace(service="here"))
     summary = ClusterSummary(site)
     before = shown(site, summary)
@@ -94,8 +95,8 @@ def test_what_nodes_do_not_tell_stays_as_it_was(site: Part) -> None:
     assert shown(site, summary) == before
 
 
-def test_pages_that_want_the_same_ask_nodes_once() -> None:
-    """However many they are: a change wakes them all in the same moment."""
+def test_concurrent_pages_share_one_query() -> None:
+    """Pages that need the same data concurrently share one query to the nodes."""
 
     class Slow(FarNodes):
         async def audit(self, who: str, after: str, limit: int) -> AuditPage:
@@ -118,7 +119,7 @@ def test_pages_that_want_the_same_ask_nodes_once() -> None:
 def test_a_search_names_nodes_that_did_not_answer_and_counts_shards_without_one(
     site: Part,
 ) -> None:
-    """Nobody is no node: the id 0 says nothing to people."""
+    """A search names unresponsive nodes and counts leaderless shards instead of naming node 0."""
     summary = ClusterSummary(site)
     shown(site, summary)
     summary.cluster.shards_unavailable = 3

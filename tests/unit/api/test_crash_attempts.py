@@ -68,7 +68,7 @@ def stuffed_change(length: int) -> tuple[int, Message]:
 
 
 def filled(build: Build) -> tuple[int, bytes]:
-    """Return the longest request of its make that a node takes as a frame."""
+    """Return the longest request of this shape that fits in a frame."""
     length = limits.FRAME_BODY_BYTES_MAX
     length -= build(length)[1].ByteSize() - limits.FRAME_BODY_BYTES_MAX
     type_, request = build(length)
@@ -82,13 +82,13 @@ def filled(build: Build) -> tuple[int, bytes]:
         (long_update, ErrorCode.LIMIT_EXCEEDED),
         (long_key_to_remove, ErrorCode.LIMIT_EXCEEDED),
         (stuffed_change, ErrorCode.LIMIT_EXCEEDED),
-        # What a newer client adds to a key is not kept: nothing is wrong with these.
+        # Unknown fields in a key are dropped, so these requests are valid.
         (stuffed_key_of_deregister, None),
         (stuffed_key_of_register, None),
     ],
 )
-def test_what_fits_a_frame_never_breaks_the_log(build: Build, code: ErrorCode | None) -> None:
-    """A request of the longest frame is refused or done, and the node goes on."""
+def test_a_maximal_request_never_breaks_the_log(build: Build, code: ErrorCode | None) -> None:
+    """A request of maximum frame size is rejected or applied, and the node keeps running."""
     type_, body = filled(build)
     assert len(body) == limits.FRAME_BODY_BYTES_MAX
 

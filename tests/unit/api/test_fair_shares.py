@@ -1,4 +1,4 @@
-"""One client that takes all it can get, at a port with a socket: others still get their part."""
+"""A greedy client cannot starve other clients, on real sockets."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ssgovern.wire.pb import applied_pb2
 
 
 def test_a_token_leaves_room_for_streams_of_others() -> None:
-    """Over HTTP: it streams as often as it can, and another token still gets one."""
+    """When one token has opened all the HTTP streams it can, another token can still open one."""
 
     async def run() -> None:
         site = Guarded()
@@ -44,15 +44,14 @@ def test_a_token_leaves_room_for_streams_of_others() -> None:
 
 
 def test_a_token_leaves_room_for_waits_of_others(tmp_path: Path) -> None:
-    """On the native port: it waits for subscribers as often as it can, by several connections, and
-    another token still can."""
+    """One token cannot use up all waits for subscribers, even over several connections."""
 
     async def body(stage: Stage) -> None:
         admin, _ = await set_up(stage)
         tokens = [await new_token(admin, "reader") for _ in range(2)]
         greedy = [await who(stage, tokens[0], f"greedy{number}") for number in range(2)]
         other = await who(stage, tokens[1], "other")
-        # Nobody will ever have applied this.
+        # No subscriber will ever reach this position.
         epoch = (await admin.get()).epoch
         wait = applied_pb2.AwaitAppliedRequest(
             service=key_to_wire(ORDERS), epoch=epoch, revision=1 << 40, timeout_ms=20_000
@@ -79,8 +78,7 @@ def test_a_token_leaves_room_for_waits_of_others(tmp_path: Path) -> None:
 
 
 def test_an_address_leaves_room_for_clients_of_others(tmp_path: Path) -> None:
-    """On the native port: it connects as often as it can, is told the limit, and another address
-    still gets in."""
+    """An address at its native connection limit gets an error, and another can still connect."""
 
     async def body(stage: Stage) -> None:
         for number in range(16):

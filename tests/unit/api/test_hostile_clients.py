@@ -1,4 +1,4 @@
-"""Clients that take and take, never read, never speak or never leave: others do not notice."""
+"""Clients that flood, never read, stay silent or never disconnect do not affect other clients."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def others_do_not_notice(stage: Stage, name: str = "other") -> None:
 
 
 def waiting_bytes(stage: Stage) -> int:
-    """What the node keeps for clients that have not read it."""
+    """Return the number of bytes the node has buffered for clients."""
     return sum(
         connection.outbound_bytes + sum(map(len, connection._output))
         for connection in stage.node.server._connections
@@ -45,8 +45,8 @@ def waiting_bytes(stage: Stage) -> int:
 
 
 @pytest.mark.parametrize("real", [False, True])
-def test_answers_asked_for_in_one_breath_are_bounded(real: bool, tmp_path: Path) -> None:
-    """Many requests for long answers in one read do not pile up beyond the limit."""
+def test_responses_to_pipelined_requests_are_bounded(real: bool, tmp_path: Path) -> None:
+    """Responses to many pipelined requests do not exceed the buffer limit."""
 
     async def body(stage: Stage) -> None:
         await fill(stage, 500, metadata={"k": "v" * 200})
@@ -77,10 +77,10 @@ def test_answers_asked_for_in_one_breath_are_bounded(real: bool, tmp_path: Path)
         (MessageType.SUBSCRIBERS, applied_pb2.SubscribersRequest(service=key_to_wire(ORDERS))),
     ],
 )
-def test_what_people_ask_takes_turns(
+def test_operator_queries_yield_to_other_clients(
     type_: MessageType, question: Message, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """However many such questions come in one breath, others are heard between any two."""
+    """Other clients are served between any two pipelined operator queries."""
     reply, turns, turn = NativeConnection.reply, [], 0
 
     def replied(connection: NativeConnection, of: int, request_id: int, body: bytes) -> None:
@@ -109,8 +109,8 @@ def test_what_people_ask_takes_turns(
     simulate(body)
 
 
-def test_many_who_wait_for_events_are_told_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
-    """However many follow what happens, others are heard between any two that are told."""
+def test_event_delivery_yields_to_other_clients(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Other clients are served between any two replies to event waiters."""
     reply, turns, turn = NativeConnection.reply, [], 0
 
     def replied(connection: NativeConnection, of: int, request_id: int, body: bytes) -> None:
@@ -139,8 +139,8 @@ def test_many_who_wait_for_events_are_told_in_turns(monkeypatch: pytest.MonkeyPa
     simulate(body)
 
 
-def test_who_stops_reading_is_refused_and_then_closed() -> None:
-    """A client that never reads is told to, and closed when it takes nothing for long."""
+def test_a_client_that_stops_reading_is_disconnected() -> None:
+    """A client that stops reading has its requests rejected and is eventually disconnected."""
 
     async def body(stage: Stage) -> None:
         await fill(stage, 500, metadata={"k": "v" * 200})
@@ -164,7 +164,7 @@ def test_who_stops_reading_is_refused_and_then_closed() -> None:
 
 
 def test_a_subscriber_that_does_not_read_costs_no_memory() -> None:
-    """Changes for a subscriber that does not read become one, and reading brings it up to date."""
+    """Changes for a stalled subscriber are merged, and it catches up when it reads again."""
 
     async def body(stage: Stage) -> None:
         slow = await stage.client("slow")
@@ -192,10 +192,10 @@ def test_a_subscriber_that_does_not_read_costs_no_memory() -> None:
     simulate(body)
 
 
-def test_who_was_slow_and_follows_nothing_may_follow_again(
+def test_a_slow_client_can_subscribe_again(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What a client had not taken when it unsubscribed is not held against it for ever."""
+    """A backlog left at unsubscribe does not block the client's later subscriptions."""
     monkeypatch.setattr(limits, "SERVICES_PER_PATTERN_MAX", 3)
 
     async def body(stage: Stage) -> None:
@@ -229,7 +229,7 @@ def test_who_was_slow_and_follows_nothing_may_follow_again(
         assert not connection.subscriptions
         slow.resume_reading()
         with pytest.raises(TimeoutError):
-            # It reads all there is.
+            # The client drains its backlog.
             async with asyncio.timeout(1.0):
                 await slow.closed()
         await slow.subscribe(keys[2])
@@ -238,7 +238,7 @@ def test_who_was_slow_and_follows_nothing_may_follow_again(
 
 
 def test_refused_connections_leave_nothing_behind() -> None:
-    """A node on which nothing is written keeps nothing of the connections it refused."""
+    """A node releases rejected connections even when there are no writes."""
 
     async def body(stage: Stage) -> None:
         kept = [await stage.client(f"kept{n}") for n in range(3)]
@@ -254,7 +254,7 @@ def test_refused_connections_leave_nothing_behind() -> None:
 
 
 def test_too_many_from_one_address() -> None:
-    """One address may not take all connections."""
+    """One address cannot use up all connections."""
 
     async def body(stage: Stage) -> None:
         first = await stage.client("first")
@@ -266,8 +266,8 @@ def test_too_many_from_one_address() -> None:
     simulate(body, limits={"connections_per_address_max": 1})
 
 
-def test_who_says_no_hello_is_closed() -> None:
-    """A connection without a hello, even one that talks, is closed in time."""
+def test_a_connection_without_hello_times_out() -> None:
+    """A connection without a hello times out, even if it sends other messages."""
 
     async def body(stage: Stage) -> None:
         silent = await stage.connect()
@@ -286,7 +286,7 @@ def test_who_says_no_hello_is_closed() -> None:
     simulate(body)
 
 
-def test_who_said_goodbye_and_stays_is_closed() -> None:
+def test_a_connection_is_closed_after_goodbye() -> None:
     """A connection whose session has ended is closed even if its client never closes it."""
 
     async def body(stage: Stage) -> None:
@@ -304,8 +304,8 @@ def test_who_said_goodbye_and_stays_is_closed() -> None:
     simulate(body)
 
 
-def test_who_is_told_to_go_and_does_not_read_is_closed() -> None:
-    """A superseded connection whose client does not even read that it is goes in time."""
+def test_an_unread_superseded_connection_is_closed() -> None:
+    """A superseded connection is closed even if its client never reads the notification."""
 
     async def body(stage: Stage) -> None:
         await fill(stage, 500, metadata={"k": "v" * 200})
@@ -327,7 +327,7 @@ def test_who_is_told_to_go_and_does_not_read_is_closed() -> None:
 
 
 def test_too_many_requests_in_flight() -> None:
-    """Beyond the limit requests are refused, each once; all others are answered."""
+    """Each request over the in-flight limit is rejected once, and all others are answered."""
 
     async def body(stage: Stage) -> None:
         client = await stage.client("a")
@@ -361,14 +361,14 @@ def test_half_a_frame_and_silence_keeps_no_one_waiting() -> None:
         frame = encode_frame(Kind.REQUEST, MessageType.GET, 1, b"x" * 1000)
         await client.send(frame[: HEADER.size + 10])
         await others_do_not_notice(stage)
-        # Its session expires like that of anyone who falls silent.
+        # Its session expires like that of any silent client.
         assert await client.closed() == ErrorCode.SESSION_UNKNOWN
 
     simulate(body)
 
 
 def test_listing_always_comes_to_an_end() -> None:
-    """Pages lead through all services once, whatever their names are."""
+    """Paging returns every service exactly once, whatever the names are."""
 
     async def body(stage: Stage) -> None:
         client = await stage.client("a")

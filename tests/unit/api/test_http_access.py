@@ -1,4 +1,4 @@
-"""Access control over HTTP: who is let in by header or cookie, and what each operation takes."""
+"""Access control over HTTP: authentication by header or cookie, and required rights."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def path_of(operation: Operation, service: str = "orders") -> str:
     return re.sub(r"\{(\w+)\}", lambda found: names.get(found[1], "x"), operation.path)
 
 
-# --- who is let in ------------------------------------------------------------------------
+# --- authentication -----------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -58,8 +58,8 @@ def path_of(operation: Operation, service: str = "orders") -> str:
         {"cookie": "ssgovern-session="},
     ],
 )
-def test_who_shows_nothing_that_is_known_is_refused(headers: dict[str, str], site: Guarded) -> None:
-    """Anonymous, tampered, made up: 401, and how to be known, for every operation."""
+def test_invalid_credentials_get_401(headers: dict[str, str], site: Guarded) -> None:
+    """Every operation answers missing or invalid credentials with 401 and a challenge."""
     for operation in OPERATIONS:
         answer = site.ask(path_of(operation), operation.method, headers=headers)
         assert answer.status_code == 401, operation.id
@@ -68,7 +68,7 @@ def test_who_shows_nothing_that_is_known_is_refused(headers: dict[str, str], sit
 
 
 def test_health_is_for_everybody_and_metrics_are_not(site: Guarded) -> None:
-    """A supervisor needs no token; what counts things takes the right to read."""
+    """Health checks need no token, but metrics require the read right."""
     assert site.ask("/healthz/live").status_code == 200
     assert site.ask("/healthz/ready").status_code == 200
     assert site.ask("/metrics").status_code == 401
@@ -76,8 +76,8 @@ def test_health_is_for_everybody_and_metrics_are_not(site: Guarded) -> None:
 
 
 @pytest.mark.parametrize("role", ROLES)
-def test_each_operation_takes_its_right(role: str, site: Guarded) -> None:
-    """For each operation and each role: 403 exactly if the role has not what the table says."""
+def test_each_operation_requires_its_right(role: str, site: Guarded) -> None:
+    """Each operation returns 403 exactly if the role lacks the right listed in the table."""
     for operation in OPERATIONS:
         answer = site.ask(
             path_of(operation),
@@ -95,10 +95,9 @@ OF_THE_CLUSTER = {"listSessions"}
 
 
 @pytest.mark.parametrize("where", ["primary", "elsewhere"])
-def test_each_operation_tells_of_what_may_be_read(where: str, site: Guarded) -> None:
-    """For each operation and a role with all rights but for some services only: 403 exactly if it
-    is about another service, or the cluster itself; and no trace of others in any answer, from
-    wherever it comes."""
+def test_each_operation_respects_the_scope_of_a_role(where: str, site: Guarded) -> None:
+    """A scoped role gets 403 exactly for other services and the cluster, and no response leaks
+    them."""
     hidden = ServiceKey("prod", "default", "hidden")
     for key in (hidden, hidden._replace(service="shop-1"), ServiceKey("hidden", "shop-1", "a")):
         site.register("a", key=key)
@@ -135,15 +134,15 @@ def test_each_operation_tells_of_what_may_be_read(where: str, site: Guarded) -> 
         assert answer.get("next_page_token") is None
 
 
-def test_every_operation_that_changes_takes_more_than_reading() -> None:
-    """An operation that is added with a method that changes cannot be left open to readers."""
+def test_mutations_require_more_than_the_read_right() -> None:
+    """No operation with a mutating method is open to readers."""
     for operation in OPERATIONS:
         if operation.method != "GET":
             assert operation.action != "read", operation.id
 
 
 def test_a_right_is_for_its_services(site: Guarded) -> None:
-    """Another service, group or namespace is refused, and the error says what is missing."""
+    """Access to another service, group or namespace is denied, naming the missing right."""
     shop = "/api/v1/namespaces/prod/services/default/shop-cart"
     assert site.ask(shop, headers=bearer("shop")).status_code == 200
     for target in (ORDERS, shop.replace("prod", "test"), shop.replace("default", "other")):
@@ -157,9 +156,9 @@ def test_a_right_is_for_its_services(site: Guarded) -> None:
         assert answer.status_code == 403
 
 
-def test_what_is_asked_of_a_service_takes_a_right_to_it(site: Guarded) -> None:
-    """Wherever its name is said; what tells of many, and how the cluster is, takes any right to
-    read, and events are asked of nodes for the services that it is for."""
+def test_a_service_query_requires_a_right_to_that_service(site: Guarded) -> None:
+    """Queries naming a service need a right to it, overviews any read right, and events are
+    scoped."""
     events = "/api/v1/events?namespace=prod&group=default"
     for target, status in (
         (f"{events}&service=shop-cart", 200),
@@ -177,8 +176,8 @@ def test_what_is_asked_of_a_service_takes_a_right_to_it(site: Guarded) -> None:
     assert site.gateway.reach is None
 
 
-def test_rights_that_are_taken_are_gone_with_the_next_request(site: Guarded) -> None:
-    """A token that is revoked ends at once, also what has been logged in."""
+def test_revocation_applies_to_the_next_request(site: Guarded) -> None:
+    """Revoked credentials stop working immediately, including existing logins."""
     cookie = {"cookie": site.cookie()}
     assert site.ask(ORDERS, headers=cookie).status_code == 200
     site.access.replace(AccessState({"zoe": User("zoe", "x", ("admin",))}))
@@ -189,8 +188,8 @@ def test_rights_that_are_taken_are_gone_with_the_next_request(site: Guarded) -> 
 # --- logging in ---------------------------------------------------------------------------
 
 
-def test_who_logs_in_reads_by_the_cookie_alone(site: Guarded) -> None:
-    """The cookie is out of reach of scripts and other sites, and is good for reading."""
+def test_the_login_cookie_suffices_for_reading(site: Guarded) -> None:
+    """The login cookie authorizes reads and is hidden from scripts and other sites."""
     answer = site.log_in()
     assert (answer.status_code, answer.headers["location"]) == (303, "/")
     said = answer.headers["set-cookie"]
@@ -202,15 +201,15 @@ def test_who_logs_in_reads_by_the_cookie_alone(site: Guarded) -> None:
     assert site.ask(ORDERS, headers={"cookie": f"a=b; {cookie}; c=d"}).status_code == 200
 
 
-def test_over_tls_the_cookie_stays_there() -> None:
-    """A port with TLS gives a cookie that is never sent without, nor set by other hosts."""
+def test_the_cookie_is_secure_over_tls() -> None:
+    """A cookie issued over TLS is never sent in plaintext and cannot be set by other hosts."""
     said = Guarded(secure=True).log_in().headers["set-cookie"]
     assert said.startswith("__Host-")
     assert "; Secure" in said
 
 
 def test_a_cookie_changes_nothing_without_its_token(site: Guarded) -> None:
-    """Another site's form has the cookie sent, and not what the page was given."""
+    """A write with the cookie but without the CSRF token is rejected."""
     cookie = site.cookie()
     target = f"{ORDERS}/instances/a"
     change = {"cookie": cookie, **BODY}
@@ -231,7 +230,8 @@ PAGE = "/services/prod/default/a%2Fb?q=x%26y&first=50"
 
 
 def test_a_login_leads_to_the_page_that_was_asked_for(site: Guarded) -> None:
-    """Also after a wrong password; with names that hold anything."""
+    """Login redirects to the requested page, even after a wrong password or with special
+    characters."""
     site.front = HttpApp(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
     address = site.ask(PAGE, headers={"accept": "text/html"}).headers["location"]
     form = site.ask(address)
@@ -263,8 +263,8 @@ def test_a_login_leads_to_the_page_that_was_asked_for(site: Guarded) -> None:
         "/" + "x" * 5_000,
     ],
 )
-def test_nobody_is_sent_elsewhere(target: str, site: Guarded) -> None:
-    """Whatever is named as the page to go on with, a log-in leads to one of this node."""
+def test_login_is_not_an_open_redirect(target: str, site: Guarded) -> None:
+    """Login only ever redirects to a page of this node."""
     site.front = HttpApp(site, pages=Console(site, lambda: 0, site.gate), gate=site.gate)
     said = {"user": "ann", "password": "correct horse"}
     address = f"/login?{urlencode({'next': target})}"
@@ -276,8 +276,8 @@ def test_nobody_is_sent_elsewhere(target: str, site: Guarded) -> None:
     )
 
 
-def test_who_logs_out_is_out(site: Guarded) -> None:
-    """The cookie is good for nothing then, wherever it was copied to."""
+def test_logout_invalidates_the_cookie(site: Guarded) -> None:
+    """Logging out invalidates every copy of the cookie."""
     cookie = {"cookie": site.cookie()}
     assert site.ask("/logout", "POST", headers=cookie).status_code == 403
     csrf = {"x-csrf-token": site.gate.csrf(cookie)}
@@ -288,8 +288,8 @@ def test_who_logs_out_is_out(site: Guarded) -> None:
     assert site.ask(ORDERS, headers=cookie).status_code == 401
 
 
-def test_a_login_ends_by_itself(site: Guarded) -> None:
-    """After its time the cookie is nobody's."""
+def test_a_login_expires(site: Guarded) -> None:
+    """The login cookie is rejected after its lifetime."""
     cookie = {"cookie": site.cookie()}
     site.now_ms += limits.HTTP_LOGIN_MS
     assert site.ask(ORDERS, headers=cookie).status_code == 401
@@ -299,8 +299,10 @@ def test_a_login_ends_by_itself(site: Guarded) -> None:
     ("user", "password"),
     [("ann", "wrong"), ("nobody", "correct horse"), ("bob", ""), ("", ""), ("ann", "")],
 )
-def test_wrong_names_and_passwords_are_told_alike(user: str, password: str, site: Guarded) -> None:
-    """The answer is the same, and a password is compared in each case: it takes as long."""
+def test_wrong_names_and_passwords_are_indistinguishable(
+    user: str, password: str, site: Guarded
+) -> None:
+    """A wrong name and a wrong password get the same response, and both cost a password check."""
     answer = site.log_in(user, password)
     assert answer.status_code == 401
     assert answer.json()["detail"] == "name or password is wrong"
@@ -308,8 +310,8 @@ def test_wrong_names_and_passwords_are_told_alike(user: str, password: str, site
     assert site.passwords.asked == 1
 
 
-def test_a_node_that_may_not_know_everybody_yet_calls_no_password_wrong(site: Guarded) -> None:
-    """Right after a restart of the cluster nobody is known: that is not the user's fault."""
+def test_a_lagging_node_does_not_report_a_wrong_password(site: Guarded) -> None:
+    """A node that has not loaded all users yet does not report a password as wrong."""
     site.access.is_behind = lambda: True
     answer = site.log_in("new", "correct horse")
     assert answer.status_code == 503
@@ -317,10 +319,10 @@ def test_a_node_that_may_not_know_everybody_yet_calls_no_password_wrong(site: Gu
     assert site.log_in().status_code == 303
 
 
-def test_a_change_at_a_node_that_may_not_know_everybody_yet_is_asked_for_later(
+def test_a_lagging_node_asks_to_retry_a_change(
     site: Guarded,
 ) -> None:
-    """Also what is written down of it asks who it was, and is not told either."""
+    """A node that has not loaded all users yet rejects a change as retryable."""
     site.access.is_behind = lambda: True
     stranger = {"authorization": f"Bearer ssg_nosuch_{SECRET}"}
     answer = site.ask(f"{ORDERS}/instances/a", "DELETE", headers=stranger)
@@ -329,14 +331,14 @@ def test_a_change_at_a_node_that_may_not_know_everybody_yet_is_asked_for_later(
 
 
 @pytest.mark.parametrize("other", ['seen={"a":1}', "note=a b", "x[0]=1", "name=é", "=", ""])
-def test_cookies_of_others_on_the_same_host_do_not_log_out(other: str, site: Guarded) -> None:
-    """Browsers send them, too, whatever port they are of, and they may hold anything."""
+def test_foreign_cookies_do_not_break_the_login(other: str, site: Guarded) -> None:
+    """Arbitrary cookies from other applications on the same host do not break a login."""
     for cookie in (f"{other}; {site.cookie()}", f"{site.cookie()}; {other}"):
         assert site.ask(ORDERS, headers={"cookie": cookie.encode()}).status_code == 200
 
 
 def test_guessing_is_slowed_down(site: Guarded) -> None:
-    """After a few failures nothing is even compared for a while, not the right password either."""
+    """After a few failed logins, even the right password is rejected unchecked for a while."""
     for _ in range(limits.HTTP_LOGIN_FAILURES_MAX):
         assert site.log_in("ann", "wrong").status_code == 401
     asked = site.passwords.asked
@@ -348,9 +350,8 @@ def test_guessing_is_slowed_down(site: Guarded) -> None:
     assert site.log_in().status_code == 303
 
 
-def test_who_guesses_keeps_no_others_out(site: Guarded) -> None:
-    """Behind a load balancer all come from one address: under another name, and under any in a
-    browser that is known, one gets in; the address is slowed down only when many have failed."""
+def test_throttling_spares_other_users(site: Guarded) -> None:
+    """Throttling spares other names and known browsers until an address has many failures."""
     known = {"cookie": site.cookie()}
     for _ in range(limits.HTTP_LOGIN_FAILURES_MAX + 1):
         answer = site.log_in("bob", "wrong")
@@ -364,16 +365,16 @@ def test_who_guesses_keeps_no_others_out(site: Guarded) -> None:
     assert site.ask("/login", "POST", headers=known, content=form).status_code == 303
 
 
-def test_many_people_who_mistype_are_no_guesser() -> None:
-    """Somebody always does: of an address with many people behind it, what is long ago is over."""
+def test_occasional_typos_do_not_throttle_an_address() -> None:
+    """Old login failures expire, so occasional typos do not throttle a shared address."""
     attempts = Attempts()
     pause_ms = 2 * limits.HTTP_LOGIN_FAILURES_MS // limits.HTTP_LOGIN_FAILURES_WIDE_MAX
     for number in range(10 * limits.HTTP_LOGIN_FAILURES_WIDE_MAX):
         attempts.begin(f"user-{number}", "10.0.0.1", number * pause_ms)
 
 
-def test_who_gets_in_does_not_count_as_failed() -> None:
-    """However many log in from one address."""
+def test_successful_logins_are_not_throttled() -> None:
+    """Successful logins from one address never count as failures."""
     attempts = Attempts()
     for number in range(2 * limits.HTTP_LOGIN_FAILURES_WIDE_MAX):
         attempts.was_right(attempts.begin(f"user-{number}", "10.0.0.1", 0))
@@ -381,7 +382,7 @@ def test_who_gets_in_does_not_count_as_failed() -> None:
 
 
 def test_one_user_logs_nobody_else_out(site: Guarded, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Who logs in more often than one may ends the oldest log-ins of their own."""
+    """A user over the login limit evicts only their own oldest logins."""
     monkeypatch.setattr(limits, "HTTP_LOGINS_PER_USER_MAX", 3)
     users = (User("ann", "correct horse", ("admin",)), User("bob", "battery staple", ("reader",)))
     site.access.replace(AccessState({user.name: user for user in users}))
@@ -392,8 +393,8 @@ def test_one_user_logs_nobody_else_out(site: Guarded, monkeypatch: pytest.Monkey
     assert site.ask("/api/v1/status", headers={"cookie": bob}).status_code == 200
 
 
-def test_failures_are_counted_for_a_bounded_number() -> None:
-    """However many names are tried, memory is not what they take; the pause has an end."""
+def test_login_failure_tracking_is_bounded() -> None:
+    """Login throttling uses bounded memory and a bounded delay, however many names are tried."""
     attempts = Attempts()
     for number in range(limits.HTTP_LOGIN_ATTEMPTS_MAX + 10):
         attempts.begin(f"{number}", f"{number}", 0)
@@ -408,14 +409,14 @@ def test_failures_are_counted_for_a_bounded_number() -> None:
 
 
 def test_a_login_is_a_small_form(site: Guarded) -> None:
-    """What is longer than a name and a password is refused before it is kept."""
+    """An oversized login form is rejected before it is buffered."""
     answer = site.log_in("ann", "x" * limits.HTTP_LOGIN_BYTES_MAX)
     assert answer.status_code == 400
     assert site.passwords.asked == 0
 
 
 def test_the_page_of_the_login_runs_no_script(site: Guarded) -> None:
-    """What somebody typed is shown as text, under a policy that allows no script at all."""
+    """The login page escapes user input, and its content security policy forbids scripts."""
     page = site.ask("/login")
     assert "script-src" not in page.headers["content-security-policy"]
     assert "default-src 'none'" in page.headers["content-security-policy"]
@@ -427,8 +428,8 @@ def test_the_page_of_the_login_runs_no_script(site: Guarded) -> None:
         assert "<script>" not in answer.text
 
 
-def test_nothing_is_asked_where_access_is_not_controlled() -> None:
-    """On loopback, with nobody set up, a gate lets everybody through."""
+def test_no_login_is_needed_without_access_control() -> None:
+    """On loopback with no principals configured, every request is allowed."""
     site = Site()
     gate = Gate(
         Access(lambda: 0),
@@ -442,9 +443,8 @@ def test_nothing_is_asked_where_access_is_not_controlled() -> None:
     assert site.ask("/metrics").status_code == 200
 
 
-def test_changes_and_refusals_are_written_down(site: Guarded) -> None:
-    """What is changed and who is refused is in the audit, with who it was and without secrets;
-    what is read is not."""
+def test_changes_and_denials_are_audited(site: Guarded) -> None:
+    """Changes and denials are audited with the principal and without secrets; reads are not."""
     site.ask(ORDERS, headers=bearer("reader"))
     site.ask(f"{ORDERS}/instances/a", "PATCH", headers={**bearer("operator"), **BODY}, json={})
     site.ask(f"{ORDERS}/instances/a", "PATCH", headers={**bearer("reader"), **BODY}, json={})
@@ -464,7 +464,7 @@ def test_changes_and_refusals_are_written_down(site: Guarded) -> None:
 
 
 def test_a_token_for_metrics_reads_no_service(site: Guarded) -> None:
-    """What the document says of Prometheus: a role for nothing that is there is enough."""
+    """A role that matches no service is enough to scrape metrics, as documented."""
     role = Role("metrics", (Grant("nothing", "nothing/nothing", ("read",)),))
     state = AccessState(
         {"zoe": User("zoe", "x", ("admin",))},

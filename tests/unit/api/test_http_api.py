@@ -1,4 +1,4 @@
-"""The open API over ASGI: documents, pages, tags, and errors that programs can read."""
+"""The HTTP API over ASGI: documents, paging, ETags and machine-readable errors."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def site() -> Site:
 
 
 def problem(response: httpx.Response, status: int, code: ErrorCode) -> dict[str, object]:
-    """Check that an answer is a problem of this kind; return it."""
+    """Check that a response is a problem document of this kind, and return it."""
     assert (response.status_code, response.headers["content-type"]) == (
         status,
         "application/problem+json",
@@ -52,8 +52,8 @@ def problem(response: httpx.Response, status: int, code: ErrorCode) -> dict[str,
 # --- instances ----------------------------------------------------------------------------
 
 
-def test_a_service_is_told_with_all_its_instances(site: Site) -> None:
-    """What was registered is what is read."""
+def test_a_service_is_returned_with_all_its_instances(site: Site) -> None:
+    """Reading a service returns its instances as registered."""
     site.register("a", "b", metadata={"lane": "gray"}, zone="east")
     body = bodies.InstancePage.model_validate_json(site.ask(SERVICE).content)
     assert [each["id"] for each in body.instances] == ["a", "b"]
@@ -72,13 +72,13 @@ def test_a_service_is_told_with_all_its_instances(site: Site) -> None:
 
 
 def test_a_service_nobody_registered_is_empty(site: Site) -> None:
-    """It is not an error to ask for what is not there yet."""
+    """Reading an unknown service returns an empty list, not an error."""
     body = site.ask("/api/v1/namespaces/prod/services/default/nobody").json()
     assert (body["total"], body["instances"], body["revision"]) == (0, [], 0)
 
 
 def test_a_tag_holds_until_the_service_changes(site: Site) -> None:
-    """If-None-Match saves the answer, weak and in a list too, until there is news."""
+    """If-None-Match, including weak tags and lists, returns 304 until the service changes."""
     site.register("a")
     tag = site.ask(SERVICE).headers["etag"]
     for header in (tag, f'W/{tag}, "x"', f'"x",{tag}', "*"):
@@ -91,7 +91,7 @@ def test_a_tag_holds_until_the_service_changes(site: Site) -> None:
 
 
 def test_pages_of_a_service_are_all_of_one_revision(site: Site) -> None:
-    """Every instance once, or word that the service changed meanwhile."""
+    """Paging returns every instance once, or reports that the service has changed."""
     site.register(*(f"i{number}" for number in range(7)))
     seen: list[str] = []
     token = ""
@@ -112,14 +112,15 @@ def test_pages_of_a_service_are_all_of_one_revision(site: Site) -> None:
 
 @pytest.mark.parametrize("token", ["x", "1", "1.2", "1.2.x", "1.2.-3", "1.2.３", "9" * 1025])
 def test_a_token_that_was_not_given_out_is_refused(token: str, site: Site) -> None:
-    """Nobody gets a page by guessing."""
+    """A page token that the node did not issue is rejected."""
     site.register("a")
     problem(site.ask(f"{SERVICE}?page_token={token}"), 400, ErrorCode.INVALID_ARGUMENT)
 
 
 @pytest.mark.parametrize("name", ["a/b", "..", "订单", "a%2Fb", "a+b", "x;y", "<script>"])
-def test_a_name_is_one_part_of_the_path_whatever_is_in_it(name: str, site: Site) -> None:
-    """Slashes, dots and letters of all scripts are encoded, decoded once, and mean nothing."""
+def test_any_name_is_one_path_segment(name: str, site: Site) -> None:
+    """Slashes, dots and non-ASCII letters in a name are decoded once and have no special
+    meaning."""
     key = ServiceKey("prod", name, name)
     site.register("a", key=key)
     target = f"{SERVICES}/{quote(name, safe='')}/{quote(name, safe='')}".replace("..", "%2E%2E")
@@ -128,8 +129,8 @@ def test_a_name_is_one_part_of_the_path_whatever_is_in_it(name: str, site: Site)
 
 
 @pytest.mark.parametrize("name", ["", "a b", "a*", "a@@b", "%FF", "a%00", "x" * 513])
-def test_what_is_no_name_is_refused(name: str, site: Site) -> None:
-    """By the rules of every other way in."""
+def test_an_invalid_name_is_rejected(name: str, site: Site) -> None:
+    """HTTP validates names by the same rules as the other interfaces."""
     target = f"{SERVICES}/default/{name if '%' in name else quote(name, safe='')}"
     response = site.ask(target)
     assert response.status_code in (400, 404)
@@ -154,7 +155,7 @@ def test_what_is_no_name_is_refused(name: str, site: Site) -> None:
     ],
 )
 def test_instances_are_filtered(query: str, ids: list[str], site: Site) -> None:
-    """Each filter by itself and together: all have to hold."""
+    """Instance filters work individually, and combined filters must all match."""
     site.register("a", zone="east", metadata={"lane": "gray"})
     site.register("b", zone="west", version="2")
     site.register("c", zone="west", weight=0.0, metadata={"lane": "gray", "v": "1="})
@@ -163,8 +164,8 @@ def test_instances_are_filtered(query: str, ids: list[str], site: Site) -> None:
     assert [each["id"] for each in page_ids(site, f"?{query}")] == ids
 
 
-def test_a_filter_looks_at_so_many_instances_at_a_time(site: Site) -> None:
-    """A page may be short; its token leads on until all were looked at."""
+def test_a_filter_scans_a_bounded_number_per_page(site: Site) -> None:
+    """A filtered page may be short, and its token continues the scan to the end."""
     site.register(*(f"i{number}" for number in range(1000)))
     site.register("late", zone="east")
     seen, token, pages = [], "", 0
@@ -191,7 +192,7 @@ def test_a_filter_looks_at_so_many_instances_at_a_time(site: Site) -> None:
     ],
 )
 def test_services_are_filtered(query: str, names: list[str], site: Site) -> None:
-    """By pattern and by how many instances take traffic, on one page or on several."""
+    """Services are filtered by pattern and by available instance count, also across pages."""
     for name in ("orders", "pay", "payout"):
         site.register("a", key=ServiceKey("prod", "default", name))
     site.register("b", key=ServiceKey("prod", "default", "pay"), weight=0.0)
@@ -206,13 +207,13 @@ def test_services_are_filtered(query: str, names: list[str], site: Site) -> None
 
 
 def test_a_pattern_of_many_stars_is_no_trouble() -> None:
-    """What would take a backtracking matcher for ever takes this one a moment."""
+    """A pattern with many wildcards causes no catastrophic backtracking."""
     assert not glob_matches("*a" * 100 + "b", "a" * 256)
     assert glob_matches("*a" * 100, "a" * 256)
 
 
 def test_namespaces_are_listed_wherever_they_are(site: Site) -> None:
-    """In order, each once, in pages."""
+    """Namespaces from all nodes are listed in pages, sorted and without duplicates."""
     for namespace in ("prod", "dev", "prod-2", "测试"):
         for name in ("a", "b"):
             site.register("a", key=ServiceKey(namespace, "default", name))
@@ -229,7 +230,7 @@ def test_namespaces_are_listed_wherever_they_are(site: Site) -> None:
 
 
 class OneSilent(FarNodes):
-    """Two nodes, of which one says nothing."""
+    """Two nodes, one of which does not respond."""
 
     def __init__(self, rig: Rig, silent: int) -> None:
         super().__init__(rig)
@@ -245,7 +246,7 @@ class OneSilent(FarNodes):
 def test_namespaces_that_only_a_silent_node_has_are_not_left_out(
     silent: int, status: int, site: Site
 ) -> None:
-    """Node 1 has all shards: without it nobody knows what there is."""
+    """Listing namespaces fails if the only node that holds the shards does not respond."""
     site.register("a")
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
     site.gateway = OneSilent(site.rig, silent)
@@ -256,7 +257,7 @@ def test_namespaces_that_only_a_silent_node_has_are_not_left_out(
 
 
 def test_services_come_in_pages_in_the_order_of_their_names(site: Site) -> None:
-    """Each once, filtered by group and prefix."""
+    """Services are paged in name order, each once, filtered by group and prefix."""
     for group, name in (("g1", "pay"), ("g1", "payout"), ("g2", "pay"), ("g1", "orders")):
         site.register("a", key=ServiceKey("prod", group, name))
     site.register("a", key=ServiceKey("test", "g1", "pay"))
@@ -288,7 +289,7 @@ def test_services_come_in_pages_in_the_order_of_their_names(site: Site) -> None:
     ],
 )
 def test_a_parameter_that_is_not_understood_is_refused(query: str, field: str, site: Site) -> None:
-    """A misspelt filter must not answer with everything."""
+    """An invalid query parameter is rejected, so a misspelt filter cannot match everything."""
     response = site.ask(f"{SERVICES}?{query}")
     assert response.status_code == 400
     assert response.json()["fields"]["field"] == field
@@ -297,8 +298,8 @@ def test_a_parameter_that_is_not_understood_is_refused(query: str, field: str, s
 # --- a node that does not hold everything -------------------------------------------------
 
 
-def test_what_another_node_holds_is_asked_there(site: Site) -> None:
-    """Whichever node is asked, the answer is the same, tag and pages included."""
+def test_reads_of_remote_shards_are_forwarded(site: Site) -> None:
+    """Every node returns the same response, including the ETag and paging."""
     site.register("a", "b", "c")
     here = site.ask(SERVICE)
     assert site.gateway.asked == []
@@ -311,8 +312,9 @@ def test_what_another_node_holds_is_asked_there(site: Site) -> None:
     assert site.ask(f"{SERVICE}/instances/b").json()["instance"]["id"] == "b"
 
 
-def test_of_a_list_from_another_node_only_the_page_is_read(site: Site) -> None:
-    """To read all of a large one for each of its pages would hold up everybody else."""
+def test_only_the_requested_page_of_a_remote_list_is_decoded(site: Site) -> None:
+    """Only the requested page of a remote list is decoded, so a large list does not block the
+    node."""
     site.register("a", "b", "unreadable")
     site.rig.registry.state_of(ORDERS).services[ORDERS].instances["unreadable"].encoded = b"\xff"
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
@@ -325,8 +327,8 @@ def page_ids(site: Site, query: str) -> list[dict[str, object]]:
     return found
 
 
-def test_a_replica_is_passed_over_if_nothing_may_be_missed(site: Site) -> None:
-    """`fresh` is answered by the primary."""
+def test_a_fresh_read_bypasses_replicas(site: Site) -> None:
+    """A read with `fresh` is answered by the primary."""
     site.register("a")
     site.rig.places.set(shard_of(*ORDERS), "replica")
     assert site.ask(f"{SERVICE}?fresh=true").json()["total"] == 1
@@ -335,7 +337,7 @@ def test_a_replica_is_passed_over_if_nothing_may_be_missed(site: Site) -> None:
 
 
 def test_services_of_all_nodes_come_in_one_order(site: Site) -> None:
-    """Pages are put together from those of the primaries: each service once, none missing."""
+    """Pages merged from all primaries contain each service exactly once, in order."""
     names = [f"s{number:02}" for number in range(25)]
     for name in names:
         site.register("a", key=ServiceKey("prod", "default", name))
@@ -351,15 +353,15 @@ def test_services_of_all_nodes_come_in_one_order(site: Site) -> None:
 
 
 def test_a_node_that_cannot_be_reached_fails_the_page(site: Site) -> None:
-    """A list that silently lacks what one node has would be a false one."""
+    """A listing fails instead of omitting the services of an unreachable node."""
     site.rig.places.set(shard_of(*ORDERS), "elsewhere")
     site.gateway.fails = DeadlineExceededError("node 2 did not answer")
     problem(site.ask(SERVICES), 504, ErrorCode.DEADLINE_EXCEEDED)
     problem(site.ask(SERVICE), 504, ErrorCode.DEADLINE_EXCEEDED)
 
 
-def test_a_node_tells_what_it_holds_if_that_is_asked(site: Site) -> None:
-    """And says that it is not all."""
+def test_a_local_listing_is_marked_partial(site: Site) -> None:
+    """On request a node lists only its own services and marks the result as partial."""
     other = ServiceKey("prod", "default", "other")
     site.register("a")
     site.register("a", key=other)
@@ -369,18 +371,18 @@ def test_a_node_tells_what_it_holds_if_that_is_asked(site: Site) -> None:
     assert not page["complete"]
 
 
-def test_a_replica_is_as_good_for_reading(site: Site) -> None:
-    """Who is not primary answers from its copy."""
+def test_a_replica_serves_reads(site: Site) -> None:
+    """A replica serves reads from its own copy."""
     site.register("a")
     site.rig.places.set(shard_of(*ORDERS), "replica")
     assert site.ask(SERVICE).json()["total"] == 1
 
 
-# --- the rest -----------------------------------------------------------------------------
+# --- other operations ---------------------------------------------------------------------
 
 
-def test_the_cluster_is_told_in_three_parts(site: Site) -> None:
-    """At a glance, by node, by shard."""
+def test_cluster_status_has_three_views(site: Site) -> None:
+    """Cluster status is available as a summary, by node and by shard."""
     assert site.ask("/api/v1/cluster").json()["nodes_live"] == 1
     assert site.ask("/api/v1/cluster/nodes").json()["nodes"][0]["name"] == "site"
     shards = site.ask("/api/v1/cluster/shards").json()["shards"]
@@ -388,8 +390,8 @@ def test_the_cluster_is_told_in_three_parts(site: Site) -> None:
     assert site.ask("/api/v1/status").json()["ready"]
 
 
-def test_a_node_lives_before_it_is_ready(site: Site) -> None:
-    """A supervisor must not kill a node that recovers, and nobody be sent to it."""
+def test_a_node_is_live_before_it_is_ready(site: Site) -> None:
+    """A recovering node passes the liveness check but fails the readiness check."""
     site.is_starting, site.why_not = True, "still starting"
     assert site.ask("/healthz/live").status_code == 200
     ready = site.ask("/healthz/ready")
@@ -402,8 +404,8 @@ def test_a_node_lives_before_it_is_ready(site: Site) -> None:
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "BREW"])
-def test_what_a_path_is_not_for_is_refused(method: str, site: Site) -> None:
-    """The answer says what it is for, and nothing invites other origins in."""
+def test_an_unsupported_method_is_rejected(method: str, site: Site) -> None:
+    """An unsupported method gets the list of allowed methods and no CORS headers."""
     response = site.ask(SERVICE, method, {"origin": "http://evil.example"})
     problem(response, 405, ErrorCode.UNSUPPORTED_TYPE)
     assert response.headers["allow"] == "GET, HEAD"
@@ -413,15 +415,15 @@ def test_what_a_path_is_not_for_is_refused(method: str, site: Site) -> None:
 @pytest.mark.parametrize(
     "target", ["/none", "/api", "/api/v1/", "/API/v1/status", "/api/v1/status/", "//evil.example/"]
 )
-def test_what_is_not_there_is_a_problem_and_no_redirect(target: str, site: Site) -> None:
-    """No page sends anybody elsewhere."""
+def test_an_unknown_path_is_not_redirected(target: str, site: Site) -> None:
+    """An unknown path returns a problem document, never a redirect."""
     response = site.ask(f"http://127.0.0.1:7421{target}")
     problem(response, 404, ErrorCode.NOT_FOUND)
     assert "location" not in response.headers
 
 
 def test_head_has_the_headers_and_no_body(site: Site) -> None:
-    """As for a GET."""
+    """HEAD returns the headers of GET without a body."""
     response = site.ask(SERVICE, "HEAD")
     assert (response.status_code, response.content) == (200, b"")
     assert response.headers["etag"]
@@ -440,7 +442,7 @@ def test_head_has_the_headers_and_no_body(site: Site) -> None:
     ],
 )
 def test_on_loopback_a_foreign_name_is_refused(host: str, status: int, site: Site) -> None:
-    """A page whose own name was pointed at this machine reads nothing (DNS rebinding)."""
+    """A loopback port rejects a foreign Host header, which prevents DNS rebinding."""
     assert site.ask("/api/v1/status", headers={"host": host}).status_code == status
 
 
@@ -468,8 +470,8 @@ PROGRAMS: tuple[dict[str, str], ...] = (
     ],
 )
 def test_without_access_control_browsers_name_the_node(host: str, status: int, site: Site) -> None:
-    """A page whose own name was pointed at a node that others reach reads and changes nothing;
-    programs call it as they like."""
+    """Without access control, browsers must use a known host name, while other clients may use
+    any."""
     outside = ProxySettings("https://public.example")
     site.front = HttpApp(site, ("site.example",), outside=outside, reached=True)
     for headers in BROWSERS:
@@ -479,10 +481,11 @@ def test_without_access_control_browsers_name_the_node(host: str, status: int, s
         assert site.ask("/api/v1/status", headers={**headers, "host": host}).status_code == 200
 
 
-def test_a_fault_of_ours_is_a_500_that_tells_nothing_and_is_logged(
+def test_an_internal_error_is_a_logged_opaque_500(
     site: Site, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The next request is answered as if nothing had been."""
+    """An internal error is logged, returns 500 without details, and does not affect the next
+    request."""
     del site.rig.states[:]
     with caplog.at_level(logging.ERROR, "ssgovern.http"):
         response = site.ask(SERVICE)
@@ -494,15 +497,16 @@ def test_a_fault_of_ours_is_a_500_that_tells_nothing_and_is_logged(
 
 
 def test_every_code_has_a_status() -> None:
-    """None of ours comes out as a bare 500 because somebody forgot the table."""
+    """Every error code is mapped to an HTTP status."""
     assert list(STATUSES) == list(ErrorCode)
 
 
-# --- the description ----------------------------------------------------------------------
+# --- the OpenAPI description --------------------------------------------------------------
 
 
 def test_the_description_is_served_and_complete(site: Site) -> None:
-    """Every operation is in it, every reference leads somewhere, every answer has a type."""
+    """The OpenAPI description has every operation, no dangling reference and no untyped
+    response."""
     served = site.ask(DOCUMENT_PATH).json()
     assert served == json.loads(json.dumps(openapi_document(OPERATIONS)))
     assert served["openapi"] == "3.1.0"
@@ -518,8 +522,8 @@ def test_the_description_is_served_and_complete(site: Site) -> None:
 @pytest.mark.parametrize(
     "operation", [each for each in OPERATIONS if each.method == "GET"], ids=lambda each: each.id
 )
-def test_an_answer_is_what_its_description_says(operation: Operation, site: Site) -> None:
-    """The document's type takes it, with nothing too much and nothing missing."""
+def test_responses_match_their_schemas(operation: Operation, site: Site) -> None:
+    """A response matches its documented type, with no extra or missing fields."""
     site.register("a", metadata={"k": "v"})
     site.publish("x")
     release = "/api/v1/namespaces/prod/config-releases/default/orders"
@@ -532,8 +536,8 @@ def test_an_answer_is_what_its_description_says(operation: Operation, site: Site
     operation.answer.model_validate_json(site.ask(target).content, strict=True)
 
 
-def test_a_page_tells_people_the_same(site: Site) -> None:
-    """Every operation is on it, and it needs nothing: no script, no image, no other host."""
+def test_the_reference_page_is_complete(site: Site) -> None:
+    """The API reference page lists every operation and needs no script, image or other host."""
     page = site.ask("/docs")
     assert page.headers["content-type"].startswith("text/html")
     policy = page.headers["content-security-policy"]

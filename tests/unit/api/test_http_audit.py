@@ -1,4 +1,4 @@
-"""What is written down of requests over HTTP, and what who changes something is told of it."""
+"""Auditing of HTTP requests, and the details that write responses reveal."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def site() -> Guarded:
 
 
 def test_an_instance_may_be_called_lease(site: Guarded) -> None:
-    """What is changed of it is written down; that a lease is renewed is not."""
+    """Changes to an instance named `lease` are audited, although lease renewals are not."""
     body = {"host": "h", "port": 1}
     path = f"{ORDERS}/instances/lease"
     made = site.ask(path, "PUT", headers=bearer("operator"), json=body)
@@ -31,8 +31,8 @@ def test_an_instance_may_be_called_lease(site: Guarded) -> None:
     assert [each.action for each in page.entries] == ["delete", "put"]
 
 
-def test_who_logs_in_is_written_down_and_who_fails(site: Guarded) -> None:
-    """By browsers, too, which are answered with a page; a name nobody has may be a password."""
+def test_logins_and_failed_logins_are_audited(site: Guarded) -> None:
+    """Logins and failures are audited, omitting unknown names because they may be passwords."""
     site.log_in()
     for user in ("ann", "my password"):
         form = {"accept": "text/html", "content-type": "application/x-www-form-urlencoded"}
@@ -47,8 +47,8 @@ def test_who_logs_in_is_written_down_and_who_fails(site: Guarded) -> None:
     ]
 
 
-def test_who_writes_and_may_not_read_is_told_of_no_instance(site: Guarded) -> None:
-    """Of what it changed it learns id, revision and lease, and of subscribers how many."""
+def test_a_write_only_caller_sees_no_instance_details(site: Guarded) -> None:
+    """A write-only caller sees only id, revision, lease and the number of subscribers."""
     blind = Role("blind", (Grant("prod", "*", ("register", "write")),))
     token = Token("blind", HASH, roles=("blind",))
     state = site.access.state
@@ -71,8 +71,8 @@ def test_who_writes_and_may_not_read_is_told_of_no_instance(site: Guarded) -> No
     assert seen["operator"][1][0]["address"] == "10.0.0.9:1"
 
 
-def test_what_was_wanted_is_written_down_without_secrets(site: Guarded) -> None:
-    """Fields of a body, whatever came of it; of leases that are renewed, nothing."""
+def test_request_bodies_are_audited_without_secrets(site: Guarded) -> None:
+    """Body fields are audited without secrets whatever the outcome, except for lease renewals."""
     target = f"{ORDERS}/instances/a"
     body = {"weight": 7, "enabled": False, "metadata": {"team": "x", "old": None}}
     for role in ("operator", "reader"):
@@ -105,9 +105,11 @@ def test_what_was_wanted_is_written_down_without_secrets(site: Guarded) -> None:
     assert b"hush" not in page.SerializeToString()
 
 
-def test_what_was_changed_is_written_down_with_what_was_before(site: Guarded) -> None:
-    """By whatever request, as it was where the change was made; new instances have no before. Who
-    registers again changes what it said itself, and nothing that an operator decided."""
+def test_the_audit_records_previous_values(site: Guarded) -> None:
+    """Every change to an existing instance is audited with the previous values.
+
+    Registering again changes only the owner's fields, not an operator's overrides.
+    """
     target = f"{ORDERS}/instances/a"
     address = {"host": "10.0.0.1", "port": 80}
 
@@ -140,8 +142,8 @@ def test_what_was_changed_is_written_down_with_what_was_before(site: Guarded) ->
     ]
 
 
-def test_who_asked_is_written_down_whatever_became_of_them(site: Guarded) -> None:
-    """Who logs out while a drain goes on has drained; and who logged out is known, too."""
+def test_the_audit_names_a_user_who_logged_out(site: Guarded) -> None:
+    """The audit names the user of a logout, and of a drain that finished after the logout."""
     target = f"{ORDERS}/instances/a"
     site.ask(target, "PUT", headers=bearer("operator"), json={"host": "h", "port": 1})
     cookie = {"cookie": site.cookie()}
@@ -157,8 +159,8 @@ def test_who_asked_is_written_down_whatever_became_of_them(site: Guarded) -> Non
     assert seen == [("ann", "logout"), ("ann", "ann"), ("ann", "drain"), ("ann", "ann")]
 
 
-def test_a_method_that_is_not_for_a_path_is_no_success(site: Guarded) -> None:
-    """It is written down as what it is, and the answer names the methods there are."""
+def test_an_unsupported_method_is_audited_as_a_failure(site: Guarded) -> None:
+    """An unsupported method is audited as a failure, and the response lists the allowed methods."""
     answer = site.ask(ORDERS, "DELETE")
     assert (answer.status_code, answer.headers["allow"]) == (405, "GET, HEAD")
     entry = site.audit.page(native_pb2.AuditRequest()).entries[0]
@@ -166,8 +168,7 @@ def test_a_method_that_is_not_for_a_path_is_no_success(site: Guarded) -> None:
 
 
 def test_an_admin_reads_the_audit_of_all_nodes(site: Guarded) -> None:
-    """As documents in pages; nodes that did not answer are named, and others than admins get
-    nothing of it."""
+    """Only admins can page through the cluster's audit, which names unresponsive nodes."""
     entry = native_pb2.AuditEntry(node_id=2, number=7, who="ann", action="patch", outcome="ok")
     entry.changes.add(name="weight", before="1", after="2")
     site.gateway.audited = AuditPage((entry,), "2.7", ((3, "it is down"),))

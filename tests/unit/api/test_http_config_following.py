@@ -1,4 +1,4 @@
-"""Following items of the configuration over HTTP: one, or all of a prefix."""
+"""Watching one configuration item, or a prefix, over HTTP."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ def item(name: str) -> ServiceKey:
 
 
 def contents(found: dict[str, Any]) -> dict[str, str | None]:
-    """Return the contents by names; None: it is deleted."""
+    """Return contents by item name, with None for a deleted item."""
     return {each["name"]: each["present"] and each["present"]["content"] for each in found["items"]}
 
 
 @pytest.mark.parametrize("where", ["primary", "elsewhere"])
 def test_what_changed_since_a_position_is_told(where: str) -> None:
-    """Wherever it is kept: first all, then what was published and deleted, and no trials."""
+    """A watch returns all items first, then publications and deletions, but no trials."""
     site = Site()
     site.rig.places.set(shard_of(*topic_of("config", item("shop-a"))), where)
     site.register("a", key=item("shop-a"))
@@ -55,8 +55,8 @@ def test_what_changed_since_a_position_is_told(where: str) -> None:
     assert contents(last) == {"shop-a": None}
 
 
-def test_a_prefix_is_told_as_a_stream() -> None:
-    """Everything, word that this was it, then what changes."""
+def test_a_prefix_is_streamed() -> None:
+    """A prefix stream sends all items, a caught-up marker, and then changes."""
 
     async def body() -> None:
         async with serving(Site()) as port:
@@ -76,7 +76,7 @@ def test_a_prefix_is_told_as_a_stream() -> None:
 
 
 def test_one_item_is_waited_for() -> None:
-    """Until there is another version than the one that is named; 304 if there is none."""
+    """A long poll returns when the item has another version, or 304 on timeout."""
 
     async def body() -> None:
         site = Site()
@@ -99,13 +99,13 @@ def test_one_item_is_waited_for() -> None:
 
 
 def tell(site: Site) -> None:
-    """Let the node's own client hear of a change."""
+    """Notify the node's internal client of a change."""
     change = Change(topic_of("config", item("shop-a")), (), (), (), 1)
     site.gateway.news_of[-1].on_change(change)
 
 
-def test_one_item_is_told_as_a_stream() -> None:
-    """Its present version, and each that follows; on from the last event."""
+def test_one_item_is_streamed() -> None:
+    """An item stream sends the current and later versions, and resumes from the last event id."""
 
     async def body() -> None:
         site = Site()
@@ -123,7 +123,7 @@ def test_one_item_is_told_as_a_stream() -> None:
     in_loop(body)
 
 
-def test_it_is_said_what_a_request_lacks() -> None:
+def test_an_incomplete_request_is_explained() -> None:
     site = Site()
     for query, field in (("wait=1s", "after"), ("wait=1s&after=1&version=2", "after")):
         refused = site.ask(f"{ITEM}?{query}")

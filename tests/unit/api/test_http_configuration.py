@@ -1,4 +1,4 @@
-"""Items of the configuration over HTTP: versions, conditions, rights, limits."""
+"""Configuration items over HTTP: versions, conditions, rights and limits."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def put(site: Site, content: str, **fields: Any) -> httpx.Response:
 
 
 def test_an_item_has_versions(site: Site) -> None:
-    """What is published is read as it was, its history says why, and what was can be again."""
+    """An item reads back as published, has a history with reasons, and can be restored."""
     first = put(site, "pool: 3\n", comment="begin", description="pools", labels={"team": "x"})
     assert (first.status_code, first.headers["etag"]) == (201, '"1"')
     second = put(site, "pool: 4\n")
@@ -73,8 +73,8 @@ def test_an_item_has_versions(site: Site) -> None:
     assert last["next_page_token"] is None
 
 
-def test_of_two_who_edit_one_is_told(site: Site) -> None:
-    """A condition is decided where the change is made, in the words that instances have, too."""
+def test_a_conflicting_edit_is_rejected(site: Site) -> None:
+    """A conflicting conditional edit fails with the same error as for instances."""
     assert put(site, "a", headers={"if-match": "*"}).status_code == 412
     assert put(site, "a", headers={"if-none-match": "*"}).status_code == 201
     assert put(site, "b", headers={"if-none-match": "*"}).status_code == 412
@@ -90,7 +90,7 @@ def test_of_two_who_edit_one_is_told(site: Site) -> None:
 
 
 def test_a_version_is_tried_promoted_and_abandoned(site: Site) -> None:
-    """With the tag of the item as the condition, which names the version on trial meanwhile."""
+    """Trial operations are conditional on the item's ETag, which names the version on trial."""
     put(site, "pool: 3\n")
     some = {"names": ["web-1"], "labels": {"lane": "gray"}, "percent": 10}
     assert put(site, "pool: 4\n", audience=some).headers["etag"] == '"2"'
@@ -109,7 +109,7 @@ def test_a_version_is_tried_promoted_and_abandoned(site: Site) -> None:
     late = restore(1, '"1"')
     assert (late.status_code, late.json()["fields"]["version"]) == (412, "2")
     assert "version 2 is on trial" in late.json()["detail"]
-    # What is read of an audience can be sent back.
+    # An audience from a response is valid in a request.
     more = {**tried.json()["audience"], "percent": 50}
     assert restore(2, during.headers["etag"], audience=more).json()["version"] == 3
     assert site.ask(ITEM).json()["trial"] == 3
@@ -129,7 +129,7 @@ def test_a_version_is_tried_promoted_and_abandoned(site: Site) -> None:
 
 
 def test_an_audience_is_some_of_the_programs(site: Site) -> None:
-    """Everybody is none, nor is a share of nothing; the first version is for all."""
+    """A trial cannot target all clients or none, and cannot be an item's first version."""
     assert put(site, "a", audience={"percent": 10}).status_code == 404
     put(site, "a")
     for audience in ({}, {"percent": 100}, {"percent": 0}, {"percent": 101}, {"host": "a"}):
@@ -138,7 +138,7 @@ def test_an_audience_is_some_of_the_programs(site: Site) -> None:
 
 
 def test_a_content_comes_raw(site: Site) -> None:
-    """As it was published, and never as what a browser would run."""
+    """Raw content is returned as published, never with a type that a browser would execute."""
     for content, told in (("<script>é\r\n", "text/plain; charset=utf-8"), ("", "text/plain")):
         put(site, content)
         raw = site.ask(f"{ITEM}?raw=true")
@@ -150,7 +150,7 @@ def test_a_content_comes_raw(site: Site) -> None:
 
 
 def test_items_are_listed_in_pages_from_all_primaries(site: Site) -> None:
-    """Each once, in the order of their names, whatever shards they are of."""
+    """Items from all shards are listed once each, in name order."""
     names = [f"app-{number:03}" for number in range(25)]
     for name in (*names, "other"):
         site.publish(name, key=ServiceKey("prod", "default", name))
@@ -166,7 +166,7 @@ def test_items_are_listed_in_pages_from_all_primaries(site: Site) -> None:
 
 
 def test_items_are_found_by_what_is_in_them(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also when the first pages have none of them."""
+    """A content search finds items even if the first pages have no match."""
     monkeypatch.setattr(limits, "CONFIG_SEARCH_BYTES_MAX", 2_000)
     for number in range(12):
         site.publish(f"a\nnumber {number}", key=ServiceKey("prod", "default", f"app-{number:02}"))
@@ -177,8 +177,8 @@ def test_items_are_found_by_what_is_in_them(site: Site, monkeypatch: pytest.Monk
     assert site.ask(f"{GROUP}?search={'x' * 201}").status_code == 400
 
 
-def test_who_asks_is_the_author_and_in_the_audit() -> None:
-    """The person, the item, the version and the lines that changed."""
+def test_the_caller_is_the_author_and_is_audited() -> None:
+    """The audit records the author, item, version and changed lines."""
     site = Guarded()
     for role, status in (("config-publisher", 201), ("config-reader", 403), ("operator", 403)):
         assert put(site, "hush", headers=bearer(role)).status_code == status
@@ -195,7 +195,7 @@ def test_who_asks_is_the_author_and_in_the_audit() -> None:
     ]
 
 
-def test_what_is_not_of_its_type_is_refused_with_its_place(site: Site) -> None:
+def test_a_syntax_error_is_rejected_with_its_location(site: Site) -> None:
     refused = put(site, "a: 1\npool: size: 3\n")
     assert refused.status_code == 400
     assert refused.json()["fields"] == {"field": "content", "line": "2", "column": "11"}
@@ -204,7 +204,8 @@ def test_what_is_not_of_its_type_is_refused_with_its_place(site: Site) -> None:
 
 
 def test_a_secret_is_shown_on_request_alone() -> None:
-    """To who has the right, which the audit tells; what nodes tell each other is encrypted."""
+    """A secret is revealed only on an authorized, audited request, and is encrypted between
+    nodes."""
     site = Guarded()
     site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)
     told: list[bytes] = []
@@ -237,7 +238,7 @@ def test_a_secret_is_shown_on_request_alone() -> None:
 
 
 def test_somebody_else_approves() -> None:
-    """With the difference before them; the audit has who did what."""
+    """A second user sees the diff and approves, and the audit records both users' actions."""
     site = Guarded()
     site.rig.configuration.is_protected = lambda _: True
     publisher, admin = bearer("config-publisher"), bearer("admin")
@@ -268,7 +269,8 @@ def test_somebody_else_approves() -> None:
 
 
 def test_several_items_are_published_as_one(site: Site) -> None:
-    """Under a name of their own, with conditions; and rolled back in the same way."""
+    """A named release publishes several items together, conditionally, and rolls back the same
+    way."""
     put(site, "pool: 3\n")
     release = "/api/v1/namespaces/prod/config-releases/default"
     items = [
@@ -296,8 +298,8 @@ def test_several_items_are_published_as_one(site: Site) -> None:
     assert site.ask(f"{release}/none").status_code == 404
 
 
-def test_a_release_keeps_secrets_and_passes_by_nobody() -> None:
-    """On their way to the primary, too; what has to be approved is published by itself."""
+def test_a_release_encrypts_secrets_and_cannot_bypass_approval() -> None:
+    """A release encrypts secrets in transit and rejects items that need approval."""
     site = Guarded()
     site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)
     publisher, admin = bearer("config-publisher"), bearer("admin")
@@ -322,8 +324,8 @@ def test_a_release_keeps_secrets_and_passes_by_nobody() -> None:
     assert (refused.status_code, refused.json()["fields"]["action"]) == (403, "config-approve")
 
 
-def test_a_release_takes_the_right_to_each_item() -> None:
-    """Whoever may publish some items releases no others with them."""
+def test_a_release_requires_the_right_to_each_item() -> None:
+    """A release requires the publish right for every item in it."""
     site = Guarded()
     release = "/api/v1/namespaces/prod/config-releases/default"
 
@@ -338,8 +340,8 @@ def test_a_release_takes_the_right_to_each_item() -> None:
     assert (said["author"], said["version"]) == ("token shop", 1)
 
 
-def test_a_long_content_is_taken_here_alone() -> None:
-    """However JSON writes it; a body that is longer is refused before it is read."""
+def test_only_publishing_accepts_large_bodies() -> None:
+    """The largest content is accepted however it is escaped, and a larger body gets 413."""
 
     async def body() -> None:
         site = Site()

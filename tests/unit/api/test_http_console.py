@@ -1,4 +1,4 @@
-"""The console without a browser: headers, methods, languages, sizes, what is told of a change."""
+"""The console without a browser: headers, methods, languages, sizes and live updates."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ OURS = {"x-ss-govern-console": "1", "host": "127.0.0.1:7421"}
 
 
 class Unreachable:
-    """A gateway by which nobody answers."""
+    """A gateway that cannot reach any node."""
 
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> Registry:
         raise UnavailableError("no node answers")
@@ -49,7 +49,7 @@ class Unreachable:
 
 
 class Silent:
-    """A gateway by which everybody is reached, and nobody answers."""
+    """A gateway whose nodes are reachable but never respond."""
 
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> Registry:
         await asyncio.Event().wait()
@@ -89,7 +89,7 @@ PAGES = (
 
 @pytest.mark.parametrize("page", PAGES)
 def test_pages_run_nothing_that_is_not_ours(page: str) -> None:
-    """Every page comes with a policy that runs only our own files, and has no script in it."""
+    """Every page has no inline script and a policy that allows only the console's own files."""
     site = Site()
     site.register("a")
     answer = ask(site, page, headers=HTML)
@@ -127,16 +127,16 @@ def test_names_are_text() -> None:
         ({**OURS, "origin": "null"}, 403),
     ],
 )
-def test_other_pages_change_nothing(headers: dict[str, str], status: int) -> None:
-    """What does not come from a page of the console is refused before it is looked at."""
+def test_cross_site_actions_are_rejected(headers: dict[str, str], status: int) -> None:
+    """An action that does not come from a console page is rejected before it is processed."""
     site = Site()
     site.register("a")
     target = "/do/services/default/default/orders/a/disable"
     assert ask(site, target, "POST", headers).status_code == status
 
 
-def test_what_an_operator_decided_is_shown_with_a_way_back() -> None:
-    """The button is there as long as there is something to take back."""
+def test_an_operator_override_can_be_undone() -> None:
+    """The undo button is shown as long as an operator override exists."""
     site = Site()
     site.register("a")
     site.register("b")
@@ -151,13 +151,13 @@ def test_what_an_operator_decided_is_shown_with_a_way_back() -> None:
 
 
 def test_nothing_changes_by_reading() -> None:
-    """An action is not a page."""
+    """An action cannot be triggered by GET."""
     answer = ask(Site(), "/do/services/default/default/orders/a/disable", headers=OURS)
     assert answer.status_code == 400
 
 
-def test_files_are_kept_and_versions_do_not_mix() -> None:
-    """A file's address holds its hash: it may be kept for ever, another version is not there."""
+def test_assets_are_cached_by_hash() -> None:
+    """Asset URLs contain a hash and are cacheable forever; another hash is not found."""
     site = Site()
     page = ask(site, "/", headers=HTML).text
     addresses = re.findall(r'(?:src|href)="(/static/[^"#]+)', page)
@@ -172,7 +172,7 @@ def test_files_are_kept_and_versions_do_not_mix() -> None:
 
 @pytest.mark.parametrize("page", ["/", "/services/default/default/orders", "/events"])
 def test_a_page_does_not_wait_for_nodes_that_hang(page: str) -> None:
-    """It is shown with what this node knows; its stream brings the rest when there is any."""
+    """A page renders from local data without waiting for unresponsive nodes."""
     site = Site()
     site.gateway = Silent()  # type: ignore[assignment]
     answer = ask(site, page, headers=HTML, console=Console(site, lambda: 1_000))
@@ -181,15 +181,15 @@ def test_a_page_does_not_wait_for_nodes_that_hang(page: str) -> None:
 
 
 def test_a_page_that_is_not_there() -> None:
-    """People get a page, programs a problem."""
+    """A missing page returns HTML to browsers and a problem document to other clients."""
     assert "<h1>Page not found</h1>" in ask(Site(), "/nothing", headers=HTML).text
     answer = ask(Site(), "/nothing")
     assert answer.status_code == 404
     assert answer.headers["content-type"] == "application/problem+json"
 
 
-def test_shards_that_take_no_writes_are_told() -> None:
-    """With too few copies in sync all is not merely in need of attention."""
+def test_unwritable_shards_are_reported() -> None:
+    """Shards with too few in-sync replicas to accept writes are shown as more than a warning."""
 
     class TooFew(Site):
         def cluster_status(self, *, shards: bool) -> native_pb2.ClusterStatusResponse:
@@ -201,7 +201,7 @@ def test_shards_that_take_no_writes_are_told() -> None:
 
 
 def test_many_services_make_a_small_page() -> None:
-    """Whatever there is, a page shows so much of it: 300 KB at most."""
+    """A page stays within 300 KB however many services exist."""
     site = Site()
     for number in range(2_000):
         site.register("a", key=ServiceKey("default", "default", f"service-{number:05}"))
@@ -213,7 +213,7 @@ def test_many_services_make_a_small_page() -> None:
 
 
 def test_language_follows_the_browser_and_the_choice() -> None:
-    """The choice goes before the browser's wish, and is kept."""
+    """The user's language choice is remembered and overrides the browser's preference."""
     site = Site()
     chinese = {**HTML, "accept-language": "fr, zh-CN;q=0.9, en;q=0.8"}
     assert "总览" in ask(site, "/", headers=chinese).text
@@ -226,7 +226,7 @@ def test_language_follows_the_browser_and_the_choice() -> None:
 
 
 def test_words_are_there_in_both_languages() -> None:
-    """Every text has the same gaps in both languages."""
+    """Every text has the same placeholders in both languages."""
 
     def gaps(text: str) -> set[str]:
         return {name for _, name, _, _ in string.Formatter().parse(text) if name}
@@ -237,8 +237,8 @@ def test_words_are_there_in_both_languages() -> None:
         assert gaps(texts[0]) == gaps(texts[1]), name
 
 
-def test_only_what_changed_is_told() -> None:
-    """A page that is known is told what differs; one that is not, everything."""
+def test_only_changed_parts_are_sent() -> None:
+    """A page known to the node receives only changes; an unknown page receives everything."""
     before = View({"a": "1", "b": "2"}, {"list": ["a"]}, {"rate": [(1, 1.0)]})
     after = View({"a": "1", "b": "3"}, {"list": ["a"]}, {"rate": [(1, 1.0), (2, 2.0)]})
     assert difference(before, before) == {}
@@ -247,14 +247,14 @@ def test_only_what_changed_is_told() -> None:
 
 
 def test_a_long_query_is_cut() -> None:
-    """Nothing a query says makes a page fail."""
+    """An overlong query does not make a page fail."""
     site = Site()
     for query in ("first=x", "first=-1", "first=999999999", "q=" + "x" * 5000, "sort=evil", "%FF"):
         assert ask(site, f"/services?{query}", headers=HTML).status_code == 200
 
 
 def test_numbers_are_written_for_people() -> None:
-    """Counts, sizes and times are short."""
+    """Counts, sizes and times are formatted compactly."""
     assert count(1234567) == "1,234,567"
     sizes = [size(n) for n in (5, 2048, 5 << 20, 3 << 40)]
     assert sizes == ["5 B", "2.0 KiB", "5.0 MiB", "3.0 TiB"]
@@ -269,7 +269,7 @@ def test_numbers_are_written_for_people() -> None:
 
 
 def test_services_with_similar_names_are_all_shown() -> None:
-    """Rows are known by their ids, in which namespace, group and name come together."""
+    """Services with similar namespaces, groups and names get distinct row ids."""
     site = Site()
     site.register("a", key=ServiceKey("prod", "eu-default", "orders"))
     site.register("a", "b", key=ServiceKey("prod-eu", "default", "orders"))
@@ -279,8 +279,8 @@ def test_services_with_similar_names_are_all_shown() -> None:
     assert dom_id("i", "a b") != dom_id("i", "a_20b")
 
 
-def test_streams_are_few() -> None:
-    """One page more than may be live is told so, and remembered pages are bounded."""
+def test_streams_are_limited() -> None:
+    """A page over the stream limit is notified, and the page cache is bounded."""
     console = console_of(Site())
     for _ in range(3 * limits.CONSOLE_STREAMS_MAX):
         console.streams.remember(View())
@@ -288,9 +288,8 @@ def test_streams_are_few() -> None:
     assert ORDERS.service
 
 
-def test_a_page_that_comes_from_another_node_is_told_everything() -> None:
-    """Behind a load balancer a page may be one node's, and its stream another's: what that one
-    showed to somebody else is not what this page has."""
+def test_a_page_from_another_node_gets_a_full_update() -> None:
+    """A page rendered by another node, as behind a load balancer, receives a full update."""
     here, there = console_of(Site()), console_of(Site())
     view = View({"a": "1", "b": "2"})
     there.streams.remember(view)
@@ -315,8 +314,8 @@ def test_a_page_that_comes_from_another_node_is_told_everything() -> None:
     assert b'"all":true' in told[1]
 
 
-def test_a_page_hears_of_its_node_while_others_hang(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Else it would call its own connection lost for as long as one of them does."""
+def test_a_stream_stays_alive_while_other_nodes_hang(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A page's stream keeps sending while other nodes hang, so it does not appear disconnected."""
     monkeypatch.setattr(live, "_QUIET_S", 0.01, raising=False)
     streams = console_of(Site()).streams
     told: list[bytes] = []
@@ -345,7 +344,7 @@ def test_a_page_hears_of_its_node_while_others_hang(monkeypatch: pytest.MonkeyPa
 
 
 class Watchman:
-    """A gate that knows everybody, and nobody has a right, but for reading what is named."""
+    """A gate that authenticates every caller and allows only reading the given services."""
 
     def __init__(self, *readable: ServiceKey) -> None:
         self._readable = readable
@@ -363,7 +362,7 @@ class Watchman:
         return "shown-once"
 
     def check_csrf(self, headers: object) -> None:
-        """Let it pass: rights are what is looked at."""
+        """Accept the request: these tests check only rights."""
 
 
 @pytest.mark.parametrize(
@@ -399,8 +398,8 @@ class Watchman:
         ("POST", "/do/me/password"),
     ],
 )
-def test_who_has_no_right_sees_and_does_nothing(method: str, target: str) -> None:
-    """Every page, stream and action asks for a right."""
+def test_every_console_route_requires_a_right(method: str, target: str) -> None:
+    """Every page, stream and action requires a right."""
     site = Site()
     site.register("a")
     site.gateway = Unreachable()  # type: ignore[assignment]
@@ -411,9 +410,8 @@ def test_who_has_no_right_sees_and_does_nothing(method: str, target: str) -> Non
 
 
 @pytest.mark.parametrize("page", ["/", "/services", "/events"])
-def test_pages_about_many_services_show_what_may_be_read(page: str) -> None:
-    """Names, namespaces and numbers are those of these services, and events are asked for them;
-    sums over whatever there is are not shown."""
+def test_overview_pages_show_only_readable_services(page: str) -> None:
+    """Overview pages cover only readable services and hide cluster-wide totals."""
     site = Site()
     cart = ServiceKey("prod", "default", "cart")
     site.register("a", key=cart, weight=0.0)
@@ -433,6 +431,6 @@ def test_pages_about_many_services_show_what_may_be_read(page: str) -> None:
 
 
 def test_capabilities_replace_no_text() -> None:
-    """Texts share one table, so a key used twice would show one page's text on another."""
+    """Capabilities reuse no text key, since all pages share one table."""
     keys = [*OWN_TEXTS, *(key for _, each in extensions() for key in each.texts)]
     assert sorted(keys) == sorted(TEXTS)

@@ -1,4 +1,4 @@
-"""Following many services over HTTP from a position on, by single answers or as a stream."""
+"""Watching many services over HTTP from a position, by polling or streaming."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def asked(site: Site, after: str = "", prefix: str = "pay-") -> bodies.Changes:
 
 
 def told(found: bodies.Changes) -> dict[str, tuple[list[str], list[str], bool]]:
-    """Return by service what came, what went, and whether it is the whole list."""
+    """Return, per service, the added and removed instances and whether it is a snapshot."""
     return {
         each.service: ([one["id"] for one in each.upserted], each.removed, not each.since)
         for each in found.services
@@ -50,11 +50,11 @@ def on_port(body: Callable[[Port], Awaitable[None]]) -> None:
     in_loop(run)
 
 
-# --- one answer ---------------------------------------------------------------------------
+# --- polling ------------------------------------------------------------------------------
 
 
 def test_what_changed_since_a_position_is_told() -> None:
-    """First everything; then what came, changed and went, and nothing of other services."""
+    """A watch returns everything first, then only the changes to matching services."""
     site = Site()
     for key in PAY:
         site.register("a", "b", key=key)
@@ -80,8 +80,8 @@ def test_what_changed_since_a_position_is_told() -> None:
     }
 
 
-def test_a_position_of_something_else_is_no_position() -> None:
-    """Of another pattern, another cluster, or made up: everything is told, and that it is."""
+def test_a_foreign_position_gets_a_snapshot() -> None:
+    """A position that is invalid or from another pattern or cluster gets a marked full snapshot."""
     site = Site()
     site.register("a", key=PAY[0])
     position = asked(site).position
@@ -94,8 +94,8 @@ def test_a_position_of_something_else_is_no_position() -> None:
     assert site.ask(f"{CHANGES}?after=nonsense").status_code == 400
 
 
-def test_a_shard_whose_past_is_forgotten_is_told_anew() -> None:
-    """That one alone, also what is gone from it: its services are those told, and no others."""
+def test_a_shard_without_history_is_resent() -> None:
+    """Only a shard whose history was discarded is resent in full, replacing its known services."""
     site = Site()
     for key in PAY:
         site.register("a", key=key)
@@ -116,8 +116,9 @@ def _in_shard_of(key: ServiceKey) -> ServiceKey:
     return next(other for other in names if shard_of(*other) == shard_of(*key))
 
 
-def test_much_is_told_in_several_answers() -> None:
-    """Each says that there is more; together they are everything, once."""
+def test_a_large_result_is_split() -> None:
+    """A large result is split into responses that flag the remainder and contain everything
+    once."""
     site = Site()
     many = [f"i{number}" for number in range(limits.CHANGES_INSTANCES_MAX)]
     for key in PAY:
@@ -133,7 +134,7 @@ def test_much_is_told_in_several_answers() -> None:
 
 
 def test_a_position_fits_into_a_request() -> None:
-    """However far the logs of all shards are."""
+    """A position fits in a request however high the shards' revisions are."""
     site = Site()
     for shard in range(SHARDS):
         state = site.rig.registry.state_at(ShardId(shard))
@@ -145,8 +146,8 @@ def test_a_position_fits_into_a_request() -> None:
     assert asked(site, position).reset == []
 
 
-def test_who_waits_is_answered_with_the_next_change() -> None:
-    """When something of the pattern changes; after the time with nothing and a newer position."""
+def test_a_long_poll_returns_the_next_change() -> None:
+    """A long poll returns the next matching change, or only a newer position on timeout."""
 
     async def body(port: Port) -> None:
         port.change("a", key=PAY[0])
@@ -174,7 +175,7 @@ def test_who_waits_is_answered_with_the_next_change() -> None:
 
 
 def test_a_stream_of_many_services() -> None:
-    """Everything, word that this was it, then what changes; and on from the last id."""
+    """A stream sends a snapshot, a caught-up marker and changes, and resumes from the last id."""
 
     async def body(port: Port) -> None:
         target = f"{CHANGES}?prefix=pay-"
@@ -202,8 +203,8 @@ def test_a_stream_of_many_services() -> None:
     on_port(body)
 
 
-def test_who_reads_slowly_is_given_time_for_each_event() -> None:
-    """As long as it reads on: what is told at once may be more than it takes in half a minute."""
+def test_the_send_timeout_applies_per_event() -> None:
+    """A slow reader stays connected as long as it keeps reading events."""
     site = Site()
     for key in PAY:
         site.register("a", key=key)
@@ -229,7 +230,7 @@ def test_who_reads_slowly_is_given_time_for_each_event() -> None:
 
 
 def test_a_stream_of_many_ends_when_this_node_lacks_a_shard() -> None:
-    """Who reads comes again, and is answered by way of the primaries."""
+    """A stream ends when the node loses a shard, so that the client reconnects."""
 
     async def body(port: Port) -> None:
         events = await port.stream(target=CHANGES)
@@ -243,7 +244,7 @@ def test_a_stream_of_many_ends_when_this_node_lacks_a_shard() -> None:
 
 @pytest.mark.parametrize("where", ["primary", "elsewhere"])
 def test_changes_are_the_same_wherever_they_are_kept(where: str) -> None:
-    """A node that lacks a shard asks the primaries."""
+    """A node that lacks a shard fetches the same changes from the primaries."""
     site = Site()
     site.register("a", "b", key=PAY[0])
     site.rig.places.set(shard_of(*ORDERS), where)
@@ -254,7 +255,7 @@ def test_changes_are_the_same_wherever_they_are_kept(where: str) -> None:
 
 
 class OneHangs(FarNodes):
-    """Two nodes, of which the second says nothing."""
+    """Two nodes, the second of which does not respond."""
 
     async def ask(self, node: NodeId, *asked: Any, timeout_ms: int = 0) -> Any:
         if node == NodeId(3):
@@ -263,10 +264,11 @@ class OneHangs(FarNodes):
         return await super().ask(node, *asked)
 
 
-def test_a_node_that_hangs_does_not_hold_up_what_others_tell(
+def test_a_hung_node_does_not_delay_other_changes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It is asked again, and the answer says that there may be more."""
+    """A hung node does not block other nodes' changes, and the response indicates there may be
+    more."""
     monkeypatch.setattr(limits, "HTTP_CHANGES_TIMEOUT_MS", 50)
     site = Site()
     site.gateway = OneHangs(site.rig)
@@ -290,8 +292,8 @@ class Many(FarNodes):
         return found
 
 
-def test_an_answer_is_no_longer_the_more_nodes_there_are(monkeypatch: pytest.MonkeyPatch) -> None:
-    """To put it together holds up the node that does: the rest is told by the next."""
+def test_response_size_is_independent_of_node_count(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A response does not grow with the number of nodes; the next one carries the remainder."""
     monkeypatch.setattr(limits, "CHANGES_INSTANCES_MAX", 5)
     site = Site()
     site.gateway = Many(site.rig)
@@ -309,7 +311,7 @@ def test_an_answer_is_no_longer_the_more_nodes_there_are(monkeypatch: pytest.Mon
 
 
 class OneLost(FarNodes):
-    """Nobody has the shard of one service, and nobody will."""
+    """A cluster that has permanently lost one service's shard."""
 
     lost = shard_of(*PAY[1])
 
@@ -325,7 +327,7 @@ class OneLost(FarNodes):
 def test_a_shard_that_is_lost_ends_no_stream_of_the_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """What others have is told from the beginning, and goes on to be however long it lasts."""
+    """A stream keeps delivering the other shards however long one shard is lost."""
     monkeypatch.setattr(limits, "HTTP_FORWARD_MS", 100)
 
     async def body(port: Port) -> None:

@@ -1,4 +1,4 @@
-"""The open API against requests made from its own description, good ones and bad ones."""
+"""Fuzzing the HTTP API with valid and invalid requests generated from its OpenAPI description."""
 
 from __future__ import annotations
 
@@ -41,14 +41,14 @@ HOW = settings(
 
 
 async def ask(site: Site, scope: dict[str, Any], body: bytes) -> tuple[int, dict[str, str], bytes]:
-    """Ask the application as its server does."""
+    """Call the application as the ASGI server would."""
     sent: list[dict[str, Any]] = []
 
     left = [{"type": "http.request", "body": body, "more_body": False}]
 
     async def receive() -> dict[str, Any]:
         if not left:
-            await asyncio.Event().wait()  # the client stays
+            await asyncio.Event().wait()  # the client stays connected
         return left.pop()
 
     async def send(message: Any) -> None:
@@ -61,7 +61,7 @@ async def ask(site: Site, scope: dict[str, Any], body: bytes) -> tuple[int, dict
 
 
 def request_of(case: Any) -> tuple[dict[str, Any], bytes]:
-    """Return what a generated case is on the wire."""
+    """Convert a generated case to an HTTP request."""
     body = b""
     headers = [(b"host", b"127.0.0.1:7421")]
     if case.media_type and not isinstance(case.body, NotSet):
@@ -85,7 +85,7 @@ def request_of(case: Any) -> tuple[dict[str, Any], bytes]:
 
 
 def takes_anything(operation: Operation) -> bool:
-    """Whether there is nothing that the description does not allow."""
+    """Whether the description allows every input."""
     return operation.body is None and not operation.query.model_fields
 
 
@@ -99,10 +99,10 @@ def takes_anything(operation: Operation) -> bool:
     ],
 )
 def test_no_request_makes_the_node_fail(operation: Operation, mode: GenerationMode) -> None:
-    """Every answer is one that the description has, in the form it has there; none is a 5xx."""
+    """Every response matches the OpenAPI description, and none is a 5xx."""
     described = DESCRIBED[operation.path, operation.method]
     in_path = {name: value for name, value in KNOWN.items() if f"{{{name}}}" in operation.path}
-    # What is well formed is to get far enough to do something; what is not may be anything.
+    # Valid requests should get far enough to have an effect; invalid ones are unconstrained.
     known = in_path if mode is GenerationMode.POSITIVE else {}
     strategy = described.as_strategy(mode, path_parameters=known or None)
     site = Site()
@@ -119,7 +119,7 @@ def test_no_request_makes_the_node_fail(operation: Operation, mode: GenerationMo
         status, headers, said = asyncio.run(ask(site, scope, body))
         assert status < 500, said
         if status == 404 and b"no such path" in said:
-            return  # what was made has another number of parts
+            return  # wrong number of path segments
         assert str(status) in statuses, said
         if status >= 400:
             assert headers["content-type"] == "application/problem+json"

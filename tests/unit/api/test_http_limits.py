@@ -24,7 +24,7 @@ LIVE = b"GET /healthz/live HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n"
 
 
 class Port:
-    """A port that serves, and what clients do to it."""
+    """A running HTTP port, with client operations."""
 
     def __init__(self, site: Site, server: HttpServer, port: int) -> None:
         self.site = site
@@ -43,7 +43,7 @@ class Port:
         return reader, writer
 
     async def say(self, *pieces: bytes) -> bytes:
-        """Send pieces, read until the port closes; return what it said."""
+        """Send the pieces and return all bytes received until the connection closes."""
         reader, writer = await self.connect()
         for piece in pieces:
             writer.write(piece)
@@ -70,7 +70,7 @@ async def serving(bounds: Bounds, proxies: str = "") -> AsyncIterator[Port]:
         assert len(server) == 0
         for writer in clients.clients:
             writer.close()
-        # The far ends see the close.
+        # Let the peers see the close.
         await asyncio.sleep(0.01)
 
 
@@ -86,8 +86,8 @@ def status_of(said: bytes) -> int:
     return int(said.split(b" ", 2)[1])
 
 
-def test_a_connection_may_ask_again() -> None:
-    """Two requests at once, and their answers in order; the date is the node's."""
+def test_pipelined_requests_are_answered_in_order() -> None:
+    """Two pipelined requests are answered in order, dated by the node's clock."""
 
     async def body(port: Port) -> None:
         said = await port.say(LIVE + LIVE.replace(b"\r\n\r\n", b"\r\nconnection: close\r\n\r\n"))
@@ -110,8 +110,8 @@ CHUNKED = b"%x\r\n%s\r\n0\r\n\r\n" % (len(BODY), BODY)
 
 @pytest.mark.parametrize("is_chunked", [True, False])
 @pytest.mark.parametrize("size", [1, 100, 1000])
-def test_who_offers_another_protocol_is_served_in_this_one(size: int, is_chunked: bool) -> None:
-    """As Java's HTTP client does with all it asks first, with a body, too; and may ask again."""
+def test_an_upgrade_offer_is_ignored(size: int, is_chunked: bool) -> None:
+    """A request with an Upgrade header, as Java sends, is served normally, even with a body."""
     length = b"transfer-encoding: chunked" if is_chunked else b"content-length: %d" % len(BODY)
     offer = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAEAAEAA\r\n"
     path = b"/api/v1/namespaces/prod/services/default/orders/instances/a"
@@ -129,8 +129,8 @@ def test_who_offers_another_protocol_is_served_in_this_one(size: int, is_chunked
     on_port(body)
 
 
-def test_a_stream_ends_with_its_connection_also_if_more_was_asked_for() -> None:
-    """What waits behind it for its turn is not who hung up."""
+def test_a_disconnect_ends_a_stream_despite_pipelining() -> None:
+    """A stream ends on disconnect even if another request is pipelined behind it."""
 
     async def body(port: Port) -> None:
         reader, writer = await port.connect()
@@ -144,8 +144,8 @@ def test_a_stream_ends_with_its_connection_also_if_more_was_asked_for() -> None:
     on_port(body)
 
 
-def test_so_many_requests_wait_behind_one_another() -> None:
-    """Who goes on asking without reading costs no more than others."""
+def test_pipelining_is_bounded() -> None:
+    """The number of pipelined requests queued for one connection is bounded."""
 
     async def body(port: Port) -> None:
         most = limits.HTTP_PIPELINED_MAX
@@ -171,7 +171,7 @@ def test_so_many_requests_wait_behind_one_another() -> None:
     ids=["endless header", "long header", "long path", "many headers"],
 )
 def test_a_head_that_is_too_large_is_refused_before_it_ends(head: bytes) -> None:
-    """Whatever it is large by; and the client can read why although it still sends."""
+    """An oversized request head is rejected early, with an error readable while still sending."""
 
     async def body(port: Port) -> None:
         said = await port.say(head)
@@ -183,7 +183,7 @@ def test_a_head_that_is_too_large_is_refused_before_it_ends(head: bytes) -> None
 
 
 def test_the_largest_head_passes() -> None:
-    """The limit refuses what is beyond it, not what reaches it."""
+    """A request head exactly at the size limit is accepted."""
 
     async def body(port: Port) -> None:
         room = limits.HTTP_HEAD_BYTES_MAX - 200
@@ -205,7 +205,7 @@ def test_the_largest_head_passes() -> None:
     ids=["announced", "chunked"],
 )
 def test_a_body_that_is_too_large_is_cut_off(request_: bytes) -> None:
-    """Nothing here reads bodies, and nobody's is kept."""
+    """An oversized body is cut off instead of buffered."""
 
     async def body(port: Port) -> None:
         said = await port.say(request_)
@@ -216,7 +216,7 @@ def test_a_body_that_is_too_large_is_cut_off(request_: bytes) -> None:
 
 
 def test_a_body_that_is_announced_too_large_is_refused_before_it_comes() -> None:
-    """With a reason, and before anything is answered."""
+    """An oversized Content-Length is rejected with a reason before the body arrives."""
 
     async def body(port: Port) -> None:
         said = await port.say(
@@ -231,8 +231,8 @@ def test_a_body_that_is_announced_too_large_is_refused_before_it_comes() -> None
 @pytest.mark.parametrize(
     "nonsense", [b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc", b"hello\r\n\r\n", b"GET  HTTP/9\r\n\r\n"]
 )
-def test_what_is_not_http_is_refused(nonsense: bytes) -> None:
-    """TLS to the wrong port, for one."""
+def test_non_http_input_is_rejected(nonsense: bytes) -> None:
+    """Input that is not HTTP, such as a TLS handshake, is rejected."""
 
     async def body(port: Port) -> None:
         said = await port.say(nonsense)
@@ -243,7 +243,7 @@ def test_what_is_not_http_is_refused(nonsense: bytes) -> None:
 
 
 def test_a_head_that_comes_too_slowly_is_refused() -> None:
-    """A client that sends a byte now and then holds nothing for long."""
+    """A request head that trickles in byte by byte times out."""
 
     async def body(port: Port) -> None:
         reader, writer = await port.connect()
@@ -259,8 +259,8 @@ def test_a_head_that_comes_too_slowly_is_refused() -> None:
     on_port(body, head_ms=300)
 
 
-def test_who_says_nothing_is_sent_away() -> None:
-    """Neither at the beginning nor after a request."""
+def test_an_idle_connection_is_closed() -> None:
+    """An idle connection is closed, both before and after its first request."""
 
     async def body(port: Port) -> None:
         assert await port.say() == b""
@@ -272,7 +272,7 @@ def test_who_says_nothing_is_sent_away() -> None:
 
 
 async def ask_without_reading(port: Port) -> asyncio.StreamWriter:
-    """Ask for more and more until nothing more is answered."""
+    """Send requests without reading until the server stops responding."""
     _, writer = await port.connect()
     writer.transport.pause_reading()  # type: ignore[attr-defined]
     request = LIVE.replace(b"/healthz/live", b"/api/v1/cluster/shards")
@@ -287,8 +287,8 @@ async def ask_without_reading(port: Port) -> asyncio.StreamWriter:
     return writer
 
 
-def test_who_does_not_read_is_cut_off() -> None:
-    """Answers that nobody takes are not kept for ever, and stop further requests."""
+def test_a_client_that_does_not_read_is_disconnected() -> None:
+    """Unread responses pause request processing and eventually close the connection."""
 
     async def body(port: Port) -> None:
         writer = await ask_without_reading(port)
@@ -310,7 +310,7 @@ def test_who_does_not_read_is_cut_off() -> None:
     ],
 )
 def test_a_request_names_its_host_once(request_: bytes, status: int) -> None:
-    """Else two that read it may see different sites (RFC 9112, 3.2); before 1.1 none need be."""
+    """A request needs exactly one Host header (RFC 9112, 3.2); HTTP/1.0 may omit it."""
 
     async def body(port: Port) -> None:
         assert status_of(await port.say(request_)) == status
@@ -319,7 +319,7 @@ def test_a_request_names_its_host_once(request_: bytes, status: int) -> None:
 
 
 def test_a_client_of_http_1_0_gets_a_stream_without_chunks() -> None:
-    """Which it would take for a part of the events. The end of the connection is that of it all."""
+    """An HTTP/1.0 client gets an unchunked stream that ends with the connection."""
 
     async def body(port: Port) -> None:
         port.site.register("a")
@@ -338,7 +338,7 @@ def test_a_client_of_http_1_0_gets_a_stream_without_chunks() -> None:
 async def ask(
     port: Port, request: bytes, address: str = "127.0.0.1"
 ) -> tuple[int, asyncio.StreamReader, Any]:
-    """Ask on a connection that stays open; return the status of the answer."""
+    """Send a keep-alive request and return the response status."""
     reader, writer = await port.connect(address)
     writer.write(request)
     return status_of(await reader.readuntil(b"\r\n")), reader, writer
@@ -348,7 +348,7 @@ NODE = LIVE.replace(b"/healthz/live", b"/api/v1/status")
 
 
 def test_at_the_limit_the_longest_idle_connection_makes_room() -> None:
-    """However many keep theirs open, whoever asks is answered, and who asked last stays."""
+    """At the connection limit, a new client evicts the connection that has been idle longest."""
 
     async def body(port: Port) -> None:
         asked = [await ask(port, NODE) for _ in range(5)]
@@ -366,7 +366,7 @@ def test_at_the_limit_the_longest_idle_connection_makes_room() -> None:
 
 
 def test_health_is_answered_when_all_connections_are_busy() -> None:
-    """Other requests are told why not, and when to try again; a supervisor kills no busy node."""
+    """With all connections busy, health checks succeed and other requests are asked to retry."""
 
     async def body(port: Port) -> None:
         streams = [await ask(port, STREAM) for _ in range(2)]
@@ -381,8 +381,8 @@ def test_health_is_answered_when_all_connections_are_busy() -> None:
     on_port(body, connections_max=2)
 
 
-def test_a_crowd_that_asks_nothing_goes_for_who_asks() -> None:
-    """Connections beyond the limit are held for health checks only, and not many."""
+def test_silent_connections_yield_to_active_ones() -> None:
+    """Only a few connections over the limit are kept, and only for health checks."""
 
     async def body(port: Port) -> None:
         for _ in range(limits.HTTP_CONNECTIONS_SPARE + 10):
@@ -394,8 +394,7 @@ def test_a_crowd_that_asks_nothing_goes_for_who_asks() -> None:
 
 
 def test_an_address_leaves_room_for_others() -> None:
-    """It has as many requests under way as it can; another address is answered, and so is health,
-    wherever it is asked from."""
+    """An address at its request limit blocks neither other addresses nor health checks."""
 
     async def body(port: Port) -> None:
         answers = [await ask(port, STREAM) for _ in range(17)]
@@ -408,8 +407,8 @@ def test_an_address_leaves_room_for_others() -> None:
     on_port(body, connections_max=18)
 
 
-def test_who_asks_slowly_keeps_nobody_out() -> None:
-    """However many requests begin and do not end, whole ones are answered, also from there."""
+def test_slow_requests_do_not_block_complete_ones() -> None:
+    """Unfinished requests do not block complete ones, even from the same address."""
 
     async def body(port: Port) -> None:
         for _ in range(limits.HTTP_CONNECTIONS_SPARE + 20):
@@ -424,8 +423,7 @@ def test_who_asks_slowly_keeps_nobody_out() -> None:
 
 
 def test_behind_a_trusted_proxy_its_clients_count() -> None:
-    """One of them cannot use up what the proxy has, and from anybody else the header says nothing
-    of who asks."""
+    """Limits apply per forwarded client address, but only behind a trusted proxy."""
 
     async def body(port: Port) -> None:
         def stream_of(address: str) -> bytes:
@@ -444,7 +442,7 @@ def test_behind_a_trusted_proxy_its_clients_count() -> None:
 
 
 def test_an_address_pushes_out_its_own_idle_connections() -> None:
-    """Who opens more and more keeps half of the room; those of others stay open."""
+    """An address that keeps connecting gets half the slots and evicts only its own connections."""
     room: ConnectionTable[str] = ConnectionTable(10, 0)
     for number in range(4):
         room.on_opened(f"other {number}", "10.0.0.2")
@@ -463,7 +461,7 @@ def test_an_address_pushes_out_its_own_idle_connections() -> None:
 
 
 def test_stopping_leaves_nothing_behind() -> None:
-    """Idle, half a request, an answer nobody reads: all are gone when `stop` returns."""
+    """`stop` closes idle connections and those with partial requests or unread responses."""
 
     async def body(port: Port) -> None:
         _, idle = await port.connect()
@@ -497,7 +495,7 @@ class Patient(FarNodes):
 
 
 def test_stopping_does_not_wait_for_other_nodes() -> None:
-    """A drain may take a minute: it is given a moment, as every other request, and written down."""
+    """On shutdown, a pending drain gets only the usual grace period and is audited."""
 
     async def body(port: Port) -> None:
         gateway = port.site.gateway = Patient(port.site.rig)

@@ -1,4 +1,4 @@
-"""A port behind proxies: whose pages may change something, and which address counts."""
+"""An HTTP port behind proxies: allowed origins and the effective client address."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from ssgovern.node.config.values import networks
     ],
 )
 def test_the_public_address_is_compared_as_browsers_name_it(text: str, is_named: str) -> None:
-    """They leave out the port that the scheme has anyway."""
+    """The public address is compared without the scheme's default port, as browsers send it."""
     outside = ProxySettings(origin_of(text))
     outside.check_origin({"origin": is_named, "host": "127.0.0.1:7421"})
     with pytest.raises(PermissionDeniedError):
@@ -31,21 +31,21 @@ def test_the_public_address_is_compared_as_browsers_name_it(text: str, is_named:
     "text",
     ["console.example", "https://", "ftp://a", "https://a/console", "https://u@a", "http://a:x"],
 )
-def test_what_is_no_address_of_a_console_is_refused(text: str) -> None:
-    """A path too: the console has links of its own, which begin at the root."""
+def test_an_invalid_public_address_is_rejected(text: str) -> None:
+    """A public address that is malformed or has a path is rejected."""
     with pytest.raises(ValueError, match=r".*"):
         origin_of(text)
 
 
 def test_a_refusal_names_the_key_to_set() -> None:
-    """As behind nginx with its defaults, which replaces the Host header."""
+    """When a proxy rewrites the Host header, the rejection names the setting that fixes it."""
     headers = {"origin": "https://console.example", "host": "127.0.0.1:7421"}
     with pytest.raises(PermissionDeniedError, match=r"http\.public_url"):
         ProxySettings().check_origin(headers)
     ProxySettings().check_origin(headers | {"host": "console.example"})
     ProxySettings().check_origin({"host": "127.0.0.1:7421"})
     with pytest.raises(PermissionDeniedError):
-        # A page without an origin of its own, asking by HTTP/1.0.
+        # An HTTP/1.0 request from a page with an opaque origin.
         ProxySettings().check_origin({"origin": "null"})
 
 
@@ -70,5 +70,5 @@ PEER = ("10.0.0.1", 5000)
 def test_only_what_trusted_proxies_wrote_counts(
     trusted: str, forwarded_for: str, client: tuple[str, int]
 ) -> None:
-    """Whatever a client writes into the header stands before what its proxy adds."""
+    """Only forwarded addresses appended by trusted proxies are used."""
     assert ProxySettings("", networks(trusted)).client(PEER, forwarded_for) == client

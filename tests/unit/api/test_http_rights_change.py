@@ -1,4 +1,4 @@
-"""Rights that change, and clients that leave, while somebody listens over HTTP."""
+"""Rights changes and disconnects during HTTP streams and long polls."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def shown(role: str) -> str:
 
 
 def change_rights(site: Guarded, roles: dict[str, str], *grants: Grant) -> None:
-    """Let there be these tokens with their roles, and the role `some`."""
+    """Install these tokens with their roles, and the role `some`."""
     users = {"zoe": User("zoe", "x", ("admin",))}
     tokens = {id_: Token(id_, HASH, roles=(role,)) for id_, role in roles.items()}
     site.access.replace(AccessState(users, tokens, {"some": Role("some", grants)}))
@@ -53,7 +53,8 @@ def on_port(body: Callable[[Guarded, Port], Awaitable[None]]) -> None:
     ids=["token revoked", "role changed"],
 )
 def test_a_stream_ends_with_the_right_to_it(roles: dict[str, str], code: ErrorCode) -> None:
-    """At once and with a reason, also while nothing happens; others go on."""
+    """Revoking a right ends even an idle stream immediately with a reason; other streams
+    continue."""
 
     async def body(site: Guarded, port: Port) -> None:
         port.change("a")
@@ -72,9 +73,9 @@ def test_a_stream_ends_with_the_right_to_it(roles: dict[str, str], code: ErrorCo
     on_port(body)
 
 
-def test_a_node_that_lags_ends_streams_of_who_it_does_not_know() -> None:
-    """Whether the token is gone or only not known yet cannot be told there: who listens is told to
-    ask again, and rights that change are taken in all the same."""
+def test_a_lagging_node_ends_streams_of_unknown_tokens() -> None:
+    """A lagging node ends an unknown token's stream as retryable and still applies rights
+    changes."""
 
     async def body(site: Guarded, port: Port) -> None:
         port.change("a")
@@ -90,8 +91,8 @@ def test_a_node_that_lags_ends_streams_of_who_it_does_not_know() -> None:
     on_port(body)
 
 
-def test_who_waits_for_one_answer_is_refused_when_the_right_is_gone() -> None:
-    """Nothing of what comes later is told."""
+def test_a_long_poll_fails_when_its_right_is_revoked() -> None:
+    """A long poll is denied when its right is revoked, and reveals no later change."""
 
     async def body(site: Guarded, port: Port) -> None:
         port.change("a")
@@ -108,12 +109,13 @@ def test_who_waits_for_one_answer_is_refused_when_the_right_is_gone() -> None:
 
 
 def test_a_stream_of_many_services_begins_again_with_other_rights() -> None:
-    """It ends when more or less may be read, and who comes again from where it was is told anew
-    what may be read now: what it had is forgotten, and services that did not change are told."""
+    """A rights change ends a multi-service stream, and resuming gets a snapshot of the new
+    scope."""
 
     async def body(site: Guarded, port: Port) -> None:
         async def begin(*services: str, position: str = "") -> tuple[Events, str]:
-            """Let these be read, and follow; return where the stream is when all is told."""
+            """Grant read access to these services, stream until caught up, and return the
+            position."""
             grants = [Grant("prod", f"default/{each}", ("read",)) for each in services]
             change_rights(site, {"reader": "some"}, *grants)
             last = f"last-event-id: {position}"
@@ -141,8 +143,8 @@ def test_a_stream_of_many_services_begins_again_with_other_rights() -> None:
     on_port(body)
 
 
-def test_who_waits_for_many_services_begins_again_with_other_rights() -> None:
-    """The answer says so, and that it helps to ask again."""
+def test_a_rights_change_restarts_a_multi_service_poll() -> None:
+    """A rights change fails a multi-service long poll with a retryable error."""
 
     async def body(site: Guarded, port: Port) -> None:
         change_rights(site, {"reader": "some"}, Grant("prod", "default/orders", ("read",)))
@@ -161,8 +163,8 @@ def test_who_waits_for_many_services_begins_again_with_other_rights() -> None:
     on_port(body)
 
 
-def test_who_hangs_up_does_not_wait_on() -> None:
-    """A wait that nobody listens to makes room for others."""
+def test_a_disconnect_cancels_a_long_poll() -> None:
+    """Disconnecting cancels a long poll and frees its slot."""
 
     async def body(site: Guarded, port: Port) -> None:
         target = f"{SERVICE}?after=1.0&wait=30s"
@@ -177,8 +179,8 @@ def test_who_hangs_up_does_not_wait_on() -> None:
     on_port(body)
 
 
-def test_who_logs_out_hears_no_more() -> None:
-    """What was opened with the cookie ends with it."""
+def test_logout_ends_streams() -> None:
+    """Logging out ends the streams opened with that cookie."""
 
     async def body(site: Guarded, port: Port) -> None:
         async with httpx.AsyncClient(base_url=f"http://127.0.0.1:{port.port}") as browser:
@@ -196,7 +198,7 @@ def test_who_logs_out_hears_no_more() -> None:
 
 
 async def services_in(page: Events) -> list[str]:
-    """Return what a page is told to list, when it is told next."""
+    """Return the services listed in the page's next update."""
     while True:
         _, _, told = await page.next()
         if "services" in told.get("lists", {}):
@@ -204,7 +206,8 @@ async def services_in(page: Events) -> list[str]:
 
 
 def test_a_page_of_the_console_shows_less_when_less_may_be_read() -> None:
-    """The open page loses what its reader may not see any more, and ends when that is all."""
+    """An open page drops services that become unreadable, and its stream ends with the last
+    right."""
 
     async def body(site: Guarded, port: Port) -> None:
         site.register("a", key=BILLING)

@@ -1,4 +1,4 @@
-"""Waiting for changes over HTTP: one answer when there is news, or a stream of them."""
+"""Watching one service over HTTP, by long polling or streaming."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def ids(told: dict[str, Any], name: str = "instances") -> list[str]:
 
 
 def let_be_forgotten(port: Port, *names: str) -> None:
-    """Remove what a service has, and let so much happen in its shard that it leaves no trace."""
+    """Empty a service, then write to its shard until the service's history is discarded."""
     for name in names:
         port.site.remove(name)
     others = (ORDERS._replace(service=f"other-{number}") for number in range(10_000))
@@ -48,11 +48,11 @@ def after_the_log(port: Port) -> str:
     return f"{position.epoch + 7}.1"
 
 
-# --- one answer ---------------------------------------------------------------------------
+# --- long polling -------------------------------------------------------------------------
 
 
-def test_who_names_a_position_of_another_registry_is_answered_at_once() -> None:
-    """Also if its epochs were higher, by a clock that was set back since; by any node."""
+def test_a_foreign_position_returns_immediately() -> None:
+    """Any node answers a position from another registry immediately, even with a higher epoch."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -68,8 +68,8 @@ def test_who_names_a_position_of_another_registry_is_answered_at_once() -> None:
     on_port(body)
 
 
-def test_who_waits_is_answered_when_the_service_changes() -> None:
-    """At once with what is new, and not before."""
+def test_a_long_poll_returns_on_change() -> None:
+    """A long poll returns as soon as the service changes, and not before."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -85,8 +85,9 @@ def test_who_waits_is_answered_when_the_service_changes() -> None:
     on_port(body)
 
 
-def test_who_waits_for_what_another_node_holds_is_answered_when_it_changes() -> None:
-    """Also by what changes as the wait begins; with 304 when the time is over."""
+def test_a_long_poll_works_for_a_remote_service() -> None:
+    """A poll of a remote service returns any change, even one racing its start, or 304 on
+    timeout."""
 
     async def body(port: Port) -> None:
         site = port.site
@@ -98,7 +99,7 @@ def test_who_waits_for_what_another_node_holds_is_answered_when_it_changes() -> 
         assert port.status == 304
         waiting = asyncio.ensure_future(port.ask(f"{target}&wait=30s"))
         await until(lambda: len(site.gateway.news_of) == 2)
-        # A list that comes with the beginning is no news.
+        # The initial snapshot is not a change.
         site.gateway.news_of[-1].on_change(Change(ORDERS, (), (), (), 1))
         await until(lambda: not site.gateway.news_of[-1].has_any)
         assert not waiting.done()
@@ -111,8 +112,8 @@ def test_who_waits_for_what_another_node_holds_is_answered_when_it_changes() -> 
     on_port(body)
 
 
-def test_who_names_something_old_is_answered_at_once() -> None:
-    """There was news while nobody waited."""
+def test_an_old_position_returns_immediately() -> None:
+    """A long poll from an outdated position returns immediately."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -123,7 +124,8 @@ def test_who_names_something_old_is_answered_at_once() -> None:
 
 
 def test_nothing_new_is_304_when_the_time_is_over() -> None:
-    """Of a service that is there, of one that is not, and of one whose news were elsewhere."""
+    """A long poll times out with 304 if its service is unchanged or absent, whatever else
+    changed."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -135,8 +137,8 @@ def test_nothing_new_is_304_when_the_time_is_over() -> None:
     on_port(body)
 
 
-def test_a_page_says_what_to_wait_after() -> None:
-    """Its epoch and revision are news to nobody who has it."""
+def test_a_page_gives_the_position_to_poll_from() -> None:
+    """Polling from a page's epoch and revision reports no change."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -148,7 +150,7 @@ def test_a_page_says_what_to_wait_after() -> None:
 
 
 def test_a_wait_that_is_not_understood_is_refused() -> None:
-    """Too long, no time at all, or nothing that is to change."""
+    """A long poll with an excessive or invalid duration, or without a position, is rejected."""
 
     async def body(port: Port) -> None:
         queries = (
@@ -165,8 +167,8 @@ def test_a_wait_that_is_not_understood_is_refused() -> None:
     on_port(body)
 
 
-def test_who_has_a_list_of_a_service_that_is_forgotten_is_told_that_it_is_empty() -> None:
-    """At once, and once: then there is nothing new."""
+def test_a_purged_service_is_reported_empty() -> None:
+    """A poll for a purged service returns an empty list immediately, and only once."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -185,7 +187,7 @@ def test_who_has_a_list_of_a_service_that_is_forgotten_is_told_that_it_is_empty(
 
 
 def test_a_stream_begins_with_the_list_and_goes_on_with_changes() -> None:
-    """Each with the position it leads to; what was removed is named."""
+    """A stream sends a snapshot, then deltas with their positions and the removed instances."""
 
     async def body(port: Port) -> None:
         port.change("a", "b")
@@ -209,8 +211,8 @@ def test_a_stream_begins_with_the_list_and_goes_on_with_changes() -> None:
     on_port(body)
 
 
-def test_changes_that_nobody_read_become_one() -> None:
-    """However many there were: the reader is told what became of it, and nothing is kept."""
+def test_unread_changes_are_merged() -> None:
+    """Unread changes are merged into one event instead of being queued."""
 
     async def body(port: Port) -> None:
         port.change("a", "z")
@@ -224,8 +226,9 @@ def test_changes_that_nobody_read_become_one() -> None:
     on_port(body)
 
 
-def test_a_stream_goes_on_where_it_broke_off() -> None:
-    """With what was missed; with word that nothing was; with the list if that is not known."""
+def test_a_stream_resumes() -> None:
+    """A resumed stream sends the missed changes, a confirmation if none, or a snapshot if
+    unknown."""
 
     async def body(port: Port) -> None:
         port.change("a", "b")
@@ -242,8 +245,8 @@ def test_a_stream_goes_on_where_it_broke_off() -> None:
     on_port(body)
 
 
-def test_who_comes_from_a_node_that_is_further_is_not_told_what_was_before() -> None:
-    """A replica learns a moment later what is committed: it tells nothing until then."""
+def test_a_lagging_replica_sends_no_older_state() -> None:
+    """A replica sends nothing until it has caught up with the client's position."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -262,8 +265,8 @@ def test_who_comes_from_a_node_that_is_further_is_not_told_what_was_before() -> 
     on_port(body)
 
 
-def test_a_slow_reader_is_told_that_a_service_is_empty_and_forgotten() -> None:
-    """Other services of its shard changed so often that nobody remembers its last instance."""
+def test_a_slow_reader_sees_a_purged_service_as_empty() -> None:
+    """A slow reader learns that a service is empty even after its history was discarded."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -277,7 +280,7 @@ def test_a_slow_reader_is_told_that_a_service_is_empty_and_forgotten() -> None:
 
 
 def test_a_long_list_comes_in_parts() -> None:
-    """Only the last has the id from which to go on."""
+    """A long snapshot is sent in parts, and only the last has an event id."""
 
     async def body(port: Port) -> None:
         many = [f"i{number:04}" for number in range(limits.HTTP_EVENT_INSTANCES_MAX + 1)]
@@ -292,7 +295,7 @@ def test_a_long_list_comes_in_parts() -> None:
 
 
 def test_a_stream_of_a_shard_that_left_ends() -> None:
-    """It is not silent: who reads comes again and is answered from elsewhere."""
+    """A stream ends when its shard leaves the node, so that the client reconnects."""
 
     async def body(port: Port) -> None:
         port.change("a")
@@ -308,9 +311,9 @@ CHANGES = "/api/v1/namespaces/prod/changes"
 
 
 async def why_not_now(port: Port, target: str = SERVICE) -> int:
-    """Ask for a stream that cannot be had at present; return the code of why."""
+    """Request a stream that is currently unavailable and return the error code."""
     refused = await port.ask(target, "accept: text/event-stream")
-    # A browser's EventSource comes again after this status alone.
+    # A browser's EventSource reconnects only after this status.
     assert port.status == 200
     first, again, end = (await refused.read()).decode().split("\n\n")
     retry, name, said = first.split("\n")
@@ -320,8 +323,8 @@ async def why_not_now(port: Port, target: str = SERVICE) -> int:
     return code
 
 
-def test_a_browser_comes_again_to_a_node_that_was_starting() -> None:
-    """Who asks for no stream is told so by a status, and so is who may not have one."""
+def test_a_browser_reconnects_to_a_starting_node() -> None:
+    """A starting node lets EventSource retry; plain and invalid requests get an error status."""
 
     async def body(port: Port) -> None:
         port.site.is_starting = True
@@ -334,8 +337,8 @@ def test_a_browser_comes_again_to_a_node_that_was_starting() -> None:
     on_port(body)
 
 
-def test_there_are_only_so_many_streams() -> None:
-    """One more is told why not, and when to come again; one that ends makes room."""
+def test_streams_are_limited() -> None:
+    """A stream over the limit gets a reason and a retry delay, and a closed stream frees a slot."""
 
     async def body(port: Port) -> None:
         port.site.front.context.watches._shares.room = 2
@@ -349,8 +352,8 @@ def test_there_are_only_so_many_streams() -> None:
     on_port(body)
 
 
-def test_a_node_that_stops_says_so_to_its_streams() -> None:
-    """They end at once."""
+def test_a_stopping_node_notifies_its_streams() -> None:
+    """A stopping node notifies its streams and ends them immediately."""
 
     async def body(port: Port) -> None:
         events = await port.stream()
@@ -366,7 +369,7 @@ def test_a_node_that_stops_says_so_to_its_streams() -> None:
 
 
 def test_a_stream_has_no_filters() -> None:
-    """Deltas of a part of a list would lead astray."""
+    """A stream rejects filters, because deltas of a filtered list would mislead."""
 
     async def body(port: Port) -> None:
         await port.ask(f"{SERVICE}?zone=east", "accept: text/event-stream")

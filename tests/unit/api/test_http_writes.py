@@ -1,4 +1,4 @@
-"""Changing instances over HTTP: leases, conditions, patches, and who acts as whom."""
+"""Changing instances over HTTP: leases, conditions, patches and ownership."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def site() -> Site:
 
 
 def refused(response: Any, status: int, code: ErrorCode) -> dict[str, Any]:
-    """Check that an answer is a problem of this kind; return its fields."""
+    """Check that a response is a problem document of this kind, and return its fields."""
     assert response.headers["content-type"] == "application/problem+json", response.text
     found = bodies.Problem.model_validate_json(response.content)
     assert (response.status_code, found.status, found.code) == (status, status, int(code))
@@ -42,15 +42,15 @@ def refused(response: Any, status: int, code: ErrorCode) -> dict[str, Any]:
 
 
 def lease_in(response: Any) -> dict[str, str]:
-    """Return the header that shows the lease an answer gave."""
+    """Return the request header for the lease granted in a response."""
     return {"lease": response.json()["lease"]["token"]}
 
 
 # --- registering --------------------------------------------------------------------------
 
 
-def test_what_is_put_is_what_is_read(site: Site) -> None:
-    """With every field, a lease of the time asked for, and the tag by which it is changed."""
+def test_a_put_instance_reads_back(site: Site) -> None:
+    """A PUT instance reads back with all fields, the requested lease time and an ETag."""
     body = {
         **BODY,
         "weight": 2.5,
@@ -79,7 +79,7 @@ def test_what_is_put_is_what_is_read(site: Site) -> None:
 
 @pytest.mark.parametrize("service", ["orders", "o" * 512, "订" * 512])
 def test_ids_and_names_of_other_registries_are_parts_of_a_path(service: str, site: Site) -> None:
-    """Ids have `#` and `@@` in them, and names 512 characters of any script."""
+    """Paths accept ids containing `#` and `@@`, and Unicode names of 512 characters."""
     name = f"10.0.0.5#8080#DEFAULT#DEFAULT_GROUP@@{service}"
     path = f"/api/v1/namespaces/prod/services/default/{quote(service)}/instances/{quote(name)}"
     made = site.ask(path, "PUT", json=BODY)
@@ -89,8 +89,8 @@ def test_ids_and_names_of_other_registries_are_parts_of_a_path(service: str, sit
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-def test_a_body_may_be_written_as_other_programs_do(encoding: str, site: Site) -> None:
-    """Numbers in quotes, words in capitals, and the byte order mark of an editor."""
+def test_body_parsing_is_lenient(encoding: str, site: Site) -> None:
+    """A body may have quoted numbers, upper-case keywords and a byte order mark."""
     text = """{"host": "[2001:db8::1]", "port": "8080", "weight": "2.5", "status": "UP",
         "version": 7, "ephemeral": "false", "metadata": {"town": "Köln"}, "zone": null,
         "ttl_ms": 60000.0}"""
@@ -103,7 +103,7 @@ def test_a_body_may_be_written_as_other_programs_do(encoding: str, site: Site) -
 
 
 def test_a_number_may_have_a_point(site: Site) -> None:
-    """Encoders that know one kind of number write one."""
+    """An integer may be written with a decimal point."""
     assert site.ask(A, "PUT", json={"host": "10.0.0.1", "port": 8080.0}).status_code == 201
     assert site.ask(A).json()["instance"]["port"] == 8080
 
@@ -117,14 +117,14 @@ def test_a_number_may_have_a_point(site: Site) -> None:
         ({"host": "web-1", "port": 8080, "version": 1.10}, "version"),
     ],
 )
-def test_what_a_body_cannot_mean_is_refused(body: dict[str, Any], field: str, site: Site) -> None:
-    """The field is named, and nothing is guessed."""
+def test_an_invalid_body_is_rejected(body: dict[str, Any], field: str, site: Site) -> None:
+    """An invalid body is rejected with an error that names the field."""
     answer = site.ask(A, "PUT", json=body)
     assert refused(answer, 400, ErrorCode.INVALID_ARGUMENT)["field"] == field
 
 
 def test_a_body_in_a_legacy_encoding_is_called_that(site: Site) -> None:
-    """JSON is UTF-8."""
+    """A body in a legacy encoding is rejected as not being UTF-8."""
     text = '{"host": "web-1", "port": 80, "zone": "Köln"}'.encode("latin-1")
     headers = {"content-type": "application/json"}
     answer = site.ask(A, "PUT", content=text, headers=headers)
@@ -132,7 +132,7 @@ def test_a_body_in_a_legacy_encoding_is_called_that(site: Site) -> None:
 
 
 def test_a_registration_that_is_repeated_changes_nothing_more(site: Site) -> None:
-    """Who shows the lease keeps it; the instance is there once."""
+    """Repeating a registration with its lease keeps the lease and creates no duplicate."""
     made = site.ask(A, "PUT", json=BODY)
     again = site.ask(A, "PUT", lease_in(made), json=BODY)
     assert (again.status_code, again.json()["lease"]["token"]) == (
@@ -143,8 +143,8 @@ def test_a_registration_that_is_repeated_changes_nothing_more(site: Site) -> Non
     assert len(site.rig.sessions) == 2  # the site's own, and one lease
 
 
-def test_an_instance_that_stays_has_no_lease(site: Site) -> None:
-    """It is of nobody; a lease with it is a mistake."""
+def test_a_persistent_instance_has_no_lease(site: Site) -> None:
+    """A persistent instance has no owner, and registering it with a lease is an error."""
     made = site.ask(A, "PUT", json={**BODY, "ephemeral": False})
     assert made.json()["lease"] is None
     assert not site.ask(A).json()["instance"]["ephemeral"]
@@ -153,8 +153,8 @@ def test_an_instance_that_stays_has_no_lease(site: Site) -> None:
     refused(again, 400, ErrorCode.INVALID_ARGUMENT)
 
 
-def test_an_id_is_brought_or_made(site: Site) -> None:
-    """A post without one is host and port."""
+def test_the_id_is_given_or_derived(site: Site) -> None:
+    """A POST without an id derives one from host and port."""
     assert site.ask(f"{SERVICE}/instances", "POST", json=BODY).json()["id"] == "10.0.0.1:8080"
     named = site.ask(f"{SERVICE}/instances", "POST", json={**BODY, "id": "x"})
     assert (named.status_code, named.json()["id"]) == (201, "x")
@@ -162,7 +162,7 @@ def test_an_id_is_brought_or_made(site: Site) -> None:
 
 
 def test_conditions_of_a_registration(site: Site) -> None:
-    """Only if there is none, only if it is still that; else nothing is changed."""
+    """A conditional registration changes nothing unless its precondition holds."""
     nobody = {"if-match": "*"}
     refused(site.ask(A, "PUT", nobody, json=BODY), 412, ErrorCode.REVISION_CONFLICT)
     only_new = {"if-none-match": "*"}
@@ -180,14 +180,14 @@ def test_conditions_of_a_registration(site: Site) -> None:
 
 
 def test_a_repeated_registration_keeps_its_tag(site: Site) -> None:
-    """What is put again as it is there was not changed, and the tag that was given out holds."""
+    """Repeating an identical PUT leaves the ETag valid."""
     tag = site.ask(A, "PUT", json=BODY).headers["etag"]
     assert site.ask(A, "PUT", json=BODY).headers["etag"] == tag
     assert site.ask(A).headers["etag"] == tag
 
 
-def test_what_an_operator_decided_can_be_taken_back(site: Site) -> None:
-    """It holds for who registers again; a reset brings back what the instance says itself."""
+def test_an_operator_override_can_be_reset(site: Site) -> None:
+    """An override survives re-registration, and a reset restores the instance's own values."""
     site.ask(A, "PUT", json=BODY)
     site.ask(A, "PATCH", json={"weight": 7, "metadata": {"lane": "gray"}})
     site.ask(A, "PUT", json=BODY)
@@ -207,8 +207,10 @@ def test_what_an_operator_decided_can_be_taken_back(site: Site) -> None:
         ("DELETE", "if-match", True),
     ],
 )
-def test_of_two_who_race_one_wins(method: str, condition: str, is_there: bool, site: Site) -> None:
-    """Both are on their way before either is decided, and the condition of both held then."""
+def test_one_of_two_racing_writes_wins(
+    method: str, condition: str, is_there: bool, site: Site
+) -> None:
+    """Exactly one of two concurrent writes with the same precondition succeeds."""
     value = site.ask(A, "PUT", json=BODY).headers["etag"] if is_there else "*"
     answers: list[httpx.Response] = []
 
@@ -255,15 +257,16 @@ def test_of_two_who_race_one_wins(method: str, condition: str, is_there: bool, s
     ids=str,
 )
 def test_a_body_that_is_not_understood_is_refused(change: dict[str, Any], site: Site) -> None:
-    """Nothing of it is registered, and the answer names the field."""
+    """An invalid body registers nothing, and the error names the field."""
     response = site.ask(A, "PUT", json={**BODY, **change})
     assert response.status_code == 400
     assert response.json()["fields"]
     assert site.rig.ids(ORDERS) == []
 
 
-def test_who_misspells_is_told_what_there_is(site: Site) -> None:
-    """Parameters and fields by name, and what they are for instead of an expression."""
+def test_errors_list_the_valid_names(site: Site) -> None:
+    """Errors list the valid parameters and fields, and describe formats without regular
+    expressions."""
     for answer, words in (
         (site.ask(f"{SERVICE}?zon=east"), "zon is not known here; there are: page_size"),
         (site.ask(A, "PUT", json={**BODY, "weigth": 1}), "weigth is not known here; there are: h"),
@@ -285,10 +288,11 @@ def test_who_misspells_is_told_what_there_is(site: Site) -> None:
         (json.dumps(BODY).encode(), "", 415),
     ],
 )
-def test_bytes_that_are_no_body_are_refused(
+def test_a_non_json_body_is_rejected(
     content: bytes, media_type: str, status: int, site: Site
 ) -> None:
-    """A browser may send text to anybody unasked: it is no JSON."""
+    """A non-JSON body is rejected, including plain text, which browsers send without a
+    preflight."""
     response = site.ask(A, "PUT", {"content-type": media_type}, content=content)
     assert response.status_code == status
     assert response.headers["content-type"] == "application/problem+json"
@@ -299,7 +303,7 @@ def test_bytes_that_are_no_body_are_refused(
 
 @pytest.mark.parametrize("where", ["primary", "elsewhere"])
 def test_a_lease_lives_as_long_as_it_is_renewed(where: str, site: Site) -> None:
-    """Renewed it has its full time again; not renewed the instance is gone."""
+    """Renewing a lease restores its full TTL; without renewal the instance is removed."""
     made = site.ask(A, "PUT", json={**BODY, "ttl_ms": 4000})
     site.rig.places.set(shard_of(*ORDERS), where)
     session = {"lease": made.json()["lease"]["token"]}
@@ -313,7 +317,7 @@ def test_a_lease_lives_as_long_as_it_is_renewed(where: str, site: Site) -> None:
 
 
 def test_a_lease_that_ended_says_register_again(site: Site) -> None:
-    """And who registers again, with the same lease, is there again."""
+    """Renewing an expired lease asks for re-registration, which works with the same lease."""
     made = site.ask(A, "PUT", json=BODY)
     assert site.ask(A, "DELETE", lease_in(made)).json()["removed"]
     fields = refused(site.ask(f"{A}/lease", "PUT", lease_in(made)), 404, ErrorCode.SESSION_UNKNOWN)
@@ -323,7 +327,7 @@ def test_a_lease_that_ended_says_register_again(site: Site) -> None:
 
 
 def test_a_lease_that_was_replaced_says_by_whom(site: Site) -> None:
-    """A process of the same id at another address: the older one is told not to fight for it."""
+    """Renewing a lease fails and names the successor if another address has taken over the id."""
     old = site.ask(A, "PUT", json=BODY)
     site.ask(A, "PUT", json={**BODY, "port": 9})
     fields = refused(site.ask(f"{A}/lease", "PUT", lease_in(old)), 404, ErrorCode.SESSION_UNKNOWN)
@@ -332,7 +336,7 @@ def test_a_lease_that_was_replaced_says_by_whom(site: Site) -> None:
 
 
 def test_processes_at_one_address_share_an_instance(site: Site) -> None:
-    """Each renews a lease of its own, and the instance stays as long as one of them does."""
+    """An instance shared by several leases remains as long as one of them is renewed."""
     first, second = (site.ask(A, "PUT", json=BODY) for _ in range(2))
     for made in (first, second):
         assert site.ask(f"{A}/lease", "PUT", lease_in(made)).status_code == 200
@@ -344,7 +348,7 @@ def test_processes_at_one_address_share_an_instance(site: Site) -> None:
 
 @pytest.mark.parametrize("path", [f"{A}/lease", "/api/v1/leases/renew"])
 def test_a_node_that_starts_or_stops_renews_later(path: str, site: Site) -> None:
-    """As for every other request: it helps to ask again, or another node."""
+    """A starting or stopping node rejects a renewal as retryable."""
     lease = lease_in(site.ask(A, "PUT", json=BODY))
     site.is_starting = True
     if path.endswith("renew"):
@@ -356,7 +360,7 @@ def test_a_node_that_starts_or_stops_renews_later(path: str, site: Site) -> None
 
 
 def test_many_leases_are_renewed_at_once(site: Site) -> None:
-    """In their order; one that is gone does not keep the others from it."""
+    """A batch renewal returns results in order, and an expired lease does not affect the others."""
     places = []
     for number in range(20):
         name = f"s{number}"
@@ -374,16 +378,16 @@ def test_many_leases_are_renewed_at_once(site: Site) -> None:
 
 
 @pytest.mark.parametrize("token", ["", "x", "ssl_", "ssl_" + "!" * 22, "ssl_" + "a" * 23, "é" * 9])
-def test_what_is_no_lease_is_refused(token: str, site: Site) -> None:
-    """By its form already; it reaches no node."""
+def test_a_malformed_lease_is_rejected(token: str, site: Site) -> None:
+    """A malformed lease is rejected before it reaches a node."""
     response = site.ask(f"{A}/lease", "PUT", {"lease": token.encode()})
     refused(response, 400, ErrorCode.INVALID_ARGUMENT)
     refused(site.ask(f"{A}/lease", "PUT"), 400, ErrorCode.INVALID_ARGUMENT)
     assert site.gateway.asked == []
 
 
-def test_somebody_elses_lease_is_no_right(site: Site) -> None:
-    """Who shows a lease acts as its owner, and an owner of something else changes nothing."""
+def test_a_lease_cannot_change_another_owners_instance(site: Site) -> None:
+    """A request with a lease cannot change an instance that has another owner."""
     site.ask(A, "PUT", json=BODY)
     other = lease_in(site.ask(f"{SERVICE}/instances/b", "PUT", json=BODY))
     for method, body in (("DELETE", None), ("PATCH", {"weight": 1})):
@@ -395,7 +399,7 @@ def test_somebody_elses_lease_is_no_right(site: Site) -> None:
 
 
 def test_a_patch_changes_what_it_names(site: Site) -> None:
-    """Pairs of metadata one by one, null removes; the rest stays (RFC 7396)."""
+    """A patch merges metadata by key, removes null values and keeps the rest (RFC 7396)."""
     site.ask(A, "PUT", json={**BODY, "metadata": {"a": "1", "b": "2"}, "zone": "east"})
     patched = site.ask(A, "PATCH", json={"weight": 7, "metadata": {"b": None, "c": "3"}})
     found = patched.json()["instance"]
@@ -407,8 +411,8 @@ def test_a_patch_changes_what_it_names(site: Site) -> None:
     assert (found["enabled"], found["available"]) == (False, False)
 
 
-def test_a_patch_of_what_changed_meanwhile_is_refused(site: Site) -> None:
-    """Two who edit the same instance: the second is told."""
+def test_a_stale_patch_is_rejected(site: Site) -> None:
+    """A conditional patch is rejected if the instance has changed."""
     made = site.ask(A, "PUT", json=BODY)
     tag = {"if-match": made.headers["etag"]}
     assert site.ask(A, "PATCH", tag, json={"weight": 1}).status_code == 200
@@ -418,8 +422,8 @@ def test_a_patch_of_what_changed_meanwhile_is_refused(site: Site) -> None:
 
 
 @pytest.mark.parametrize("tag", ["", "x", "1", '"x"', '"0"', '"1", "2"', 'W/"1"', f'"{1 << 64}"'])
-def test_a_tag_of_no_instance_is_refused(tag: str, site: Site) -> None:
-    """A condition that is not understood must not be taken for one that holds."""
+def test_a_malformed_etag_is_rejected(tag: str, site: Site) -> None:
+    """A malformed precondition is rejected, not treated as satisfied."""
     site.ask(A, "PUT", json=BODY)
     refused(site.ask(A, "PATCH", {"if-match": tag}, json={"weight": 1}), 400, ErrorCode(1))
     refused(site.ask(A, "PUT", {"if-none-match": tag}, json=BODY), 400, ErrorCode(1))
@@ -429,14 +433,14 @@ def test_a_tag_of_no_instance_is_refused(tag: str, site: Site) -> None:
     "body", [{}, {"weight": None}, {"weight": -1}, {"id": "b"}, {"status": "x"}, {"metadata": 1}]
 )
 def test_a_patch_that_is_not_understood_is_refused(body: dict[str, Any], site: Site) -> None:
-    """Nothing is changed."""
+    """An invalid patch is rejected and changes nothing."""
     made = site.ask(A, "PUT", json=BODY)
     refused(site.ask(A, "PATCH", json=body), 400, ErrorCode.INVALID_ARGUMENT)
     assert site.ask(A).headers["etag"] == made.headers["etag"]
 
 
-def test_what_is_not_there_is_not_changed(site: Site) -> None:
-    """A patch is told; a removal has nothing to do, unless it said that there is one."""
+def test_patch_and_delete_of_a_missing_instance(site: Site) -> None:
+    """Patching a missing instance fails; deleting it succeeds unless a precondition requires it."""
     refused(site.ask(A, "PATCH", json={"weight": 1}), 404, ErrorCode.NOT_FOUND)
     refused(site.ask(A, "PATCH", {"if-match": "*"}, json={"weight": 1}), 412, ErrorCode.NOT_FOUND)
     assert site.ask(A, "DELETE").json()["removed"] is False
@@ -444,8 +448,8 @@ def test_what_is_not_there_is_not_changed(site: Site) -> None:
     refused(site.ask(A), 404, ErrorCode.NOT_FOUND)
 
 
-def test_an_outcome_nobody_knows_is_told_as_such(site: Site) -> None:
-    """Who asked may look, and ask again."""
+def test_an_unknown_outcome_is_reported(site: Site) -> None:
+    """A write with an unknown outcome is reported as such."""
     site.gateway.fails = OutcomeUnknownError("the primary lost its office")
     refused(site.ask(A, "PUT", json=BODY), 504, ErrorCode.OUTCOME_UNKNOWN)
 
@@ -453,8 +457,9 @@ def test_an_outcome_nobody_knows_is_told_as_such(site: Site) -> None:
 # --- draining -----------------------------------------------------------------------------
 
 
-def test_an_instance_leaves_when_everybody_knows(site: Site) -> None:
-    """Out of service first; deregistered after the last subscriber has applied that."""
+def test_a_drain_waits_for_all_subscribers(site: Site) -> None:
+    """A drain takes an instance out of service and removes it once all subscribers have applied
+    that."""
     site.ask(A, "PUT", json=BODY)
     drained = site.ask(f"{A}/drain", "POST", json={"deregister": True}).json()
     assert (drained["applied"], drained["removed"]) == (True, True)
@@ -465,7 +470,8 @@ def test_an_instance_leaves_when_everybody_knows(site: Site) -> None:
 
 
 def test_too_many_drains_change_nothing(site: Site) -> None:
-    """Who has as many under way as may be is refused before the instance is out of service."""
+    """A drain over the concurrency limit is rejected before the instance is taken out of
+    service."""
     site.ask(A, "PUT", json=BODY)
     while site.gateway.drains.may_acquire("127.0.0.1"):
         site.gateway.drains.acquire("127.0.0.1")
@@ -476,8 +482,8 @@ def test_too_many_drains_change_nothing(site: Site) -> None:
 
 
 @pytest.mark.parametrize("by_owner", [True, False])
-def test_who_follows_a_drained_instance_is_up(by_owner: bool, site: Site) -> None:
-    """A release brings a new process with the old id, whoever drained the old one."""
+def test_the_successor_of_a_drained_instance_is_up(by_owner: bool, site: Site) -> None:
+    """A new process that reuses a drained instance's id is up, whoever drained it."""
     registered = site.ask(A, "PUT", json=BODY)
     lease = lease_in(registered) if by_owner else {}
     assert site.ask(f"{A}/drain", "POST", lease, json={"deregister": True}).json()["removed"]
@@ -485,8 +491,8 @@ def test_who_follows_a_drained_instance_is_up(by_owner: bool, site: Site) -> Non
     assert site.ask(A).json()["instance"]["available"]
 
 
-def test_an_instance_stays_while_somebody_does_not_know(site: Site) -> None:
-    """Out of service, and the answer names who lacks it."""
+def test_a_lagging_subscriber_blocks_the_removal(site: Site) -> None:
+    """If a subscriber lags, a drain leaves the instance out of service and names the subscriber."""
     site.ask(A, "PUT", json=BODY)
     site.gateway.lacking = (Subscriber("07", "slow", "10.0.0.9:1", 2, True, None, 0.5),)
     drained = site.ask(f"{A}/drain", "POST", json={"deregister": True}).json()
@@ -497,7 +503,7 @@ def test_an_instance_stays_while_somebody_does_not_know(site: Site) -> None:
 
 @pytest.mark.parametrize("by_owner", [True, False])
 def test_who_comes_while_an_instance_is_drained_stays(by_owner: bool, site: Site) -> None:
-    """A process that took over the id is not removed in place of the one before it."""
+    """A drain does not remove a process that took over the id in the meantime."""
     registered = site.ask(A, "PUT", json=BODY)
     lease = lease_in(registered) if by_owner else {}
 
@@ -512,7 +518,7 @@ def test_who_comes_while_an_instance_is_drained_stays(by_owner: bool, site: Site
 
 
 def test_an_instance_that_changes_while_it_is_drained_leaves(site: Site) -> None:
-    """It is the same one, and takes no traffic."""
+    """An instance that is updated during its drain is still removed."""
     site.ask(A, "PUT", json=BODY)
 
     def change() -> None:
@@ -531,8 +537,8 @@ def test_an_instance_that_changes_while_it_is_drained_leaves(site: Site) -> None
     assert site.rig.ids(ORDERS) == []
 
 
-def test_subscribers_are_told_with_what_they_have(site: Site) -> None:
-    """Of every node, with the node they are connected to."""
+def test_subscribers_are_listed_with_their_positions(site: Site) -> None:
+    """Subscribers of all nodes are listed with their position and node."""
     position = LogPosition(1, 9)
     site.gateway.subscribers = (Subscriber("07", "app", "10.0.0.9:1", 2, True, position, 0.0),)
     found = bodies.Subscribers.model_validate_json(site.ask(f"{SERVICE}/subscribers").content)
@@ -559,7 +565,7 @@ def test_subscribers_are_told_with_what_they_have(site: Site) -> None:
     ],
 )
 def test_commands_reach_the_controller(command: str, body: dict[str, int], site: Site) -> None:
-    """The answer is what was decided; a body of something else is refused."""
+    """A cluster command returns the controller's decision, and a wrong body is rejected."""
     target = f"/api/v1/cluster/{command}"
     assert "decided" in site.ask(target, "POST", json=body).json()["sentence"]
     for bad in ({}, {"node": 0, "shard": 0}, {**body, "more": 1}):
@@ -571,7 +577,7 @@ def test_commands_reach_the_controller(command: str, body: dict[str, int], site:
 
 @pytest.mark.parametrize("origin", ["http://evil.example", "null", "http://127.0.0.1:1"])
 def test_pages_of_other_origins_change_nothing(origin: str, site: Site) -> None:
-    """Not even with a request that browsers send without asking."""
+    """Cross-origin writes are rejected, even those that need no preflight."""
     site.ask(A, "PUT", json=BODY)
     for method, target in (("POST", f"{A}/drain"), ("DELETE", A), ("PUT", f"{A}/lease")):
         refused(site.ask(target, method, {"origin": origin}), 403, ErrorCode.PERMISSION_DENIED)
@@ -579,12 +585,12 @@ def test_pages_of_other_origins_change_nothing(origin: str, site: Site) -> None:
 
 
 @pytest.mark.parametrize("origin", ["http://[", "http://[::1", "http://a]b"])
-def test_an_origin_that_is_none_is_refused(origin: str, site: Site) -> None:
-    """As what it is: a fault of the sender."""
+def test_a_malformed_origin_is_rejected(origin: str, site: Site) -> None:
+    """A malformed Origin header is rejected as a client error."""
     refused(site.ask(A, "DELETE", {"origin": origin}), 400, ErrorCode.INVALID_ARGUMENT)
 
 
 def test_our_own_pages_may_change_things(site: Site) -> None:
-    """The console is one of them."""
+    """Same-origin writes are accepted."""
     origin = {"origin": "http://127.0.0.1:7421"}
     assert site.ask(A, "PUT", origin, json=BODY).status_code == 201

@@ -27,7 +27,7 @@ RENEW = native_pb2.RenewRequest(
 
 
 def test_a_batch_is_answered_in_its_order() -> None:
-    """Several instances of one lease come back with their results, and are renewed together."""
+    """Instances registered under one lease get their results in order and are renewed together."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.client("a")
@@ -51,8 +51,8 @@ def test_a_batch_is_answered_in_its_order() -> None:
     simulate(body)
 
 
-def test_another_node_says_whom_to_ask() -> None:
-    """A renewal that reaches a node that is not the primary is answered with where to go."""
+def test_a_non_primary_redirects_a_renewal() -> None:
+    """A renewal sent to a node that is not the primary is redirected."""
 
     async def body(lites: Lites) -> None:
         lites.place(ORDERS, 2)

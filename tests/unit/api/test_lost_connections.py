@@ -1,4 +1,4 @@
-"""What a node concludes from the way in which a client's connection ended."""
+"""How a node interprets the end of a client's connection."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def _unanswered(client: Raw, connection: NativeConnection) -> None:
 def test_only_a_close_by_the_other_side_is_evidence(
     end: End, by_peer: bool, real: bool, tmp_path: Path
 ) -> None:
-    """What the node did itself, and what timed out, say nothing about the client."""
+    """Only a close by the peer suggests a dead client; a local close or a timeout does not."""
 
     async def body(stage: Stage) -> None:
         client = await stage.client("client")

@@ -23,9 +23,8 @@ CHANGE = native_pb2.UpdateRequest(
 )
 
 
-def test_what_a_node_does_is_written_down_and_its_token_is_good_once() -> None:
-    """Whoever read what a node showed is refused on another connection, as the same session; what
-    a node changes is in the audit in its name."""
+def test_node_changes_are_audited_and_tokens_are_single_use() -> None:
+    """A node's token cannot be replayed on another connection, and its changes are audited."""
 
     async def body(stage: Stage) -> None:
         access = stage.node.access
@@ -51,9 +50,8 @@ def test_what_a_node_does_is_written_down_and_its_token_is_good_once() -> None:
     simulate(body)
 
 
-def test_a_node_says_for_whom_it_publishes_and_others_do_not() -> None:
-    """The author of a version is who showed the token, or who asked the node that shows its own;
-    a node is told of the items that it asks about for somebody else."""
+def test_only_nodes_act_on_behalf_of_others() -> None:
+    """Only a node may publish or list items on behalf of another principal."""
 
     async def body(stage: Stage) -> None:
         access = stage.node.access

@@ -1,4 +1,4 @@
-"""Sessions and events, as a node tells them: over its native port, in virtual time."""
+"""Session and event queries on the native port, in virtual time."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def kinds(answer: native_pb2.EventsResponse) -> list[str]:
 
 
 def test_a_session_is_shown_with_what_it_has() -> None:
-    """Who it is, since when, what it owns and follows; after its connection is lost, that too."""
+    """A session is listed with its client, connection state, instances and subscriptions."""
 
     async def body(stage: Stage) -> None:
         looker = await stage.client("looker")
@@ -67,7 +67,7 @@ def test_a_session_is_shown_with_what_it_has() -> None:
 
 
 def test_sessions_come_in_pages_each_once() -> None:
-    """In the order of their ids, all that match, whatever the size of the pages."""
+    """Paging returns every matching session once, in id order, for any page size."""
 
     async def body(stage: Stage) -> None:
         names = [f"client-{number}" for number in range(7)]
@@ -90,8 +90,8 @@ def test_sessions_come_in_pages_each_once() -> None:
 # --- events -------------------------------------------------------------------------------
 
 
-def test_what_happens_to_instances_is_told_in_words() -> None:
-    """Each kind of change, with fields before and after where there are both."""
+def test_instance_changes_produce_events() -> None:
+    """Each kind of instance change produces an event, with old and new values where both exist."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.client("one")
@@ -127,7 +127,7 @@ def test_what_happens_to_instances_is_told_in_words() -> None:
 
 
 def test_the_end_of_a_session_says_why() -> None:
-    """Expired or left; of a persistent instance, that it is unhealthy."""
+    """Events distinguish expiry from goodbye, and report a persistent instance as unhealthy."""
 
     async def body(stage: Stage) -> None:
         silent, polite = await stage.client("silent"), await stage.client("polite")
@@ -150,7 +150,7 @@ def test_the_end_of_a_session_says_why() -> None:
 
 
 def test_events_of_one_service_alone() -> None:
-    """By namespace, group and service; the reader goes on behind what was left out, too."""
+    """Events can be filtered by service, and the cursor advances past the skipped ones."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.client("one")
@@ -171,8 +171,8 @@ def test_events_of_one_service_alone() -> None:
     simulate(body)
 
 
-def test_who_waits_is_answered_when_something_happens_that_it_asked_for() -> None:
-    """Not by what happens elsewhere, and at its time if nothing does."""
+def test_an_event_wait_returns_on_a_matching_event() -> None:
+    """An event wait returns on a matching event or at its timeout, but not on other events."""
 
     async def body(stage: Stage) -> None:
         loop = asyncio.get_running_loop()
@@ -198,8 +198,8 @@ def test_who_waits_is_answered_when_something_happens_that_it_asked_for() -> Non
     simulate(body)
 
 
-def test_who_waits_and_goes_is_forgotten() -> None:
-    """A connection that is gone leaves nothing behind; more than may wait are refused."""
+def test_event_waits_are_bounded_and_released() -> None:
+    """Event waits are released on disconnect, and those over the limit are rejected."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.client("one")
@@ -209,7 +209,7 @@ def test_who_waits_and_goes_is_forgotten() -> None:
             for _ in range(limits.EVENTS_WAITING_MAX)
         ]
         await asyncio.sleep(0.1)
-        # All of one address, which leaves some room for others.
+        # All come from one address, which cannot use every slot.
         assert stage.node.server.observing.waiting == limits.EVENTS_WAITING_MAX * 8 // 9
         with pytest.raises(RefusedError) as refused:
             await events(await stage.client("two"), wait_ms=1)
@@ -223,8 +223,9 @@ def test_who_waits_and_goes_is_forgotten() -> None:
     simulate(body)
 
 
-def test_who_goes_on_behind_what_is_forgotten_is_told_so() -> None:
-    """`lost` is said when events between were forgotten, and not when the life is another."""
+def test_resuming_after_evicted_events_reports_the_loss() -> None:
+    """`lost` is set if events were evicted, but not if the cursor is from another run of the
+    node."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.client("one")
@@ -240,11 +241,11 @@ def test_who_goes_on_behind_what_is_forgotten_is_told_so() -> None:
     simulate(body)
 
 
-# --- who may look ---------------------------------------------------------------------------
+# --- access control -------------------------------------------------------------------------
 
 
-def test_who_may_read_a_part_sees_what_happened_there_and_no_more() -> None:
-    """Events of what one may read; sessions are for who may read everything."""
+def test_a_scoped_reader_sees_only_its_events() -> None:
+    """A scoped reader sees only the events of readable services, and cannot list sessions."""
 
     async def body(stage: Stage) -> None:
         before = await stage.client("before")
@@ -288,11 +289,11 @@ async def token_of(raw: Raw, *roles: str) -> str:
     return native_pb2.AccessResponse.FromString(answer).token
 
 
-# --- the SDK at a node that stands alone ----------------------------------------------------
+# --- the SDK with a standalone node ---------------------------------------------------------
 
 
-def test_the_sdk_reads_and_follows_what_happens(tmp_path: Path) -> None:
-    """Sessions by name, the newest events, and each that follows, once."""
+def test_the_sdk_reads_and_follows_events(tmp_path: Path) -> None:
+    """The SDK finds sessions by name, reads recent events and receives each new event once."""
 
     async def body(stage: Stage) -> None:
         address = f"127.0.0.1:{stage.ready.port}"

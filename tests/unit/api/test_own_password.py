@@ -22,7 +22,7 @@ OURS = {"x-ss-govern-console": "1", "content-type": "application/x-www-form-urle
 
 
 class Desk(Guarded):
-    """A site with a console that changes who may do what, as its controller would decide."""
+    """A console site that applies access changes as the controller would."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -48,7 +48,7 @@ class Desk(Guarded):
         return self.ask(PATH, "POST", {**OURS, **headers}, content=str(form).encode())
 
     def logged_in(self, password: str = OLD) -> dict[str, str]:
-        """Return what a page of ann sends with a change."""
+        """Log in as ann and return the headers for a write."""
         cookie = {"cookie": self.log_in("ann", password).headers["set-cookie"].partition(";")[0]}
         return {**cookie, "x-csrf-token": self.gate.csrf(cookie)}
 
@@ -59,8 +59,8 @@ def context() -> Desk:
 
 
 def test_a_new_password_ends_every_log_in(context: Desk) -> None:
-    """Whoever has no right to anything may do it, too; the old password and what it opened are
-    over, and the audit says who did it and no secret."""
+    """A password change needs no right, ends all the user's logins, and is audited without
+    secrets."""
     context.access.replace(context.access.state.changed(AccessChange(users=(User("ann", OLD),))))
     here, elsewhere = context.logged_in(), context.logged_in()
     assert context.ask("/me/password", headers=here).status_code == 200
@@ -87,8 +87,10 @@ def test_a_new_password_ends_every_log_in(context: Desk) -> None:
     ],
     ids=["nobody", "a token", "a token of an admin", "a cookie alone", "another site"],
 )
-def test_only_who_logged_in_changes_it(shown: dict[str, str], status: int, context: Desk) -> None:
-    """Programs have no password, and no other site's page changes anybody's."""
+def test_a_password_change_requires_a_login(
+    shown: dict[str, str], status: int, context: Desk
+) -> None:
+    """Neither a token nor a cross-site request can change a password."""
     is_user = shown.keys() & {"x-csrf-token", "origin"}
     assert (
         context.change({**(context.logged_in() if is_user else {}), **shown}).status_code == status
@@ -97,7 +99,7 @@ def test_only_who_logged_in_changes_it(shown: dict[str, str], status: int, conte
 
 
 def test_the_current_password_has_to_be_right(context: Desk) -> None:
-    """Whoever finds the page open guesses no better than at the log-in: it is the same count."""
+    """A wrong current password is rejected and counts towards login throttling."""
     headers = context.logged_in()
     for _ in range(limits.HTTP_LOGIN_FAILURES_MAX):
         answer = context.change(headers, current="a guess")
@@ -110,7 +112,7 @@ def test_the_current_password_has_to_be_right(context: Desk) -> None:
 
 @pytest.mark.parametrize("new", ["", "short", "x" * 300])
 def test_the_new_one_obeys_the_rules(new: str, context: Desk) -> None:
-    """Those of every password; that is said before the current one is looked at."""
+    """The new password is validated before the current one is checked."""
     answer = context.change(context.logged_in(), new=new)
     assert (answer.status_code, answer.json()["fields"]["field"]) == (400, "password")
     assert context.passwords.asked == 1

@@ -1,4 +1,4 @@
-"""Subscribers that say what they have applied, over real frames: node, SDK, clients of old."""
+"""Subscribers acknowledge applied changes, over real frames: node, SDK and legacy clients."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def connect(stage: Stage, name: str) -> ssgovern.Registry:
 
 
 def test_deregistering_waits_for_every_subscriber() -> None:
-    """When a removal that waits returns, no subscriber has the instance any more."""
+    """When a waiting deregistration returns, no subscriber still has the instance."""
 
     async def body(stage: Stage) -> None:
         async with connect(stage, "a") as a, connect(stage, "b") as b, connect(stage, "c") as c:
@@ -68,8 +68,8 @@ def test_draining_goes_step_by_step() -> None:
     simulate(body)
 
 
-def test_an_operator_drains_what_is_not_his() -> None:
-    """Put out of service by an operator, an instance stays registered unless he asks for more."""
+def test_an_operator_drains_another_owners_instance() -> None:
+    """An instance drained by an operator stays registered unless removal is requested."""
 
     async def body(stage: Stage) -> None:
         async with connect(stage, "a") as a, connect(stage, "b") as b:
@@ -84,8 +84,8 @@ def test_an_operator_drains_what_is_not_his() -> None:
     simulate(body)
 
 
-def test_who_says_nothing_is_named_and_not_waited_for() -> None:
-    """A client of old is listed as one that does not say, and holds nothing up."""
+def test_a_legacy_subscriber_is_not_awaited() -> None:
+    """A legacy client that sends no acknowledgements is listed as such and not waited for."""
 
     async def body(stage: Stage) -> None:
         old = await stage.client("old")
@@ -103,8 +103,8 @@ def test_who_says_nothing_is_named_and_not_waited_for() -> None:
     simulate(body)
 
 
-def test_who_has_not_applied_it_is_named_in_time() -> None:
-    """A subscriber that says nothing more of a change is named at the deadline, not later."""
+def test_a_lagging_subscriber_is_reported_at_the_deadline() -> None:
+    """A subscriber that does not acknowledge a change is reported at the deadline."""
 
     async def body(stage: Stage) -> None:
         stuck = await stage.client("stuck")
@@ -124,8 +124,8 @@ def test_who_has_not_applied_it_is_named_in_time() -> None:
     simulate(body)
 
 
-def test_what_was_applied_is_seen_with_the_next_heartbeat() -> None:
-    """Without anybody waiting, a node knows soon what its subscribers have applied."""
+def test_applied_positions_arrive_with_the_next_heartbeat() -> None:
+    """A node learns its subscribers' positions by the next heartbeat, even if no caller waits."""
 
     async def body(stage: Stage) -> None:
         async with (
@@ -149,7 +149,7 @@ def test_what_was_applied_is_seen_with_the_next_heartbeat() -> None:
 
 
 def test_other_pushes_from_clients_close_the_connection() -> None:
-    """Of all that nodes push, clients may push back nothing but what they have applied."""
+    """Any push from a client other than an acknowledgement closes the connection."""
 
     async def body(stage: Stage) -> None:
         for type_, said in (
@@ -164,7 +164,7 @@ def test_other_pushes_from_clients_close_the_connection() -> None:
 
 
 def test_too_many_services_at_once_close_the_connection() -> None:
-    """A message about more services than may be in one is not the protocol."""
+    """An acknowledgement that names too many services closes the connection."""
 
     async def body(stage: Stage) -> None:
         raw = await stage.client("raw")

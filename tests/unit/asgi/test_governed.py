@@ -1,4 +1,4 @@
-"""A governed application is the application, and registers nothing unless a server listens."""
+"""The ASGI wrapper behaves like its application and registers only once a server listens."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ START, STOP = {"type": "lifespan.startup"}, {"type": "lifespan.shutdown"}
 
 
 def live(app: asgi.Governed) -> list[Message]:
-    """Start and stop an application as a server does that never listens; return its answers."""
+    """Run an application's lifespan without listening; return the messages it sent."""
     told = iter((START, STOP))
     answers: list[Message] = []
 
@@ -46,7 +46,8 @@ async def with_lifespan(scope: Scope, receive: Receive, send: Send) -> None:
 
 @pytest.mark.parametrize("app", [without_lifespan, with_lifespan])
 def test_it_starts_and_stops_without_a_registry(app: Any) -> None:
-    """Whether or not the application speaks lifespan itself; signals are as they were."""
+    """The wrapper starts and stops with or without lifespan support, leaving signal handlers
+    intact."""
     before = signal.getsignal(signal.SIGINT)
     answers = live(asgi.govern(app, service="payments", port=1, addresses="127.0.0.1:1"))
     assert answers == [
@@ -56,27 +57,27 @@ def test_it_starts_and_stops_without_a_registry(app: Any) -> None:
     assert signal.getsignal(signal.SIGINT) is before
 
 
-def test_what_can_never_be_registered_does_not_start() -> None:
-    """A mistake shows when it is deployed, not when calls are missing."""
+def test_an_invalid_registration_fails_startup() -> None:
+    """An invalid registration fails at startup instead of going unnoticed."""
     [answer] = live(asgi.govern(with_lifespan, service="pay ments", port=8000))
     assert answer["type"] == "lifespan.startup.failed"
     assert "pay ments" in answer["message"]
 
 
-def test_an_option_that_there_is_not_is_refused_at_once() -> None:
-    """A server would take the failure for an application that does not speak lifespan."""
+def test_an_unknown_option_is_rejected_immediately() -> None:
+    """An unknown option fails at construction, since servers ignore exceptions from lifespan."""
     with pytest.raises(TypeError, match="unexpected keyword argument 'wieght'"):
         asgi.govern(with_lifespan, service="payments", port=8000, wieght=5)  # type: ignore[call-arg]
 
 
-def test_its_options_are_those_of_connecting() -> None:
-    """Each that a client without subscriptions has a use for."""
+def test_it_accepts_the_options_of_connect() -> None:
+    """The wrapper accepts every `connect` option that applies to a client without subscriptions."""
     taken = set(inspect.signature(connect).parameters)
     assert Connecting.__optional_keys__ == taken - {"cache_dir", "zone", "on_connection", "runtime"}
 
 
-def test_it_has_what_the_application_has() -> None:
-    """Routes may be added after it, and tests find what they override."""
+def test_it_exposes_the_applications_attributes() -> None:
+    """The wrapper delegates attribute access to the application."""
 
     class App:
         state = "its own"
@@ -88,7 +89,7 @@ def test_it_has_what_the_application_has() -> None:
 
 
 def test_a_server_listens_when_its_socket_does(tmp_path: Path) -> None:
-    """Bound is not enough: nobody could connect."""
+    """A socket that is only bound does not count as listening."""
     path = str(tmp_path / "app.sock")
     with socket.socket() as tcp, socket.socket(socket.AF_UNIX) as unix:
         tcp.bind(("127.0.0.1", 0))

@@ -1,4 +1,4 @@
-"""What ends a server waits until its program has been drained, however the server learns of it."""
+"""A server's shutdown is deferred until its instance is drained, however it is triggered."""
 
 from __future__ import annotations
 
@@ -19,28 +19,28 @@ LOOPS = (asyncio.new_event_loop, uvloop.new_event_loop)
 
 @pytest.fixture(autouse=True)
 def _handlers() -> Iterator[None]:
-    """The process of the tests keeps its own."""
+    """Restore the test process's signal handlers."""
     before = signal.getsignal(signal.SIGTERM)
     yield
     signal.signal(signal.SIGTERM, before)
 
 
 def by_loop(heard: list[str]) -> None:
-    """As hypercorn, older uvicorns and gunicorn's workers do."""
+    """Install a handler on the loop, like hypercorn, older uvicorn and gunicorn's workers."""
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, heard.append, "term")
 
 
 def by_interpreter(heard: list[str]) -> None:
-    """As uvicorn does."""
+    """Install a handler with the `signal` module, like uvicorn."""
     signal.signal(signal.SIGTERM, lambda *_: heard.append("term"))
 
 
 @pytest.mark.parametrize("loop", LOOPS)
 @pytest.mark.parametrize("listen", [by_loop, by_interpreter])
-def test_a_server_hears_of_its_end_when_it_is_let_go(
+def test_a_stop_signal_is_held_until_release(
     loop: Callable[[], asyncio.AbstractEventLoop], listen: Callable[[list[str]], None]
 ) -> None:
-    """Other signals reach it meanwhile, and after that all."""
+    """A stop signal reaches the server only after release; other signals are not delayed."""
 
     async def program() -> None:
         heard: list[str] = []
@@ -62,8 +62,8 @@ def test_a_server_hears_of_its_end_when_it_is_let_go(
         runner.run(program())
 
 
-def test_a_second_wish_is_not_held() -> None:
-    """Who asks twice does not want to wait."""
+def test_a_second_stop_signal_is_not_held() -> None:
+    """A second stop signal reaches the server immediately."""
 
     async def program() -> None:
         heard: list[str] = []
@@ -79,7 +79,7 @@ def test_a_second_wish_is_not_held() -> None:
 
 
 def test_the_event_of_hypercorns_workers_is_held(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its parent process sets it, and sends no signal."""
+    """Hypercorn's shutdown event, which the parent sets instead of signalling, is also deferred."""
 
     async def program() -> None:
         event = multiprocessing.get_context("spawn").Event()

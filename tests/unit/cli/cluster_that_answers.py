@@ -1,6 +1,6 @@
-"""A node that answers an operator and nobody else: statuses from a list, commands with a sentence.
+"""A fake node that serves only operator requests, with scripted replies.
 
-Runs on a loop in a thread, because a command runs a loop of its own.
+It runs in a thread, because each command runs its own event loop.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class FakeCluster:
-    """`statuses` are answered in turn, the last one for ever."""
+    """Returns `statuses` in order and then repeats the last one."""
 
     def __init__(self, *statuses: native_pb2.ClusterStatusResponse) -> None:
         self.statuses = list(statuses)

@@ -52,7 +52,7 @@ def verified(hashed: str, password: str) -> bool:
 def test_init_makes_an_admin_that_the_node_will_know(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The token and the password that are printed are good, and only their hashes are kept."""
+    """The printed token and password are valid, and only their hashes are stored."""
     code, out, _ = run(capsys, "access", "init", "--data-dir", str(tmp_path / "d"), "--json")
     made = json.loads(out)
     state = state_in(tmp_path / "d")
@@ -69,10 +69,10 @@ def test_init_makes_an_admin_that_the_node_will_know(
     assert (tmp_path / "d" / "access").stat().st_mode & 0o007 == 0
 
 
-def test_init_does_not_add_to_what_is_there_unless_it_is_to_recover(
+def test_init_adds_another_admin_only_to_recover(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Somebody who is set up stays the only one, until it is said that the admin is lost."""
+    """`init` refuses to add to existing principals unless recovery is requested."""
     directory = str(tmp_path / "d")
     _, first, _ = run(capsys, "access", "init", "--data-dir", directory, "--json")
     code, _, err = run(capsys, "access", "init", "--data-dir", directory)
@@ -86,8 +86,11 @@ def test_init_does_not_add_to_what_is_there_unless_it_is_to_recover(
     assert not verified(access.password_hash("admin"), json.loads(first)["password"])
 
 
-def test_init_keeps_away_from_a_cluster(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """A directory of a node of a cluster is not written to: its log says who may do what."""
+def test_init_rejects_a_cluster_directory(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """`init` does not write to a cluster node's directory, since the cluster's log defines
+    access."""
 
     async def make() -> None:
         disk = RealRuntime().open_disk(str(tmp_path))
@@ -104,7 +107,7 @@ def test_init_keeps_away_from_a_cluster(tmp_path: Path, capsys: pytest.CaptureFi
 def test_init_for_a_cluster_writes_what_all_nodes_share(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A configuration that any node takes, and the token that is admin there; once."""
+    """`init` for a cluster writes a valid shared configuration and its admin token, only once."""
     shared = tmp_path / "shared"
     code, out, _ = run(capsys, "access", "init", "--cluster", "--write", str(shared))
     token = (shared / "admin.token").read_text().strip()
@@ -122,10 +125,10 @@ def test_init_for_a_cluster_writes_what_all_nodes_share(
     assert {each: each.read_text() for each in shared.iterdir()} == before
 
 
-def test_init_for_a_cluster_prints_what_its_configuration_takes(
+def test_init_for_a_cluster_prints_a_valid_setting(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """The line goes into a configuration as it is, and the token is admin where it is."""
+    """The printed setting is valid configuration and makes the printed token an admin."""
     _, out, _ = run(capsys, "access", "init", "--cluster", "--json")
     made = json.loads(out)
     config = load_config(None, {}, {"access.admin_token_hash": made["admin_token_hash"]})
@@ -144,7 +147,7 @@ def test_init_for_a_cluster_prints_what_its_configuration_takes(
     ],
 )
 def test_wrong_usage(args: tuple[str, ...], fault: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """What cannot be meant is refused before a node is asked, and says how to say it."""
+    """Invalid usage is rejected with a hint before any node is contacted."""
     code, _, err = run(capsys, "access", *args)
     assert code == 2
     assert fault in err

@@ -1,4 +1,4 @@
-"""The tree of commands: help, misspelt words, exit codes, and what is imported when."""
+"""The command tree: help, misspellings, exit codes and lazy imports."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def python(code: str) -> subprocess.CompletedProcess[str]:
 
 
 def test_help_lists_every_command_and_the_exit_codes() -> None:
-    """Who asks for help sees all there is."""
+    """The top-level help lists every command and the exit codes."""
     result = run("--help")
     assert result.exit_code == 0
     assert all(f"\n  {name} " in result.output for name in _commands())
@@ -37,7 +37,7 @@ def test_help_lists_every_command_and_the_exit_codes() -> None:
 
 @pytest.mark.parametrize("name", WITH_EXAMPLES)
 def test_every_command_shows_examples(name: str) -> None:
-    """--help of a command has lines to copy."""
+    """Every command's --help has examples."""
     result = run(name, "--help")
     assert result.exit_code == 0
     assert "Examples:" in result.output
@@ -45,7 +45,7 @@ def test_every_command_shows_examples(name: str) -> None:
 
 
 def test_wal_inspect_shows_examples() -> None:
-    """The command below a command does, too."""
+    """The nested command `wal inspect` has examples in its help."""
     assert "Examples:" in run("wal", "inspect", "--help").output
 
 
@@ -73,7 +73,7 @@ def test_wal_inspect_shows_examples() -> None:
 def test_failures_end_in_one_sentence_and_a_documented_code(
     arguments: tuple[str, ...], code: int, message: str
 ) -> None:
-    """No traceback, and the code says what kind of failure it was."""
+    """A failure prints no traceback, and the exit code identifies its kind."""
     result = run(*arguments)
     assert result.exit_code == code, result.output
     assert message in result.output
@@ -96,8 +96,8 @@ def test_debug_shows_where_a_failure_came_from() -> None:
     assert "Traceback" in result.output
 
 
-def test_what_to_do_next_follows_the_message(capsys: pytest.CaptureFixture[str]) -> None:
-    """Message and next step make one sentence."""
+def test_a_hint_follows_the_message(capsys: pytest.CaptureFixture[str]) -> None:
+    """An error message and its hint form one sentence."""
     print_error(OverloadedError("the queue is full."), as_json=False)
     assert capsys.readouterr().err == (
         "Error: the queue is full; the node is busy; try again in a moment.\n"
@@ -105,14 +105,14 @@ def test_what_to_do_next_follows_the_message(capsys: pytest.CaptureFixture[str])
 
 
 def test_an_empty_directory_has_no_log(tmp_path: Path) -> None:
-    """`wal inspect` says so and fails."""
+    """`wal inspect` fails on an empty directory and reports that there is no log."""
     result = run("wal", "inspect", str(tmp_path), "--json")
     assert result.exit_code == 1
     assert json.loads(result.output)["end"]["message"] == "there is no log"
 
 
 def test_without_click_the_command_asks_for_it() -> None:
-    """The bare distribution has the command, which says how to get the rest."""
+    """Without click, the command explains how to install its dependencies."""
     done = python(
         "import sys; sys.modules['click'] = None\nfrom ssgovern.cli.main import main; main()"
     )
@@ -122,7 +122,7 @@ def test_without_click_the_command_asks_for_it() -> None:
 
 
 def test_a_missing_package_of_the_node_is_named() -> None:
-    """Who has the command alone and asks for a server is told what to install."""
+    """Without the server's dependencies, `server` names the package to install."""
     done = python(
         "import sys; sys.modules['pydantic'] = None; sys.argv = ['ss-govern', 'server']\n"
         "from ssgovern.cli.main import main; main()"

@@ -1,4 +1,4 @@
-"""`audit` and the same over HTTP, against a real node and against none."""
+"""The `audit` command and its HTTP equivalent, with and without a real node."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def call(address: str, *arguments: str) -> Result:
     return CliRunner().invoke(app, ["audit", *arguments, "-s", address], env=cleared)
 
 
-def test_what_was_done_is_shown_and_counted_out(tmp_path: Path) -> None:
-    """As lines, the oldest first, and as a document, the newest first, over all pages."""
+def test_entries_are_shown_as_lines_and_json(tmp_path: Path) -> None:
+    """Audit entries print oldest first as lines and newest first as JSON, across pages."""
 
     async def body(stage: Stage) -> None:
         address = f"127.0.0.1:{stage.ready.port}"
@@ -63,8 +63,8 @@ def test_what_was_done_is_shown_and_counted_out(tmp_path: Path) -> None:
     for_real(body, tmp_path)
 
 
-def test_a_change_over_http_is_written_down_once(tmp_path: Path) -> None:
-    """Not a second time as what the node asks for itself, also while access is not controlled."""
+def test_a_change_over_http_is_audited_once(tmp_path: Path) -> None:
+    """An HTTP change is not audited again as an internal request, even without access control."""
     port = free_port()
 
     async def body(stage: Stage) -> None:
@@ -83,8 +83,8 @@ def test_a_change_over_http_is_written_down_once(tmp_path: Path) -> None:
     for_real(body, tmp_path, http=HttpConfig(port=port))
 
 
-def test_what_is_written_down_is_told_once(tmp_path: Path) -> None:
-    """First the newest, then each entry as it comes, however many come together."""
+def test_following_yields_each_entry_once(tmp_path: Path) -> None:
+    """Following the audit yields the recent entries, then each new one once, even in bursts."""
 
     async def body(stage: Stage) -> None:
         audit = stage.node.audit
@@ -108,8 +108,8 @@ def test_what_is_written_down_is_told_once(tmp_path: Path) -> None:
     for_real(body, tmp_path)
 
 
-def test_news_of_nobody_is_an_error_of_ours() -> None:
-    """Who goes on asking can tell a node that is away from what will not get better."""
+def test_following_without_a_node_raises_a_typed_error() -> None:
+    """Following the audit with no node available raises a typed error."""
 
     async def body() -> None:
         async with ssgovern.connect(f"127.0.0.1:{free_port()}") as registry:
@@ -120,8 +120,8 @@ def test_news_of_nobody_is_an_error_of_ours() -> None:
     asyncio.run(body())
 
 
-def test_a_line_cannot_be_broken_by_what_somebody_asked_for() -> None:
-    """Control characters in what was asked for are shown, not obeyed."""
+def test_control_characters_are_escaped() -> None:
+    """Control characters in an audit entry are escaped."""
     entry = native_pb2.AuditEntry(
         who="a\x1b[2J", target="x\ny", detail="z\rz", outcome="ok", time_ms=1_700_000_000_000
     )

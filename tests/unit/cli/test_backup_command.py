@@ -1,4 +1,4 @@
-"""Which failures a backup tries to get over, and which it says at once."""
+"""The `backup` command: retried failures, fatal failures and output files."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class FakeRegistry:
-    """Fails after the first piece of a shard, as often as there are errors."""
+    """Raises each given error in turn after the first chunk of a shard."""
 
     def __init__(self, *errors: SsGovernError) -> None:
         self._errors = list(errors)
@@ -58,7 +58,7 @@ class FakeRegistry:
 
 
 async def no_step(_operation: str) -> None:
-    """The disk takes no time."""
+    """Simulate a disk without latency."""
 
 
 def taken(registry: FakeRegistry, image: DiskImage) -> int:
@@ -71,14 +71,14 @@ def taken(registry: FakeRegistry, image: DiskImage) -> int:
 
 
 def test_a_shard_that_moves_is_begun_again() -> None:
-    """Whatever may be over in a moment, and a picture that its node has let go."""
+    """A shard's backup restarts after a transient error or an expired snapshot."""
     registry = FakeRegistry(UnavailableError("lost"), NotFoundError("begin with chunk 0 again"))
     assert taken(registry, DiskImage()) == 3
     assert registry.reads == 3
 
 
-def test_who_may_not_read_is_told_at_once() -> None:
-    """Asking again for a minute changes nothing, and is in the audit each time."""
+def test_a_denial_is_not_retried() -> None:
+    """A permission error fails the backup without retries."""
     registry = FakeRegistry(*[PermissionDeniedError("not yours")] * 1000)
     with pytest.raises(PermissionDeniedError):
         taken(registry, DiskImage())
@@ -86,7 +86,7 @@ def test_who_may_not_read_is_told_at_once() -> None:
 
 
 def test_backups_of_two_clusters_go_into_one_directory_at_once(tmp_path: Path) -> None:
-    """Nightly ones begin at the same minute; only a node has its directory to itself."""
+    """Backups of two clusters can write to one directory concurrently."""
     with Stopped() as one, Stopped() as other, Stopped() as node:
         for each in (one, other):
             each.open_for_backup(tmp_path)
@@ -95,7 +95,7 @@ def test_backups_of_two_clusters_go_into_one_directory_at_once(tmp_path: Path) -
 
 
 class Node(FakeRegistry):
-    """A node by itself, as a client sees it that may read everything and not administer."""
+    """A standalone node, as seen by a client that may read everything but is not an admin."""
 
     def __init__(self, *, knows_backups: bool = True) -> None:
         super().__init__()
@@ -119,7 +119,7 @@ class Node(FakeRegistry):
     [(Node(), "right to administer"), (Node(knows_backups=False), "older version")],
 )
 def test_a_backup_without_users_says_so_and_why(node: Node, why: str) -> None:
-    """Instances are in it all the same; hashes that were left out are not taken for none."""
+    """A non-admin's backup contains the instances and reports why users were omitted."""
 
     async def take() -> Manifest:
         writer = BackupWriter(SimDisk(DiskImage(), no_step), "b.ssgb", b"0123456789abcdef")
@@ -132,7 +132,7 @@ def test_a_backup_without_users_says_so_and_why(node: Node, why: str) -> None:
 
 
 def test_a_backup_is_for_its_owner_only(tmp_path: Path) -> None:
-    """It has hashes of passwords; a node's own files may be read by its group."""
+    """A backup is readable only by its owner, because it contains password hashes."""
 
     async def take() -> None:
         stopped = Stopped()
@@ -145,8 +145,8 @@ def test_a_backup_is_for_its_owner_only(tmp_path: Path) -> None:
     assert (tmp_path / "b.ssgb").stat().st_mode & 0o777 == 0o600
 
 
-def test_what_a_killed_backup_left_goes_with_the_next(tmp_path: Path) -> None:
-    """Neither a backup that is being written, nor what others call so, goes with it."""
+def test_leftovers_of_a_killed_backup_are_removed(tmp_path: Path) -> None:
+    """A backup removes a killed backup's leftovers, but not running backups or unrelated files."""
 
     def begin(backup_id: bytes) -> tuple[Stopped, BackupWriter]:
         stopped = Stopped()
@@ -155,7 +155,7 @@ def test_what_a_killed_backup_left_goes_with_the_next(tmp_path: Path) -> None:
         return stopped, writer
 
     killed, _ = begin(b"k" * 16)
-    # That removes nothing, as little as the end of a process does.
+    # Like a killed process, this leaves the file behind.
     asyncio.run(killed.close())
     running, writer = begin(b"r" * 16)
     foreign = tmp_path / f"mail.{'ab' * 16}.tmp"
@@ -169,8 +169,8 @@ def test_what_a_killed_backup_left_goes_with_the_next(tmp_path: Path) -> None:
     assert {found.name for found in tmp_path.iterdir()} == {"b.ssgb", foreign.name}
 
 
-def test_a_full_disk_is_told_at_once() -> None:
-    """The shard is not read again and again to be thrown away."""
+def test_a_full_disk_is_not_retried() -> None:
+    """A full disk fails the backup without rereading the shard."""
     registry = FakeRegistry()
     with pytest.raises(DiskFullError):
         taken(registry, DiskImage(capacity_bytes=60))

@@ -1,4 +1,4 @@
-"""When a program that `run` started can take calls."""
+"""Readiness checks for a program started by `run`."""
 
 from __future__ import annotations
 
@@ -21,26 +21,26 @@ from ssgovern.cli.run.checks import CheckSchedule, HttpCheck, Readiness, follow,
     ],
 )
 def test_a_check_is_a_path_or_a_url(text: str, check: HttpCheck) -> None:
-    """A path is asked for at the program's own port."""
+    """A check is a URL, or a path on the program's own port."""
     assert parse_check(text, 8000) == check
 
 
 @pytest.mark.parametrize("text", ["healthz", "ftp://x/", "http://x:y/", "/a b", "/a\r\nX: y"])
-def test_what_is_no_check_is_refused(text: str) -> None:
-    """Nothing but a target gets into the request."""
+def test_an_invalid_check_is_rejected(text: str) -> None:
+    """A check that is not a valid path or URL is rejected."""
     with pytest.raises(click.BadParameter, match="give a path such as /healthz"):
         parse_check(text, 8000)
 
 
-def test_a_host_that_cannot_be_is_a_fault_of_the_check() -> None:
-    """With two dots, or a part that is too long: the program runs on."""
+def test_an_invalid_host_only_fails_the_check() -> None:
+    """A host name with an empty or overlong label fails the check without raising."""
     for host in ("my..host", f"{'a' * 64}.example"):
         readiness = Readiness(80, None, parse_check(f"http://{host}/", 80), timeout_s=5.0)
         assert asyncio.run(readiness.fault()) == f"{host!r} is not a valid host name"
 
 
 def test_a_program_that_does_not_answer_is_reported_once() -> None:
-    """With what was tried; it counts as ready as soon as it answers."""
+    """An unresponsive program is reported once, and is ready as soon as it responds."""
 
     async def program() -> None:
         port = free_port()

@@ -1,4 +1,4 @@
-"""`cluster`: what is asked and said, secrets, and the configuration of a node that joins."""
+"""The `cluster` commands: requests, output, secrets and the configuration for joining."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def call(*arguments: str, text: str | None = None) -> Result:
 
 
 def status(*ids: int, leaving: int = 0, holds: int = 0) -> native_pb2.ClusterStatusResponse:
-    """Return what a cluster of these nodes says."""
+    """Return the status of a cluster of these nodes."""
     return native_pb2.ClusterStatusResponse(
         cluster_id=b"c" * 16,
         node_id=1,
@@ -59,11 +59,11 @@ def status(*ids: int, leaving: int = 0, holds: int = 0) -> native_pb2.ClusterSta
     )
 
 
-# --- looking ---------------------------------------------------------------------------------
+# --- queries ---------------------------------------------------------------------------------
 
 
 def test_status_is_one_screen_or_one_document() -> None:
-    """People and programs are told the same."""
+    """Status shows the same facts as text and as JSON."""
     with FakeCluster(status(1, 2)) as fake:
         shown = call("status", "-s", fake.address)
         told = call("status", "--json", "-s", fake.address)
@@ -74,7 +74,7 @@ def test_status_is_one_screen_or_one_document() -> None:
 
 
 def test_nodes_shards_candidates_and_settings_are_shown() -> None:
-    """Each as a table and as JSON."""
+    """Nodes, shards, candidates and settings are each shown as a table and as JSON."""
     with FakeCluster(status(1, 2)) as fake:
         for name, words in (
             ("nodes", "h2:7420"),
@@ -89,8 +89,8 @@ def test_nodes_shards_candidates_and_settings_are_shown() -> None:
     assert not fake.commands
 
 
-def test_a_node_that_stands_alone_says_so() -> None:
-    """The question is refused, not answered with an empty cluster."""
+def test_a_standalone_node_reports_an_error() -> None:
+    """A standalone node produces an error, not an empty cluster."""
     with FakeCluster() as fake:
         refused = call("status", "-s", fake.address)
     assert refused.exit_code == 2
@@ -118,10 +118,8 @@ def test_a_node_that_stands_alone_says_so() -> None:
         (("unclean", "7", "1", "--yes"), {"unclean": {"shard": 7, "node_id": 1}}),
     ],
 )
-def test_a_command_arrives_as_it_was_said(
-    arguments: tuple[str, ...], command: dict[str, object]
-) -> None:
-    """Nodes may be named by id or name; the controller's sentence is the answer."""
+def test_a_command_is_sent_as_typed(arguments: tuple[str, ...], command: dict[str, object]) -> None:
+    """A command accepts node ids or names and prints the controller's reply."""
     with FakeCluster(status(1, 2)) as fake:
         done = call(*arguments, "-s", fake.address)
     assert done.exit_code == 0, done.output
@@ -129,8 +127,8 @@ def test_a_command_arrives_as_it_was_said(
     assert fake.commands == [native_pb2.ClusterCommandRequest(**command)]
 
 
-def test_a_refusal_is_told_in_the_controllers_words() -> None:
-    """The exit code says that nothing was done."""
+def test_a_rejection_shows_the_controllers_message() -> None:
+    """A rejected command prints the controller's message and exits with a failure code."""
     with FakeCluster(status(1, 2)) as fake:
         fake.refusal = InvalidArgumentError("node 1 votes: remove it from the candidates first")
         refused = call("leave", "1", "-s", fake.address)
@@ -139,7 +137,7 @@ def test_a_refusal_is_told_in_the_controllers_words() -> None:
 
 
 def test_a_name_that_no_node_has_is_not_guessed() -> None:
-    """The nearest one is offered, nothing is sent."""
+    """An unknown node name sends no command and suggests the closest name."""
     with FakeCluster(status(1, 2)) as fake:
         refused = call("leave", "n22", "-s", fake.address)
         strange = call("leave", "xyz", "-s", fake.address)
@@ -149,7 +147,7 @@ def test_a_name_that_no_node_has_is_not_guessed() -> None:
 
 
 def test_leaving_is_watched_until_the_node_is_gone() -> None:
-    """What is left is told whenever it changes, and the end as well."""
+    """Waiting for a node to leave prints each change in progress, and the completion."""
     going = [status(1, 2, leaving=2, holds=count) for count in (9, 9, 1)]
     with FakeCluster(*going, status(1)) as fake:
         done = call("leave", "2", "--wait", "-s", fake.address)
@@ -162,8 +160,8 @@ def test_leaving_is_watched_until_the_node_is_gone() -> None:
     ]
 
 
-def test_waiting_ends_when_the_right_to_look_does(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A token that was revoked meanwhile does not keep a script waiting for ever."""
+def test_waiting_ends_when_access_is_revoked(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Waiting ends if the token is revoked."""
     with FakeCluster(status(1, 2, leaving=2, holds=7)) as fake:
         answer, asked = fake.answer, iter(range(99))
 
@@ -178,8 +176,8 @@ def test_waiting_ends_when_the_right_to_look_does(monkeypatch: pytest.MonkeyPatc
     assert "no more" in done.stderr
 
 
-def test_who_is_asked_may_hear_late_that_a_node_leaves() -> None:
-    """A status from before the decision is no sign that it was taken back."""
+def test_a_stale_status_does_not_end_the_wait() -> None:
+    """A status older than the leave command is not mistaken for its cancellation."""
     with FakeCluster(status(1, 2), status(1, 2, leaving=2, holds=1), status(1)) as fake:
         done = call("leave", "2", "--wait", "-s", fake.address)
     assert done.exit_code == 0, done.output
@@ -187,7 +185,7 @@ def test_who_is_asked_may_hear_late_that_a_node_leaves() -> None:
 
 
 def test_waiting_for_a_node_that_stays_after_all_ends() -> None:
-    """Somebody else may take the command back."""
+    """Waiting ends if the node's removal is cancelled."""
     with FakeCluster(status(1, 2, leaving=2), status(1, 2)) as fake:
         done = call("leave", "2", "--wait", "-s", fake.address)
     assert done.exit_code == 2
@@ -195,8 +193,8 @@ def test_waiting_for_a_node_that_stays_after_all_ends() -> None:
 
 
 @pytest.mark.parametrize("text", ["n\n", "", "\n"])
-def test_the_last_resort_asks_first(text: str) -> None:
-    """Without a yes nothing is sent, and what may be lost is said before."""
+def test_an_unclean_promotion_asks_for_confirmation(text: str) -> None:
+    """An unclean promotion warns of data loss and is not sent without confirmation."""
     with FakeCluster(status(1, 2)) as fake:
         refused = call("unclean", "7", "1", "-s", fake.address, text=text)
     assert refused.exit_code != 0
@@ -204,8 +202,8 @@ def test_the_last_resort_asks_first(text: str) -> None:
     assert not fake.commands
 
 
-def test_the_last_resort_takes_a_yes() -> None:
-    """With it the command is sent."""
+def test_a_confirmed_unclean_promotion_is_sent() -> None:
+    """An unclean promotion is sent once confirmed."""
     with FakeCluster(status(1, 2)) as fake:
         assert call("unclean", "7", "1", "-s", fake.address, text="y\n").exit_code == 0
     assert len(fake.commands) == 1
@@ -214,8 +212,8 @@ def test_the_last_resort_takes_a_yes() -> None:
 # --- joining ---------------------------------------------------------------------------------
 
 
-def test_joining_takes_an_id_that_nobody_has(tmp_path: Path) -> None:
-    """The cluster is asked which are taken, and which were."""
+def test_joining_picks_an_unused_id(tmp_path: Path) -> None:
+    """Joining picks a node id that the cluster has never used."""
     for left, chosen in ((0, 8), (8, 9)):
         file = tmp_path / f"{chosen}.toml"
         said = status(1, 2, 7)
@@ -239,21 +237,21 @@ def test_joining_takes_an_id_that_nobody_has(tmp_path: Path) -> None:
         ("candidates", "add"),
     ],
 )
-def test_half_a_command_is_refused_before_anyone_is_asked(arguments: tuple[str, ...]) -> None:
-    """Nothing is sent if it is not clear what is meant."""
+def test_an_incomplete_command_is_rejected_locally(arguments: tuple[str, ...]) -> None:
+    """An incomplete command is rejected before anything is sent."""
     assert isinstance(call(*arguments).exception, InvalidArgumentError | SystemExit)
     assert call(*arguments).exit_code != 0
 
 
-def test_every_secret_is_another_one_that_a_node_takes(tmp_path: Path) -> None:
-    """What it prints is allowed as cluster.secret."""
+def test_generated_secrets_are_distinct_and_valid(tmp_path: Path) -> None:
+    """Each generated secret is different and valid as `cluster.secret`."""
     first, second = call("secret").output.strip(), call("secret").output.strip()
     assert first != second
     assert load_config(None, {}, {"cluster.secret": first}).cluster_secrets == (first.encode(),)
 
 
 def test_a_secret_in_a_file_is_for_its_owner_only(tmp_path: Path) -> None:
-    """Others cannot read it, and one that is there is not written over."""
+    """A secret file is readable only by its owner and is never overwritten."""
     file = tmp_path / "secret"
     assert call("secret", "--file", str(file)).exit_code == 0
     text = file.read_text()
@@ -263,8 +261,8 @@ def test_a_secret_in_a_file_is_for_its_owner_only(tmp_path: Path) -> None:
     assert file.read_text() == text
 
 
-def test_joining_writes_a_configuration_that_a_node_takes(tmp_path: Path) -> None:
-    """With an id nobody has to be asked; the file says what the flags said."""
+def test_joining_writes_a_valid_configuration(tmp_path: Path) -> None:
+    """Given an id, joining writes the flags to a valid configuration without contacting a node."""
     secret, file = tmp_path / "secret", tmp_path / "n4.toml"
     secret.write_text("0123456789abcdef")
     result = call(
@@ -280,8 +278,8 @@ def test_joining_writes_a_configuration_that_a_node_takes(tmp_path: Path) -> Non
     assert "0123456789abcdef" not in file.read_text()
 
 
-def test_joining_wrongly_is_told_before_anything_is_written(tmp_path: Path) -> None:
-    """The checks of a configuration hold here as well."""
+def test_an_invalid_join_writes_nothing(tmp_path: Path) -> None:
+    """Joining validates the configuration before writing it."""
     file = tmp_path / "n4.toml"
     result = call("join", "--to", "10.0.0.1", "--id", "4", "--write", str(file))
     assert result.exit_code == 2
@@ -290,7 +288,7 @@ def test_joining_wrongly_is_told_before_anything_is_written(tmp_path: Path) -> N
 
 
 def test_a_directory_keeps_its_id(tmp_path: Path) -> None:
-    """A node that joins again is the same node; another id for it is refused."""
+    """A data directory rejoins with its existing node id, and another id is rejected."""
     assert id_in(tmp_path) is None
     (tmp_path / "node.json").write_text('{"node_id": 7}')
     assert id_in(tmp_path) == 7
@@ -303,7 +301,7 @@ def test_a_directory_keeps_its_id(tmp_path: Path) -> None:
 
 
 def test_toml_is_grouped_by_section() -> None:
-    """Every text survives being written."""
+    """Generated TOML is grouped by section, and its strings round-trip."""
     flags: dict[str, str | bool | None] = {
         "node.id": "1",
         "data_dir": 'a "b" \\ ü',
@@ -317,8 +315,8 @@ def test_toml_is_grouped_by_section() -> None:
     }
 
 
-def test_a_file_that_is_there_is_not_written_over(tmp_path: Path) -> None:
-    """Neither is one made where there is no directory."""
+def test_an_existing_file_is_not_overwritten(tmp_path: Path) -> None:
+    """Writing fails if the file exists or its directory does not."""
     write_new(tmp_path / "a", "x", mode=0o644)
     with pytest.raises(ConfigError, match="already exists"):
         write_new(tmp_path / "a", "y", mode=0o644)

@@ -86,7 +86,7 @@ def texts(rows: list[list[str | Cell]]) -> list[list[str]]:
 
 
 def test_a_healthy_cluster_needs_no_advice() -> None:
-    """All served, all copied, nobody away: one sentence and nothing to do."""
+    """A healthy cluster is summarized in one sentence, without advice."""
     health = health_of(status())
     assert health == ("good", "all 256 shards are served, in 3 copies", ())
     two = status(nodes=(node(1), node(2)), candidates=(1,), copies=2)
@@ -160,18 +160,18 @@ def test_a_healthy_cluster_needs_no_advice() -> None:
         ({"shards_below_copies": 1}, "degraded", "1 shard is below 3", "copies are being made"),
     ],
 )
-def test_what_is_wrong_is_said_with_what_to_do(
+def test_each_problem_comes_with_advice(
     fields: dict[str, object], word: str, sentence: str, advice: str
 ) -> None:
-    """Refused is bad, one failure from it is degraded; each comes with a next step."""
+    """A cluster is bad if it rejects requests and degraded if close to it, each with advice."""
     health = health_of(status(**fields))
     assert health.word == word
     assert health.sentence.startswith(sentence)
     assert any(advice in line for line in health.advice)
 
 
-def test_the_facts_name_the_controller_and_who_was_asked() -> None:
-    """What one node says is shown as that node's view."""
+def test_the_facts_name_the_controller_and_the_queried_node() -> None:
+    """The status names the controller and the node whose view it shows."""
     facts = {name: c.text if isinstance(c, Cell) else c for name, c in facts_of(status()).items()}
     assert facts["controller"] == "node 3 (n3), term 4"
     assert facts["seen by"] == "node 1, shard map 812"
@@ -183,7 +183,7 @@ def test_the_facts_name_the_controller_and_who_was_asked() -> None:
 
 
 def test_nodes_are_shown_by_id_with_role_and_state() -> None:
-    """The controller is told from the other candidates, and those from nodes without a vote."""
+    """The node table distinguishes the controller, other candidates and non-voting nodes."""
     shown = status(nodes=(node(4, zone="b"), node(3), node(2, live=False, leaving=True), node(1)))
     rows = texts(node_rows(shown))
     assert [(line[0], line[4], line[5]) for line in rows] == [
@@ -196,8 +196,8 @@ def test_nodes_are_shown_by_id_with_role_and_state() -> None:
     assert [line[0] for line in texts(candidate_rows(shown))] == ["1", "2", "3"]
 
 
-def test_shards_of_one_fate_share_a_line_and_trouble_comes_first() -> None:
-    """Unavailable, below copies, in motion, then the rest, whatever their numbers are."""
+def test_shards_are_grouped_by_state_with_problems_first() -> None:
+    """Shard rows are ordered unavailable, under-replicated, moving, then healthy."""
     shards = (
         *(row(number) for number in (0, 1, 2, 5)),
         row(3, primary=2),
@@ -222,12 +222,12 @@ def test_shards_of_one_fate_share_a_line_and_trouble_comes_first() -> None:
     ("numbers", "text"), [((), ""), ((4,), "4"), ((2, 1, 3, 7, 9, 8), "1-3 7-9"), ((1, 3), "1 3")]
 )
 def test_ranges(numbers: tuple[int, ...], text: str) -> None:
-    """Numbers that follow each other are a range."""
+    """Consecutive numbers are shown as a range."""
     assert ranges(numbers) == text
 
 
 def test_programs_get_everything_as_json() -> None:
-    """The documents can be written as JSON and say health in one word."""
+    """The status documents serialize to JSON and give the health as one word."""
     document = json.loads(json.dumps(status_document(status(shards=(row(1),)))))
     assert document["health"] == "good"
     assert document["cluster_id"] == "01" * 16
@@ -236,8 +236,9 @@ def test_programs_get_everything_as_json() -> None:
     assert [one["controller"] for one in nodes] == [True, False, False, False]
 
 
-def test_an_unclean_promotion_says_who_has_everything_and_what_may_be_lost() -> None:
-    """Nobody has to know the protocol to see that starting another node would lose nothing."""
+def test_an_unclean_promotion_explains_the_possible_loss() -> None:
+    """The unclean promotion warning states the possible loss and names the nodes with all the
+    data."""
     lost = row(7, primary=0, in_sync=(), eligible=(2, 3))
     text = unclean_warning(status(shards=(lost,)), 7, 1)
     assert "has no primary" in text

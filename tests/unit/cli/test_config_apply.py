@@ -1,4 +1,4 @@
-"""What `config apply` makes of a directory."""
+"""How `config apply` turns a directory into changes."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ def version(text: str) -> ConfigVersion:
     return ConfigVersion(3, "text", None, len(text), checksum, 0, "", "", "", {}, False, 0, 9)
 
 
-def test_items_are_called_as_their_files_are(tmp_path: Path) -> None:
-    """However the files are encoded; hidden ones are no items."""
+def test_items_are_named_after_their_files(tmp_path: Path) -> None:
+    """Each file, in any supported encoding, becomes an item of its name; hidden files are
+    skipped."""
     (tmp_path / ".git").mkdir()
     (tmp_path / ".git" / "config").write_text("x")
     (tmp_path / "shop").mkdir()
@@ -28,14 +29,14 @@ def test_items_are_called_as_their_files_are(tmp_path: Path) -> None:
     assert read_files(tmp_path) == {"b.toml": "b = 1\n", "shop/a.yaml": "a: 1\n"}
 
 
-def test_a_file_that_is_not_valid_stops_it_before_anything_is_done(tmp_path: Path) -> None:
+def test_an_invalid_file_aborts_before_any_change(tmp_path: Path) -> None:
     (tmp_path / "b.toml").write_text("b = \n")
     with pytest.raises(InvalidArgumentError, match=r"b\.toml: not valid toml: .*line 1"):
         read_files(tmp_path)
 
 
 def test_files_fit_their_schemas(tmp_path: Path) -> None:
-    """Also that of the group, whose name begins with a dot."""
+    """Files are validated against their schemas, including the group's dot-named schema."""
     (tmp_path / "a.yaml").write_text("size: 1\n")
     (tmp_path / "a.yaml.schema.json").write_text('{"required": ["size"]}')
     (tmp_path / ".schema.json").write_text("{}")
@@ -51,8 +52,8 @@ def test_files_fit_their_schemas(tmp_path: Path) -> None:
         read_files(tmp_path)
 
 
-def test_a_schema_is_changed_before_what_has_to_fit_it() -> None:
-    """And need not fit what is changed next."""
+def test_a_schema_is_changed_before_its_items() -> None:
+    """A schema is published before its items, and need not match those about to change."""
     files = {"a": "1", "a.schema.json": "{}", "b": "2", "b.schema.json": "{}"}
     wanted = changes(wanted_of(files), {"a": version("0"), "b": version("2")})
     assert [(each.name, each.force) for each in wanted] == [
@@ -63,7 +64,7 @@ def test_a_schema_is_changed_before_what_has_to_fit_it() -> None:
 
 
 def test_only_what_differs_is_changed() -> None:
-    """And what is no file is deleted only if that is asked for."""
+    """Only differing items are published, and items without a file are deleted only on request."""
     files = {"new": "1", "same": "2", "other": "3"}
     present = {"same": version("2"), "other": version("x"), "gone": version("y")}
     assert [(each.verb, each.name) for each in changes(wanted_of(files), present)] == [
@@ -74,8 +75,8 @@ def test_only_what_differs_is_changed() -> None:
     assert (last.verb, last.name) == ("delete", "gone")
 
 
-def test_what_cannot_be_an_item_stops_it_before_anything_is_done(tmp_path: Path) -> None:
-    """All of them are named at once; an editor's copy of a file is none."""
+def test_unusable_files_abort_before_any_change(tmp_path: Path) -> None:
+    """Files that cannot be items are reported together, and editor backups are ignored."""
     (tmp_path / "a.yaml").write_text("a: 1\n")
     (tmp_path / "a.yaml~").write_text("a: 0\n")
     assert list(read_files(tmp_path)) == ["a.yaml"]

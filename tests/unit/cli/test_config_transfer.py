@@ -1,4 +1,4 @@
-"""`config copy`, `export` and `import`, at a node: the difference first, then what was shown."""
+"""`config copy`, `export` and `import` against a node: show the diff, then apply it."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ IMPORT = {
 
 
 def run(body: Callable[[Target], Awaitable[None]]) -> None:
-    """Run a body with where a node is, which can keep secrets."""
+    """Run a test body with the address of a node that supports secrets."""
 
     async def life(runtime: SimRuntime) -> None:
         config = config_of(config=ConfigurationConfig(keys="0a" * 32))
@@ -45,8 +45,8 @@ async def call(command: click.Command, target: Target, code: int = 0, **options:
     assert await command.callback.__wrapped__(target, **options) == code  # type: ignore[union-attr]
 
 
-def test_items_are_copied_with_what_is_said_of_them(capsys: pytest.CaptureFixture[str]) -> None:
-    """Some or all, and only those that are otherwise there."""
+def test_items_are_copied_with_their_metadata(capsys: pytest.CaptureFixture[str]) -> None:
+    """Copying transfers the selected items with their metadata, skipping identical ones."""
 
     async def body(target: Target) -> None:
         async with connected(target) as registry:
@@ -86,7 +86,7 @@ def test_items_are_copied_with_what_is_said_of_them(capsys: pytest.CaptureFixtur
 
 
 def test_a_dry_run_says_what_would_be_refused(capsys: pytest.CaptureFixture[str]) -> None:
-    """Unless the schema changes, too."""
+    """A dry run reports schema violations, unless the schema is changed too."""
 
     async def body(target: Target) -> None:
         async with connected(target) as registry:
@@ -105,7 +105,7 @@ def test_a_dry_run_says_what_would_be_refused(capsys: pytest.CaptureFixture[str]
     assert err.startswith("1 change not made: --dry-run.\nWould be refused: a.yaml does not fit")
 
 
-def test_a_zip_file_has_a_group_and_brings_it_back(
+def test_a_group_round_trips_through_a_zip_file(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "all.zip"
@@ -158,8 +158,9 @@ def test_secrets_are_copied_and_neither_shown_nor_exported(
     assert said.err == "1 secret item left out\n"
 
 
-def test_all_files_are_looked_at_before_anything_is_imported(tmp_path: Path) -> None:
-    """What is not of its type may become a text; groups are those of the file, or one for all."""
+def test_all_files_are_validated_before_import(tmp_path: Path) -> None:
+    """Import validates all files first, can treat invalid ones as text, and can override the
+    group."""
     file = tmp_path / "nacos.zip"
     with zipfile.ZipFile(file, "w") as archive:
         archive.writestr("SHOP/a.yaml", "a: @b@")

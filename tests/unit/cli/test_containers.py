@@ -1,6 +1,6 @@
-"""Image, Compose files and manifests: they agree with the command, its keys and each other.
+"""The image, Compose files and manifests match the command, its settings and each other.
 
-No container runs here; `tests/integration/test_kubernetes.py` runs what the pods run.
+No container runs here; `tests/integration/test_kubernetes.py` runs the pods' commands.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def image_variables() -> dict[str, str]:
 
 
 def copied() -> Iterator[str]:
-    """Yield what the image takes from the source tree."""
+    """Yield the source paths that the image copies."""
     for name, text in instructions():
         if name == "COPY" and not text.startswith("--from"):
             yield from text.split()[:-1]
@@ -67,7 +67,7 @@ def services(file: Path) -> dict[str, dict[str, Any]]:
 
 @pytest.fixture(scope="module")
 def shared(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """What nodes of a cluster share."""
+    """Return a directory with the access files that a cluster's nodes share."""
     place = tmp_path_factory.mktemp("shared")
     with pytest.raises(SystemExit) as ended:
         app.main(["access", "init", "--cluster", "--write", str(place)])
@@ -87,8 +87,8 @@ def configured(service: dict[str, Any], shared: Path | None) -> ServerConfig:
 # --- the image -------------------------------------------------------------------------------
 
 
-def test_the_image_has_what_it_is_built_from(tmp_path: Path) -> None:
-    """The files that it copies are there, reach the builder, and make the package."""
+def test_the_build_context_is_complete(tmp_path: Path) -> None:
+    """The copied files exist, are in the build context and suffice to build the package."""
     let_in = {
         line[1:] for line in (ROOT / ".dockerignore").read_text().splitlines() if line[:1] == "!"
     }
@@ -100,8 +100,8 @@ def test_the_image_has_what_it_is_built_from(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def test_the_image_runs_a_node_that_is_reached_and_not_as_root() -> None:
-    """Its command parses, its variables are keys, its ports those of the node."""
+def test_the_image_runs_a_reachable_node_as_non_root() -> None:
+    """The image runs as non-root with a valid command, valid settings and the node's ports."""
     found = dict(instructions())
     entry, command = yaml.safe_load(found["ENTRYPOINT"]), yaml.safe_load(found["CMD"])
     assert entry == ["ss-govern"]
@@ -116,9 +116,7 @@ def test_the_image_runs_a_node_that_is_reached_and_not_as_root() -> None:
 
 
 @pytest.mark.parametrize("file", [ONE, THREE], ids=lambda file: file.stem)
-def test_compose_publishes_on_this_machine_alone_what_nodes_listen_on(
-    file: Path, shared: Path
-) -> None:
+def test_compose_publishes_node_ports_on_loopback_only(file: Path, shared: Path) -> None:
     """Every node has a valid configuration, and both of its ports are published."""
     published, listening, volumes = set(), set(), set()
     for name, service in services(file).items():
@@ -139,7 +137,7 @@ def test_compose_publishes_on_this_machine_alone_what_nodes_listen_on(
 
 
 def test_the_nodes_of_compose_are_its_candidates(shared: Path) -> None:
-    """Each is where the others look for it."""
+    """Each Compose node has the address given in the candidate list."""
     configs = [configured(s, shared) for n, s in services(THREE).items() if n.startswith("node")]
     assert len(configs) == 3
     for config in configs:
@@ -152,7 +150,7 @@ def test_the_nodes_of_compose_are_its_candidates(shared: Path) -> None:
 
 
 def test_the_manifests_agree_with_each_other() -> None:
-    """Names of ports, volumes, services and labels lead somewhere."""
+    """All references to ports, volumes, services and labels resolve."""
     found = manifests()
     stateful = found["StatefulSet", "ss-govern"]["spec"]
     pod = stateful["template"]

@@ -1,4 +1,4 @@
-"""The demonstration's own decisions: who votes, on which ports."""
+"""The demo's choice of voters and ports."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ssgovern.node.config.load import load_config
 
 @pytest.mark.parametrize("count", range(2, NODES_MAX + 1))
 def test_any_number_of_nodes_is_one_cluster(count: int, tmp_path: Path) -> None:
-    """Each configuration is valid; three vote, or one if there are not as many."""
+    """Every demo configuration is valid, with three voters, or one for fewer than three nodes."""
     ports = [7420 + 10 * number for number in range(count)]
     nodes = []
     for text in configurations(tmp_path / 'a "b"', ports):
@@ -31,8 +31,8 @@ def test_any_number_of_nodes_is_one_cluster(count: int, tmp_path: Path) -> None:
         assert node.advertised(port) == f"{HOST}:{port}"
 
 
-def test_ports_are_those_asked_for_or_it_is_said() -> None:
-    """Ten apart; if one of them is taken, none is used."""
+def test_requested_ports_are_used_or_reported_busy() -> None:
+    """Ports are assigned ten apart, and the demo fails if one is in use."""
     first = min(free_ports(0, 1)[0], 65_000)
     with socket.socket() as taken:
         taken.bind((HOST, first + 10))
@@ -43,6 +43,6 @@ def test_ports_are_those_asked_for_or_it_is_said() -> None:
 
 
 def test_any_free_ports_differ() -> None:
-    """Nodes do not get each other's port."""
+    """Automatically chosen ports are distinct."""
     ports = free_ports(0, 5)
     assert len(set(ports)) == 5

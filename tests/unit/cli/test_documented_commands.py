@@ -1,4 +1,4 @@
-"""Every command that a document shows is one that there is, with the options it names."""
+"""Every command and option shown in the documentation exists."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ def options_of(command: click.Command) -> set[str]:
 
 
 def test_there_are_commands_to_check() -> None:
-    """The search has not lost its object."""
+    """The search finds commands in the documentation."""
     assert len(set(shown())) > 60
 
 
 @pytest.mark.parametrize(("document", "arguments"), sorted(set(shown())))
 def test_a_command_in_a_document_exists(document: str, arguments: str) -> None:
-    """What a reader copies is understood."""
+    """Each documented command exists and has the options shown."""
     command: click.Command = LazyGroup()
     # What follows two dashes belongs to another program.
     words = arguments.partition(" -- ")[0].split()

@@ -1,4 +1,4 @@
-"""The load of `bench`: what its connections do when the run ends before they do."""
+"""Load connections of `bench` that outlive the run."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from ssgovern.errors import UnauthenticatedError
 from ssgovern.wire.pb import model_pb2
 
 
-def test_a_connection_may_end_after_nobody_waits_for_it() -> None:
-    """One session that is refused ends the run; the others' connections close without a fault."""
+def test_a_connection_may_close_after_the_run_ends() -> None:
+    """After a rejected session ends the run, the other connections close without an error."""
 
     async def program() -> None:
         key = model_pb2.ServiceKey(namespace="bench", group="default", service="orders")

@@ -1,4 +1,4 @@
-"""`sessions` and `events`, and the same without an event loop, against a real node."""
+"""`sessions`, `events` and their blocking SDK equivalents, against a real node."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ def call(address: str, *arguments: str) -> Result:
     return CliRunner().invoke(app, [*arguments, "-s", address, "-n", "test"], env=cleared)
 
 
-def test_what_is_typed_shows_who_is_there_and_what_happened(tmp_path: Path) -> None:
-    """As a table and as a document, of all or of what is asked for."""
+def test_the_commands_show_sessions_and_events(tmp_path: Path) -> None:
+    """Sessions and events are shown as a table or as JSON, with or without filters."""
 
     async def body(stage: Stage) -> None:
         address = f"127.0.0.1:{stage.ready.port}"
@@ -56,8 +56,8 @@ def test_what_is_typed_shows_who_is_there_and_what_happened(tmp_path: Path) -> N
     for_real(body, tmp_path)
 
 
-def test_without_an_event_loop_it_is_the_same(tmp_path: Path) -> None:
-    """Pages of sessions, pages of events, and those that follow, until it is closed."""
+def test_the_blocking_client_reads_sessions_and_events(tmp_path: Path) -> None:
+    """The blocking client pages through sessions and events, and follows events until closed."""
 
     async def body(stage: Stage) -> None:
         def program() -> None:
@@ -84,8 +84,8 @@ def test_without_an_event_loop_it_is_the_same(tmp_path: Path) -> None:
     for_real(body, tmp_path)
 
 
-def test_a_line_cannot_be_broken_by_what_others_name_things() -> None:
-    """Control characters in ids and metadata are shown, not obeyed."""
+def test_control_characters_are_escaped() -> None:
+    """Control characters in ids and metadata are escaped."""
     event = Event(
         EventKind.UPDATED,
         1_700_000_000_000,

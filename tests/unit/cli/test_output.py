@@ -1,4 +1,4 @@
-"""Tables and documents: aligned, complete, and harmless whatever is in them."""
+"""Table and JSON output is aligned, complete and safe for terminals."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def table(out: io.StringIO) -> str:
     return out.getvalue()
 
 
-def test_a_table_that_nobody_looks_at_is_aligned_and_never_cut() -> None:
-    """Columns line up by display width, wide characters included; no colours."""
+def test_a_piped_table_is_aligned_and_never_truncated() -> None:
+    """A piped table has no colours and is aligned by display width, including wide characters."""
     header, orders, chinese = table(io.StringIO()).splitlines()
     assert header == "SERVICE   N  NOTE"
     assert orders == f"orders    3  {'x' * 200}"
@@ -46,7 +46,7 @@ def test_a_table_that_nobody_looks_at_is_aligned_and_never_cut() -> None:
 
 
 def test_a_table_on_a_terminal_has_colours_unless_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """NO_COLOR and dumb terminals get none, and the content stays the same."""
+    """NO_COLOR and dumb terminals disable colours without changing the content."""
     monkeypatch.setenv("COLUMNS", "120")
     assert "\x1b[1morders" in table(Terminal())
     monkeypatch.setenv("NO_COLOR", "1")
@@ -58,7 +58,7 @@ def test_a_table_on_a_terminal_has_colours_unless_refused(monkeypatch: pytest.Mo
 
 @pytest.mark.parametrize("stream", [io.StringIO(), Terminal()], ids=["pipe", "terminal"])
 def test_metadata_cannot_drive_the_terminal(stream: io.StringIO) -> None:
-    """Escape sequences, line breaks and rich's markup are shown as they are."""
+    """Escape sequences, line breaks and rich markup in metadata are not interpreted."""
     print_table(("M",), [("a\x1b[2Jb\nc [red]d[/red]",)], stream=stream)
     print_facts({"name": "\x1b]0;title\x07"}, stream=stream)
     shown = stream.getvalue()
@@ -68,7 +68,7 @@ def test_metadata_cannot_drive_the_terminal(stream: io.StringIO) -> None:
 
 
 def test_json_is_one_line_and_survives_lone_surrogates() -> None:
-    """Any text that Python holds can be written."""
+    """JSON output is one line and can encode lone surrogates."""
     out = io.StringIO()
     print_json({"a": "名\ud800"}, stream=out)
     assert out.getvalue().count("\n") == 1
@@ -88,7 +88,7 @@ def test_facts_are_aligned() -> None:
     [(0, "0 B"), (1023, "1023 B"), (1024, "1.0 KiB"), (64 << 20, "64.0 MiB"), (5 << 40, "5.0 TiB")],
 )
 def test_sizes(count: int, text: str) -> None:
-    """Sizes have binary units and one digit."""
+    """Sizes use binary units and one decimal place."""
     assert bytes_text(count) == text
 
 
@@ -109,13 +109,13 @@ def test_durations(ms: int, text: str) -> None:
 
 
 def test_counts_and_escapes() -> None:
-    """One is singular; printable text is left alone."""
+    """A count of one is singular, and printable text is not escaped."""
     assert [counted(1, "segment"), counted(1234, "segment")] == ["1 segment", "1,234 segments"]
     assert visible("plain 名") == "plain 名"
 
 
 def test_a_document_cannot_drive_the_terminal() -> None:
-    """Nor turn the direction of writing; it is the same document, and elsewhere left as it is."""
+    """On a terminal only, JSON escapes control and bidi characters without changing its value."""
     document = {"订单": "\x1b[2J \x7f \x9b2J \u202egnp.exe \u2066 \u2028 é 🙂 \U000e0041"}
     terminal, pipe = Terminal(), io.StringIO()
     print_json(document, stream=terminal)

@@ -1,4 +1,4 @@
-"""`cluster secret --rotate`: what is to be done next, by what nodes accept."""
+"""`cluster secret --rotate` derives the next step from the secrets that nodes accept."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ def nodes_of(*accepts: str) -> list[NodeSecrets]:
 def test_the_next_step_follows_from_what_nodes_accept(
     accepts: tuple[str, ...], word: str, todo: tuple[int, ...]
 ) -> None:
-    """The old secret may go when every node has the new one, and not before."""
+    """The old secret may be removed only after every node has the new one."""
     step = next_step(nodes_of(*accepts))
     assert (step.word, step.nodes) == (word, todo)
 
 
-def test_it_says_what_to_type_where() -> None:
-    """The command names the file of each node; who has none is told what to write."""
+def test_instructions_are_given_per_node() -> None:
+    """The instructions name each node's secret file, or the setting for a node without one."""
     one, two = nodes_of("ab", "a")
     three = NodeSecrets(3, "n3", ("a",))
     text = "\n".join(next_step([one, two, three]).lines)
@@ -56,15 +56,15 @@ def test_it_says_what_to_type_where() -> None:
     assert "Remove the old one, a, from" in text
 
 
-def test_a_node_that_is_away_is_named() -> None:
-    """It would come back with a secret that nobody accepts."""
+def test_an_unreachable_node_is_named() -> None:
+    """An unreachable node is named, because it would return with an outdated secret."""
     for accepts in (("a", "?"), ("ab", "a", "?"), ("ab", "ab", "?")):
         text = "\n".join(next_step(nodes_of(*accepts)).lines)
         assert f"No answer from node {len(accepts)}: do the same there before it starts" in text
 
 
 def test_nodes_of_the_first_version_come_first() -> None:
-    """They cannot read a file with two secrets."""
+    """First-version nodes must be upgraded first, because they cannot read two secrets."""
     nodes = [node._replace(accepts_older=True) for node in nodes_of("a", "a")]
     step = next_step(nodes)
     assert step.word == "upgrade"

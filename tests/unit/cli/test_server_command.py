@@ -27,7 +27,7 @@ from ssgovern.node.shards.recovery import StartProgress
 
 def check(*arguments: str, **environ: str) -> Result:
     cleared: dict[str, str | None] = {key.variable: None for key in config_keys()}
-    # Whoever has the usual port on the machine of the tests would be a fault.
+    # The default port may be in use on the test machine.
     cleared["SS_GOVERN_LISTEN_PORT"] = "0"
     return CliRunner().invoke(app, ["server", "--check", *arguments], env={**cleared, **environ})
 
@@ -39,7 +39,7 @@ def ready(**fields: int) -> NodeReady:
 
 
 def test_flags_win_over_environment_over_file(tmp_path: Path) -> None:
-    """The effective configuration can be looked at without starting anything."""
+    """In the printed configuration, flags override the environment, which overrides the file."""
     file = tmp_path / "c.toml"
     file.write_text("data_dir = 'a'\ndurability = 'interval(9ms)'\n[session]\nttl_ms = 4000\n")
     result = check(
@@ -53,7 +53,7 @@ def test_flags_win_over_environment_over_file(tmp_path: Path) -> None:
 
 
 def test_a_secret_is_not_shown() -> None:
-    """Whether there is one can be seen, which one it is cannot."""
+    """The printed configuration shows that a secret is set, but not its value."""
     secret = "a-secret-that-nobody-may-see"
     plain, dumped = (
         check(SS_GOVERN_CLUSTER_SECRET=secret),
@@ -71,8 +71,8 @@ def test_every_key_is_a_flag_that_help_explains() -> None:
     assert "[default: 7420]" in text
 
 
-def test_all_faults_are_told_at_once_and_nothing_is_started(tmp_path: Path) -> None:
-    """File, environment and flags in one message, exit code 2."""
+def test_all_configuration_errors_are_reported_together(tmp_path: Path) -> None:
+    """Errors in the file, environment and flags are reported in one message, with exit code 2."""
     file = tmp_path / "c.toml"
     file.write_text("[listen]\nprot = 1\n")
     result = check(
@@ -86,7 +86,7 @@ def test_all_faults_are_told_at_once_and_nothing_is_started(tmp_path: Path) -> N
 
 
 def test_a_named_file_that_is_missing_is_an_error() -> None:
-    """Only the default file may be absent."""
+    """A configuration file that was named explicitly must exist."""
     result = check("--config", "nowhere.toml")
     assert result.exit_code == 2
     assert "nowhere.toml: cannot be read: No such file or directory" in result.output
@@ -99,8 +99,8 @@ def test_the_default_file_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPat
     assert json.loads(check("--json").output)["node"]["name"] == "found"
 
 
-def test_the_banner_says_who_where_what_and_how_to_stop() -> None:
-    """All that one asks after a start is there."""
+def test_the_banner_describes_the_node() -> None:
+    """The banner shows the node's identity, addresses, data and how to stop it."""
     config = ServerConfig(node=NodeConfig(name="n7", id=7), data_dir="/d")
     text = banner(config, ready(), "")
     for words in ("n7 (id 7)", "127.0.0.1:7420", "/d", "sync", "a fresh start", "Ctrl-C"):
@@ -110,8 +110,8 @@ def test_the_banner_says_who_where_what_and_how_to_stop() -> None:
     assert "1 service, 2 instances, 3 sessions, in 1.2 s" in text
 
 
-def test_the_banner_warns_of_an_open_door() -> None:
-    """An address that others reach is shown as such; hints name one that can be dialled."""
+def test_the_banner_warns_of_an_exposed_address() -> None:
+    """The banner flags an externally reachable address, and its hints use a connectable one."""
     config = ServerConfig(listen=ListenConfig(host="0.0.0.0", insecure=True))
     text = banner(config, ready()._replace(host="0.0.0.0", port=7500), "")
     assert "without access control" in text
@@ -131,7 +131,7 @@ class Terminal(io.StringIO):
 def test_recovery_shows_progress_only_if_it_takes_longer_than_a_second(
     out: io.StringIO, shown: str
 ) -> None:
-    """A quick start says nothing, a slow one how far it is; on a terminal the line goes away."""
+    """Only a slow recovery shows progress, and a terminal clears the line afterwards."""
     times = iter([0.0, 0.9, 1.5, 1.55])
     line = StartProgressLine(out, lambda: next(times))
     line.on_progress(StartProgress("snapshots", 1, 2))
@@ -143,8 +143,8 @@ def test_recovery_shows_progress_only_if_it_takes_longer_than_a_second(
     assert out.getvalue().endswith("\r\x1b[K" if out.isatty() else shown)
 
 
-def test_waiting_for_others_is_said_once_for_each_thing_missing() -> None:
-    """Nobody has to guess why a node of a cluster is not ready; a log is not filled with it."""
+def test_each_reason_for_waiting_is_printed_once() -> None:
+    """A cluster node that is not ready prints each reason once."""
     out = io.StringIO()
     line = StartProgressLine(out, lambda: 0.0)
     missing = "waiting for candidates 2 (10.0.0.2:7420: refused\x1b)"
@@ -162,10 +162,10 @@ def test_waiting_for_others_is_said_once_for_each_thing_missing() -> None:
         ({"join": "h:1,h:2"}, 4, "joins through h:1, h:2; reached at 127.0.0.1:7420"),
     ],
 )
-def test_the_banner_says_which_part_a_node_has_in_its_cluster(
+def test_the_banner_shows_the_cluster_role(
     cluster: dict[str, str], node_id: int, words: str
 ) -> None:
-    """Whether it votes, and where others reach it."""
+    """The banner shows whether the node votes, and its advertised address."""
     config = ServerConfig(node=NodeConfig(id=node_id), cluster=ClusterConfig(**cluster))
     assert words in banner(config, ready(), "")
     assert "cluster" not in banner(ServerConfig(), ready(), "")

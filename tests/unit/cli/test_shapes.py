@@ -1,4 +1,4 @@
-"""How instances and their changes are put into words."""
+"""Formatting of instances and their changes."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ ONE = Instance("10.0.0.1:80", "10.0.0.1", 80, metadata={"lane": "gray", "b": "1"
         (replace(ONE, weight=0.0), Cell("no weight", "warn")),
     ],
 )
-def test_state_tells_every_reason(instance: Instance, cell: Cell) -> None:
-    """What keeps an instance out of traffic is said, all of it; only `up` is good."""
+def test_state_lists_every_reason(instance: Instance, cell: Cell) -> None:
+    """The state lists every reason why an instance gets no traffic; only `up` is shown as good."""
     assert state(instance) == cell
     assert (cell.text == "up") is instance.available
 
 
 def test_difference_names_what_changed_and_nothing_else() -> None:
-    """Old and new value of each field, added and removed pairs of metadata."""
+    """A diff shows old and new field values, and added and removed metadata."""
     new = replace(ONE, weight=50.0, enabled=False, metadata={"lane": "blue", "c": "2"}, zone="z")
     assert difference(ONE, new) == (
         "state up -> disabled, weight 100 -> 50, zone - -> z, -b, +c=2, lane=gray -> blue"
@@ -41,7 +41,7 @@ def test_difference_names_what_changed_and_nothing_else() -> None:
 def test_addresses_have_a_column_only_if_ids_do_not_tell_them(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """A table does not say the same thing twice."""
+    """The address column is omitted when the ids already are the addresses."""
     print_instances([ONE])
     assert "ADDRESS" not in capsys.readouterr().out
     print_instances([ONE, replace(ONE, id="other")])
@@ -51,7 +51,7 @@ def test_addresses_have_a_column_only_if_ids_do_not_tell_them(
 
 
 def test_the_document_has_every_field() -> None:
-    """Programs see all of an instance, under stable names."""
+    """The JSON document has every field of an instance, under stable names."""
     assert list(instance_document(ONE)) == [
         "id",
         "host",

@@ -1,4 +1,4 @@
-"""`tls`: what it makes can be used, and is never overwritten."""
+"""`tls` creates usable certificates and never overwrites files."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def run(*arguments: str) -> Result:
 
 
 def test_init_makes_a_ca_nodes_and_a_client_that_fit_together(tmp_path: Path) -> None:
-    """Contexts can be made of them; keys are for their owner alone."""
+    """The generated files load into TLS contexts, and keys are readable only by their owner."""
     out = tmp_path / "tls"
     result = run("tls", "init", "--out", str(out), "--hosts", "a.example,10.0.0.1", "--hosts", "b")
     assert result.exit_code == 0, result.output
@@ -36,7 +36,7 @@ def test_init_makes_a_ca_nodes_and_a_client_that_fit_together(tmp_path: Path) ->
 
 
 def test_init_again_adds_to_the_same_ca(tmp_path: Path) -> None:
-    """Nothing that is there is touched."""
+    """A second `init` reuses the CA and leaves existing files unchanged."""
     run("tls", "init", "--out", str(tmp_path))
     before = {path.name: path.read_bytes() for path in tmp_path.iterdir()}
     assert run("tls", "init", "--out", str(tmp_path), "--hosts", "c").exit_code == 0
@@ -55,8 +55,8 @@ def test_init_again_adds_to_the_same_ca(tmp_path: Path) -> None:
         (("show", "/nowhere.pem"), "/nowhere.pem: cannot be read"),
     ],
 )
-def test_what_is_wrong_is_said(arguments: tuple[str, ...], words: str, tmp_path: Path) -> None:
-    """In a sentence, with an exit code for wrong usage."""
+def test_invalid_usage_is_reported(arguments: tuple[str, ...], words: str, tmp_path: Path) -> None:
+    """Invalid usage prints one sentence and exits with the usage code."""
     if arguments[0] == "init" and "--out" not in arguments:
         arguments = (*arguments, "--out", str(tmp_path))
     result = run("tls", *arguments)

@@ -1,4 +1,4 @@
-"""What `wal inspect` tells of records that are no changes of a service."""
+"""`wal inspect` output for records other than service changes."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ def log_in(directory: Path, records: list[LogEntry]) -> None:
         (directory / name).write_bytes(image.read(name))
 
 
-def test_cuts_and_promises_are_told(tmp_path: Path) -> None:
-    """Each kind of record is counted by its name, and shown with what it means."""
+def test_cuts_and_promises_are_shown(tmp_path: Path) -> None:
+    """Each record type is counted by name and shown with its meaning."""
     log_in(tmp_path, [LogEntry(7, 3, 41, b""), epoch_promise(7, 4), cut_record(7, 3, 40)])
     counted = CliRunner().invoke(app, ["wal", "inspect", str(tmp_path), "--json"])
     assert json.loads(counted.output)["records"] == {"cut": 1, "entry": 1, "epoch": 1}

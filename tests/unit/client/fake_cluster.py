@@ -1,7 +1,7 @@
-"""Several fake nodes with one state between them, and a shard map that tests change at will.
+"""Fake nodes with shared state and a shard map that tests control.
 
-What one node takes all others have at once, unless a node is told to lag. There is no
-controller: a test says who is primary.
+Writes are visible on all nodes immediately, unless a node is set to lag. There is no controller:
+the test assigns primaries.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class Row:
-    """Who has a shard."""
+    """The nodes assigned to a shard."""
 
     def __init__(self, primary: int, holders: Iterable[int]) -> None:
         self.epoch = 1
@@ -36,7 +36,7 @@ class Row:
 
 
 class ClusterNode(FakeNode):
-    """One node; what it keeps is the cluster's."""
+    """A node backed by the cluster's shared state."""
 
     def __init__(self, cluster: FakeCluster, number: int) -> None:
         self.cluster = cluster
@@ -51,7 +51,7 @@ class ClusterNode(FakeNode):
         """The map it answers with instead of the present one."""
         super().__init__()
 
-    # The state is the cluster's: what the base class sets when it is made is ignored.
+    # The state belongs to the cluster, so the base constructor's assignments are ignored.
 
     @property
     def services(self) -> Any:
@@ -78,12 +78,12 @@ class ClusterNode(FakeNode):
         self.cluster.revision = value
 
     def lag(self) -> None:
-        """Stay as it is, whatever the others take."""
+        """Freeze this node's state while the others accept writes."""
         cluster = self.cluster
         self.past = copy.deepcopy((cluster.services, cluster.changed, cluster.revision))
 
     def catch_up(self) -> None:
-        """Have what the others have, and tell."""
+        """Catch up with the other nodes and notify subscribers."""
         assert self.past is not None
         since = self.past[2]
         self.past = None
@@ -217,7 +217,7 @@ class ClusterNode(FakeNode):
 
 
 class FakeCluster:
-    """The nodes, what they keep, and the map."""
+    """The nodes, their shared state and the shard map."""
 
     def __init__(self, world: World, size: int = 3, *, copies: int = 3) -> None:
         self.cluster_id = b"c" * 16
@@ -279,7 +279,8 @@ class FakeCluster:
         return update
 
     def change(self, deed: Callable[[int, Row], bool], *, tell: bool = True) -> None:
-        """Change rows: all of which `deed` says that it changed them."""
+        """Apply `deed` to every row, and give the new map version to those it reports as
+        changed."""
         since = self.version
         self.version += 1
         for shard, row in enumerate(self.rows):
@@ -296,7 +297,7 @@ class FakeCluster:
                     connection.send(frame)
 
     def fail_over(self, dead: int, *, tell: bool = True) -> None:
-        """Fence a node: its shards go to the next holder that lives."""
+        """Fence a node and move its shards to the next live holder."""
         self.live[dead] = False
 
         def promote(shard: int, row: Row) -> bool:
@@ -311,7 +312,7 @@ class FakeCluster:
         self.change(promote, tell=tell)
 
     def leave(self, number: int) -> None:
-        """Have a node gone for good, and nowhere in the map."""
+        """Remove a node from the map permanently."""
         del self.live[number]
 
         def drop(shard: int, row: Row) -> bool:
@@ -327,7 +328,7 @@ class FakeCluster:
         self.change(drop)
 
     def give_back(self, number: int) -> None:
-        """Have a node that returned back in every in-sync set it was in."""
+        """Put a returned node back into its in-sync sets."""
         self.live[number] = True
 
         def join(shard: int, row: Row) -> bool:
@@ -340,7 +341,7 @@ class FakeCluster:
 
 
 class ClusterStage(Stage):
-    """A simulated world with a cluster in it, and its one-node namesake asleep."""
+    """A simulated world with a cluster; the base stage's single node is unused."""
 
     def __init__(self, seed: int = 1, size: int = 3, *, copies: int = 3) -> None:
         super().__init__(seed)

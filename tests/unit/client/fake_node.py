@@ -1,7 +1,7 @@
-"""A node without a log, that can be told to misbehave. For tests of the SDK alone.
+"""A fake node with fault injection and no log, for testing the SDK in isolation.
 
-Runs on any asyncio loop. Its state is this object, so it survives that its process is killed;
-`restart_lossy` makes it a node that remembers nothing.
+It runs on any asyncio loop. Its state lives in this object and so survives a killed process;
+`restart_lossy` discards it.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ REQUESTS: dict[int, type[Message]] = {
 
 
 class FakeNode:
-    """One node and the faults it has been told to have."""
+    """One node and its injected faults."""
 
     def __init__(self) -> None:
         self.cluster_id = b"c" * 16
@@ -125,11 +125,11 @@ class FakeNode:
         return next(message for seen, message in reversed(self.requests) if seen is type_)
 
     def put(self, key: ServiceKey, instance: Instance) -> None:
-        """Register an instance that belongs to nobody, and tell."""
+        """Register an instance without an owner and notify subscribers."""
         self._put(key, instance_to_wire(instance))
 
     def take(self, key: ServiceKey, instance_id: str) -> None:
-        """Remove an instance, and tell."""
+        """Remove an instance and notify subscribers."""
         if self.services.get(key, {}).pop(instance_id, None) is not None:
             self._tell(key, instance_id)
 
@@ -182,11 +182,11 @@ class FakeNode:
         )
 
     def end_session(self, session_id: bytes) -> None:
-        """Remove all that a session registered."""
+        """Remove a session's instances."""
         for key, instance_id in self.sessions.pop(session_id, {}):
             self.take(key, instance_id)
 
-    # --- what requests do ------------------------------------------------------------------
+    # --- request handlers ------------------------------------------------------------------
 
     def handle(self, connection: FakeConnection, type_: int, request: Message) -> Message:
         """Carry out a request and return the answer."""
@@ -284,7 +284,7 @@ class FakeNode:
                 raise AssertionError(f"type {type_} is not faked")
 
     def shard_map(self) -> native_pb2.ShardMapUpdate:
-        """Return the map of a node that stands alone."""
+        """Return the map of a standalone node."""
         update = native_pb2.ShardMapUpdate(cluster_id=self.cluster_id, version=1)
         update.nodes.add(node_id=1, name="fake", live=True)
         for shard in range(SHARDS):
@@ -371,7 +371,7 @@ class FakeConnection(FrameConnection):
         )
 
     def in_one_write(self, deed: Callable[[], object]) -> None:
-        """Have all that something sends arrive together."""
+        """Deliver everything sent during the call in one write."""
         frames: list[bytes] = []
         self.send, self.send_all = frames.append, frames.extend  # type: ignore[method-assign]
         deed()

@@ -33,10 +33,7 @@ class Stage:
         self.world.process(name or f"program{self._programs}", program).start()
 
     def play(self, program: Program, *, within_s: float = 120.0) -> None:
-        """Run a client program to its end; fail if it raised, was stuck or left an error.
-
-        The world ends with it.
-        """
+        """Run a client program, then end the world; fail if it raised, hung or left an error."""
         try:
             self._play(program, within_s)
         finally:
@@ -55,7 +52,7 @@ class Stage:
         assert not self.world.errors, [str(error) for error in self.world.errors]
 
     def at_node(self, deed: Callable[..., object], *args: object) -> None:
-        """Have something done at the node, from a client program."""
+        """Run a function on the node, from a client program."""
         self.world.after(0.0, lambda: deed(*args))
 
     def restart_node(self, *, down_s: float = 0.5, lossy: bool = False) -> None:
@@ -88,5 +85,5 @@ def ids(instances: tuple[Instance, ...]) -> list[str]:
 
 
 def shape(change: ssgovern.Change) -> tuple[list[str], list[str], list[str]]:
-    """Return the ids of what a change added, changed and removed."""
+    """Return the ids that a change added, changed and removed."""
     return ids(change.added), ids(change.changed), ids(change.removed)

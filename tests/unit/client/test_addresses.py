@@ -20,7 +20,7 @@ from ssgovern.errors import InvalidArgumentError
     ],
 )
 def test_addresses_are_read(text: str | list[str], expected: list[Address]) -> None:
-    """Ports may be left out, IPv6 takes brackets, several are separated by commas."""
+    """Addresses are comma-separated, with optional ports and brackets for IPv6."""
     assert parse_addresses(text) == expected
 
 
@@ -28,6 +28,6 @@ def test_addresses_are_read(text: str | list[str], expected: list[Address]) -> N
     "text", ["", ",", "a:", "a:0", "a:65536", "a:x", ":5", "[::1", "[::1]5", []]
 )
 def test_wrong_addresses_are_refused(text: str | list[str]) -> None:
-    """What is no address raises an error that shows it."""
+    """An invalid address raises an error that quotes it."""
     with pytest.raises(InvalidArgumentError):
         parse_addresses(text)

@@ -1,4 +1,4 @@
-"""What an operator asks of the cluster, as the client words it."""
+"""The client's cluster administration requests."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 
-def test_the_status_is_told_as_values() -> None:
-    """Nodes and, if asked for, shards; everything frozen."""
+def test_status_is_returned_as_frozen_values() -> None:
+    """Status returns immutable nodes and, on request, shards."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -73,10 +73,10 @@ def test_the_status_is_told_as_values() -> None:
         ),
     ],
 )
-def test_a_command_is_sent_once_and_its_sentence_returned(
+def test_a_command_is_sent_once_and_its_reply_returned(
     command: Callable[[Any], Any], sent: native_pb2.ClusterCommandRequest
 ) -> None:
-    """Each command is what it says, and a controller that is not there yet is waited for."""
+    """Each command is sent with its arguments, and waits for a controller if there is none."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -93,8 +93,8 @@ def test_a_command_is_sent_once_and_its_sentence_returned(
     stage.play(program)
 
 
-def test_the_last_resort_is_not_repeated_blindly() -> None:
-    """A lost answer to an unclean election is an unknown outcome; other commands are repeated."""
+def test_an_unclean_election_is_not_retried() -> None:
+    """A lost reply to an unclean election is an unknown outcome; other commands are retried."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -113,7 +113,7 @@ def test_the_last_resort_is_not_repeated_blindly() -> None:
 
 @pytest.mark.parametrize("changes", [{}, {"shards": 3}, {"copies": -1}, {"copies": 1 << 32}])
 def test_settings_that_do_not_exist_are_not_sent(changes: dict[str, int]) -> None:
-    """A wrong name or number is the caller's, and names what is allowed."""
+    """An invalid setting name or value fails locally with an error that lists the valid ones."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:

@@ -1,4 +1,4 @@
-"""What callers write by mistake, and what environments and YAML make of a number."""
+"""Argument validation, including numbers passed as text."""
 
 from __future__ import annotations
 
@@ -51,8 +51,8 @@ MISTAKES: dict[str, tuple[str, Call]] = {
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_mistake_is_refused_in_words_that_name_the_argument(mistake: str) -> None:
-    """Not by whatever fails first inside."""
+def test_an_error_names_the_invalid_argument(mistake: str) -> None:
+    """An invalid argument raises an error that names it."""
     words, call = MISTAKES[mistake]
 
     async def program(runtime: SimRuntime) -> None:
@@ -64,7 +64,7 @@ def test_a_mistake_is_refused_in_words_that_name_the_argument(mistake: str) -> N
 
 
 def test_other_mistakes_are_refused_where_they_are_made() -> None:
-    """Those of `connect` and `subscribe`, which are not awaited."""
+    """`connect` and `subscribe` reject invalid arguments when called."""
 
     async def program(runtime: SimRuntime) -> None:
         async with connect(runtime) as registry:
@@ -92,7 +92,7 @@ def test_other_mistakes_are_refused_where_they_are_made() -> None:
 
 
 def test_numbers_may_be_written_as_text() -> None:
-    """As `os.environ` has them."""
+    """Numeric arguments may be strings, as they are in `os.environ`."""
 
     async def program(runtime: SimRuntime) -> None:
         options: Any = {"port": "8080", "weight": "50", "timeout": "5"}
@@ -106,7 +106,7 @@ def test_numbers_may_be_written_as_text() -> None:
 
 
 def test_the_environment_names_the_nodes_and_the_token(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As for the command; a newline at the end is none of the token's."""
+    """Addresses and token are read from the environment, ignoring the token's trailing newline."""
     monkeypatch.delenv("SS_GOVERN_SERVER", raising=False)
     assert parse_addresses(None) == [Address("127.0.0.1", 7420)]
     monkeypatch.setenv("SS_GOVERN_SERVER", "a:1,b")

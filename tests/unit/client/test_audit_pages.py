@@ -1,4 +1,4 @@
-"""The audit of many nodes in pages, without nodes."""
+"""Merging and paging the audit logs of several nodes, without real nodes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Entries = list[native_pb2.AuditEntry]
 
 
 def entries(node: int, times_ms: Sequence[int]) -> Entries:
-    """What a node wrote down, numbered from 1."""
+    """Return a node's audit entries, numbered from 1."""
     return [
         native_pb2.AuditEntry(node_id=node, number=number, time_ms=time_ms)
         for number, time_ms in enumerate(times_ms, 1)
@@ -28,12 +28,12 @@ def entries(node: int, times_ms: Sequence[int]) -> Entries:
 
 
 def answer(kept: Entries, before: int, limit: int) -> Entries:
-    """As a node answers."""
+    """Return the response that a node would send."""
     return [each for each in reversed(kept) if not before or each.number < before][:limit]
 
 
 def walk(nodes: dict[int, Entries], limit: int, *, noting: int = 0) -> Entries:
-    """Read all pages; after each, a node writes one more entry down."""
+    """Read all pages, while a node appends an entry after each."""
     told: Entries = []
     token = ""
     while True:
@@ -54,8 +54,8 @@ times = st.lists(st.integers(0, 50), max_size=12)
 
 
 @given(st.dictionaries(st.integers(1, 4), times, min_size=1), st.integers(1, 7))
-def test_each_entry_is_told_once(found: dict[int, list[int]], limit: int) -> None:
-    """By all pages together, each node's by falling number, though clocks were set back."""
+def test_each_entry_is_returned_once(found: dict[int, list[int]], limit: int) -> None:
+    """Paging returns each entry once, newest first per node, even if clocks were set back."""
     nodes = {node: entries(node, sorted_or_not) for node, sorted_or_not in found.items()}
     told = walk(nodes, limit)
     assert sorted((e.node_id, e.number) for e in told) == sorted(
@@ -67,14 +67,14 @@ def test_each_entry_is_told_once(found: dict[int, list[int]], limit: int) -> Non
 
 
 @given(st.dictionaries(st.integers(1, 4), times, min_size=1), st.integers(1, 7))
-def test_pages_go_by_time_where_clocks_do(found: dict[int, list[int]], limit: int) -> None:
-    """The newest first, of all nodes."""
+def test_pages_are_ordered_by_time(found: dict[int, list[int]], limit: int) -> None:
+    """With monotonic clocks, entries from all nodes are returned newest first."""
     told = walk({node: entries(node, sorted(each)) for node, each in found.items()}, limit)
     assert [each.time_ms for each in told] == sorted((e.time_ms for e in told), reverse=True)
 
 
-def test_what_is_written_down_meanwhile_is_left_out() -> None:
-    """A walk ends, and tells what was there when it began, though a node goes on writing."""
+def test_entries_added_during_paging_are_omitted() -> None:
+    """Paging ends and returns the entries that existed at its start, despite new writes."""
     nodes = {1: entries(1, []), 2: entries(2, [5, 6, 7]), 3: entries(3, [1, 2])}
     told = walk(nodes, 1, noting=1)
     assert [(each.node_id, each.number) for each in told] == [
@@ -89,15 +89,15 @@ def test_what_is_written_down_meanwhile_is_left_out() -> None:
 @pytest.mark.parametrize(
     "text", ["x", "1", "1.0", "1.2-", "1.2-1.3", "-1.2", "1.2.3", "1." + "9" * 20]
 )
-def test_what_no_page_ended_with_is_refused(text: str) -> None:
-    """A token that was made up is told from one that was given."""
+def test_an_invalid_page_token_is_rejected(text: str) -> None:
+    """A made-up page token is rejected."""
     with pytest.raises(InvalidArgumentError):
         _places(text)
     assert _places("1.5-12.7") == {1: 5, 12: 7}
 
 
-def test_who_follows_is_shown_the_newest_also_if_nobody_answers_at_first() -> None:
-    """They are told as soon as a node does."""
+def test_following_waits_for_the_first_node_to_respond() -> None:
+    """Following the audit yields the recent entries as soon as any node responds."""
     stage = ClusterStage(size=2)
     for node in stage.cluster.nodes.values():
         node.refusals[MessageType.AUDIT] = [ShuttingDownError("in a moment")]

@@ -1,4 +1,4 @@
-"""Registering while there is no registry yet: a program starts, and is registered later."""
+"""Background registration for a program that starts before the registry."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ def listed(stage: Stage) -> list[str]:
 
 
 def test_a_program_that_starts_first_is_registered_as_soon_as_a_node_answers() -> None:
-    """It does not wait, and has its host and id from the connection that comes."""
+    """Background registration returns immediately and gets host and id from the first
+    connection."""
     stage = Stage()
     stage.process.kill()
 
@@ -50,10 +51,10 @@ def test_a_program_that_starts_first_is_registered_as_soon_as_a_node_answers() -
     stage.play(program, within_s=200)
 
 
-def test_what_is_refused_for_good_is_seen_on_the_registration(
+def test_a_permanent_failure_appears_on_the_registration(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """A right that lacks, a token that nobody knows; a bad argument is told at once."""
+    """Access errors appear on the registration, while a bad argument raises immediately."""
     stage = Stage()
     stage.node.forbidden["orders"] = None
 
@@ -77,7 +78,7 @@ def test_what_is_refused_for_good_is_seen_on_the_registration(
 
 
 def test_a_program_that_ends_before_it_was_registered_ends_at_once() -> None:
-    """Nothing is there to deregister, and no node to ask."""
+    """A client whose background registration never reached a node closes immediately."""
     stage = Stage()
     stage.process.kill()
 
@@ -96,8 +97,8 @@ def test_a_program_that_ends_before_it_was_registered_ends_at_once() -> None:
     stage.play(program)
 
 
-def test_what_a_node_may_have_taken_is_deregistered_when_it_is_given_up() -> None:
-    """The answer is on its way: the instance is not left behind."""
+def test_an_abandoned_registration_in_flight_is_undone() -> None:
+    """Abandoning a registration whose reply is in flight deregisters the instance."""
     stage = Stage()
     stage.node.late_s[MessageType.REGISTER] = 2.0
 
@@ -117,7 +118,7 @@ def test_what_a_node_may_have_taken_is_deregistered_when_it_is_given_up() -> Non
 def test_a_client_without_a_registry_says_within_a_second_what_it_waits_for(
     wait: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A warning, which Python shows by default: what is silent looks like a program that hangs."""
+    """A client that reaches no node logs a warning within a second."""
     stage = Stage()
     stage.process.kill()
 

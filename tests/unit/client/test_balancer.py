@@ -1,4 +1,4 @@
-"""Which instance the next call goes to."""
+"""Load balancing: choosing the instance for the next call."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def counts(chooser: Balancer, instances: list[Instance], calls: int, now_s: floa
 
 @pytest.mark.parametrize("strategy", list(Strategy))
 def test_nothing_to_choose_from_is_none(strategy: Strategy) -> None:
-    """An empty list, and one of which no instance takes traffic, give None."""
+    """Choosing returns None if the list is empty or no instance accepts traffic."""
     chooser = balancer(strategy, zone="z")
     assert chooser.choose([], 0.0) is None
     unusable = [
@@ -42,7 +42,8 @@ def test_nothing_to_choose_from_is_none(strategy: Strategy) -> None:
 
 @pytest.mark.parametrize("strategy", list(Strategy))
 def test_unavailable_instances_are_never_chosen_beside_available_ones(strategy: Strategy) -> None:
-    """Who is down, disabled, unhealthy or without weight gets no traffic."""
+    """Down, disabled, unhealthy and zero-weight instances get no traffic while others are
+    available."""
     mixed = [
         instance(1),
         instance(2, weight=0.0),
@@ -55,7 +56,7 @@ def test_unavailable_instances_are_never_chosen_beside_available_ones(strategy: 
 
 @pytest.mark.parametrize("strategy", list(Strategy))
 def test_all_unhealthy_is_better_than_none(strategy: Strategy) -> None:
-    """If health alone is missing everywhere, it is what was measured that is doubted."""
+    """If every instance is unhealthy, health is ignored."""
     sick = [instance(1, healthy=False), instance(2, healthy=False, enabled=False)]
     assert set(counts(balancer(strategy), sick, 20)) == {"i1"}
 
@@ -67,7 +68,8 @@ def test_weighted_random_keeps_to_the_weights() -> None:
 
 
 def test_round_robin_is_exact_and_spreads() -> None:
-    """Equal weights take strict turns; unequal ones their share, without bursts."""
+    """Round robin alternates strictly for equal weights, and spreads unequal weights without
+    bursts."""
     equal = [instance(n) for n in range(5)]
     chooser = balancer(Strategy.ROUND_ROBIN)
     assert set(counts(chooser, equal, 50).values()) == {10}
@@ -87,8 +89,8 @@ def test_round_robin_goes_on_when_the_list_changes() -> None:
     assert all(98 <= count <= 102 for count in found.values()), found
 
 
-def test_round_robin_does_not_repay_what_was_avoided() -> None:
-    """An instance that comes back from being avoided gets its turn, not all it missed."""
+def test_round_robin_does_not_make_up_missed_turns() -> None:
+    """An instance returning from backoff gets its normal share, not the calls it missed."""
     both = [instance(1), instance(2)]
     chooser = balancer(Strategy.ROUND_ROBIN)
     counts(chooser, both, 10)
@@ -100,7 +102,7 @@ def test_round_robin_does_not_repay_what_was_avoided() -> None:
 
 @pytest.mark.parametrize("strategy", list(Strategy))
 def test_a_failed_instance_is_passed_over_for_a_while(strategy: Strategy) -> None:
-    """After a reported failure others are chosen, and later it is tried again."""
+    """An instance reported as failed is skipped for a while and then tried again."""
     both = [instance(1), instance(2)]
     chooser = balancer(strategy)
     chooser.report_failure("i1", 100.0)
@@ -110,7 +112,7 @@ def test_a_failed_instance_is_passed_over_for_a_while(strategy: Strategy) -> Non
 
 
 def test_repeated_failures_are_avoided_for_longer_up_to_a_limit() -> None:
-    """Each further failure doubles the pause; failures of one moment count as one."""
+    """Each failure doubles the backoff up to a limit, and simultaneous failures count as one."""
     both = [instance(1), instance(2)]
     chooser = balancer()
     now_s = 0.0
@@ -128,7 +130,7 @@ def test_repeated_failures_are_avoided_for_longer_up_to_a_limit() -> None:
 
 @pytest.mark.parametrize("strategy", list(Strategy))
 def test_if_all_failed_the_one_longest_ago_is_chosen(strategy: Strategy) -> None:
-    """Avoiding never leaves a caller without an instance."""
+    """If all instances have failed, the one with the oldest failure is chosen."""
     both = [instance(1), instance(2)]
     chooser = balancer(strategy)
     chooser.report_failure("i2", 1.0)
@@ -137,8 +139,8 @@ def test_if_all_failed_the_one_longest_ago_is_chosen(strategy: Strategy) -> None
 
 
 @pytest.mark.parametrize("strategy", list(Strategy))
-def test_after_a_moment_in_which_all_failed_all_take_their_share(strategy: Strategy) -> None:
-    """The caller's own network was gone: no instance gets the calls of all others after that."""
+def test_traffic_spreads_again_after_all_failed(strategy: Strategy) -> None:
+    """After all instances fail together, traffic is still spread over all of them."""
     ten = [instance(number) for number in range(10)]
     chooser = balancer(strategy)
     for number in range(10):
@@ -149,8 +151,8 @@ def test_after_a_moment_in_which_all_failed_all_take_their_share(strategy: Strat
 
 
 @pytest.mark.parametrize("strategy", list(Strategy))
-def test_failures_of_long_ago_do_not_leave_one_for_all_calls(strategy: Strategy) -> None:
-    """In the course of days every instance fails once."""
+def test_old_failures_do_not_concentrate_traffic(strategy: Strategy) -> None:
+    """Old failures of every instance do not send all traffic to one of them."""
     ten = [instance(number) for number in range(10)]
     chooser = balancer(strategy)
     for number in range(9):
@@ -159,7 +161,7 @@ def test_failures_of_long_ago_do_not_leave_one_for_all_calls(strategy: Strategy)
 
 
 def test_zone_first_leaves_the_zone_only_when_it_must() -> None:
-    """Near instances take all traffic as long as one of them may."""
+    """Instances in the local zone get all traffic while any of them is available."""
     chooser = balancer(Strategy.ZONE_FIRST, zone="a")
     both = [instance(1, zone="a"), instance(2, zone="b")]
     assert counts(chooser, both, 20) == {"i1": 20}
@@ -169,8 +171,8 @@ def test_zone_first_leaves_the_zone_only_when_it_must() -> None:
     assert counts(chooser, away, 20) == {"i2": 20}
 
 
-def test_failures_of_the_gone_are_forgotten() -> None:
-    """What is remembered is bounded by the list."""
+def test_failures_of_removed_instances_are_forgotten() -> None:
+    """Failures are remembered only for instances still in the list."""
     chooser = balancer()
     for number in range(100):
         chooser.report_failure(f"i{number}", 0.0)
@@ -179,7 +181,7 @@ def test_failures_of_the_gone_are_forgotten() -> None:
 
 
 def test_pauses_grow_with_jitter_to_a_limit() -> None:
-    """Each pause is in the upper half of its range, and a reset starts anew."""
+    """Each backoff is in the upper half of its range, and a reset restarts the sequence."""
     backoff = Backoff(random.Random(1), first_s=0.1, most_s=1.0)
     for most in (0.1, 0.2, 0.4, 0.8, 1.0, 1.0):
         assert most / 2 <= backoff.next_pause_s() <= most

@@ -1,4 +1,4 @@
-"""The façade without `async`, against a fake node on a real loop in a thread of its own."""
+"""The blocking client, against a fake node running in its own thread."""
 
 from __future__ import annotations
 
@@ -82,7 +82,8 @@ def connect(node: NodeThread, **options: Any) -> ssgovern.blocking.Registry:
 
 
 def test_the_same_calls_wait_for_their_results(served: NodeThread) -> None:
-    """Register, update, read, list, deregister: each returns what its twin would."""
+    """Blocking register, update, read, list and deregister return the same results as async
+    ones."""
     with connect(served, zone="z") as registry:
         assert registry.wait_connected().connected
         with registry.register("orders", port=8080, metadata={"a": "b"}) as handle:
@@ -103,7 +104,7 @@ def test_the_same_calls_wait_for_their_results(served: NodeThread) -> None:
 
 
 def test_operators_need_no_event_loop_either(served: NodeThread) -> None:
-    """Whatever the asynchronous client can ask of a cluster, this one can."""
+    """The blocking client offers the cluster operations of the async client."""
     with connect(served) as registry:
         assert registry.cluster_status(shards=True).shards
         assert registry.cluster_leave(2) == "decided: leave"
@@ -118,7 +119,8 @@ def test_operators_need_no_event_loop_either(served: NodeThread) -> None:
 
 
 def test_subscriptions_are_contexts_and_iterators(served: NodeThread) -> None:
-    """Lists are there at entry, changes come by iteration, choosing works, also after the end."""
+    """A blocking subscription has its list on entry, yields changes, and can choose even after
+    exit."""
     served.node.put(ORDERS, instance(1))
     with connect(served) as registry:
         with registry.subscribe("orders") as orders:
@@ -142,7 +144,7 @@ def test_subscriptions_are_contexts_and_iterators(served: NodeThread) -> None:
 
 
 def test_close_from_another_thread_ends_every_wait(served: NodeThread) -> None:
-    """Threads that wait for a change or an answer are let go when the client is closed."""
+    """Closing the client wakes threads that wait for a change or a reply."""
     served.node.put(ORDERS, instance(1))
     registry = connect(served)
     registry.open()
@@ -173,7 +175,7 @@ def test_close_from_another_thread_ends_every_wait(served: NodeThread) -> None:
 
 
 def test_without_a_node_everything_ends_too(served: NodeThread) -> None:
-    """Closing while disconnected, and leaving by an error, end the thread."""
+    """The client's thread ends on close while disconnected, and on exit by exception."""
     served.stop()
     with connect(served) as registry, pytest.raises(UnavailableError):
         registry.get("orders", timeout=0.05)
@@ -186,10 +188,10 @@ def test_without_a_node_everything_ends_too(served: NodeThread) -> None:
         fail()
 
 
-def test_a_name_that_is_looked_up_for_long_does_not_hold_up_who_closes(
+def test_a_slow_dns_lookup_does_not_delay_close(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Nobody waits any more for what a name server that is away would say."""
+    """Closing does not wait for a pending DNS lookup."""
     asked, answers = threading.Event(), threading.Event()
 
     def look_up(*_: object, **__: object) -> None:
@@ -212,7 +214,7 @@ def test_a_name_that_is_looked_up_for_long_does_not_hold_up_who_closes(
 
 
 def test_wrong_options_start_no_thread(served: NodeThread) -> None:
-    """What `connect` refuses is raised at entry, and nothing is left running."""
+    """Invalid options raise on entry and leave no thread running."""
     with pytest.raises(InvalidArgumentError):
         ssgovern.blocking.connect("a:b").open()
     with pytest.raises(ClosedError):
@@ -240,7 +242,8 @@ def test_a_callback_must_not_block_its_own_thread(served: NodeThread) -> None:
 def test_a_callback_may_come_before_the_client_is_open(
     served: NodeThread, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who is called while the client opens finds it there, and is refused like any callback."""
+    """A callback during opening can see the client, and its blocking calls are rejected as
+    usual."""
     heard: list[str] = []
     opening = ssgovern.Registry.open
 
@@ -257,7 +260,7 @@ def test_a_callback_may_come_before_the_client_is_open(
 
 
 def test_events_may_be_left_after_the_client_was_closed(served: NodeThread) -> None:
-    """Whoever follows them while another thread closes the client just finds the end."""
+    """An event iterator ends normally when the client is closed."""
     with connect(served) as registry:
         feed = registry.follow_events()
         registry.close()
@@ -266,7 +269,7 @@ def test_events_may_be_left_after_the_client_was_closed(served: NodeThread) -> N
 
 
 def test_threads_may_look_and_close_while_another_closes(served: NodeThread) -> None:
-    """Lists stay readable through the end, and who closes second just finds it closed."""
+    """Lists stay readable during a close, and a concurrent second close is harmless."""
     served.node.put(ORDERS, instance(1))
     for _ in range(20):
         registry = connect(served)
@@ -301,7 +304,7 @@ def test_threads_may_look_and_close_while_another_closes(served: NodeThread) -> 
 
 
 def test_a_callback_cannot_close_its_own_client(served: NodeThread) -> None:
-    """Refused as other calls are, and the client lives: it says goodbye when it is closed."""
+    """Closing from a callback is rejected, and the client can still be closed normally."""
     heard: list[object] = []
     told = threading.Event()
 
@@ -321,7 +324,8 @@ def test_a_callback_cannot_close_its_own_client(served: NodeThread) -> None:
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 def test_a_forked_process_is_told_to_connect_again(served: NodeThread) -> None:
-    """The client's thread stays behind in the parent: calls in the child fail, none hangs."""
+    """Calls in a forked child fail instead of hanging, since the client's thread is not
+    inherited."""
     served.node.put(ORDERS, instance(1))
     with connect(served) as registry, registry.subscribe("orders") as orders:
         child = os.fork()
@@ -335,7 +339,7 @@ def test_a_forked_process_is_told_to_connect_again(served: NodeThread) -> None:
 def _end_as_expected(
     registry: ssgovern.blocking.Registry, orders: ssgovern.blocking.Subscription
 ) -> None:
-    """In a forked process: exit with 0 if all is refused; a signal ends it if it hangs."""
+    """In a forked child, exit with 0 if every call is rejected; a signal ends it if it hangs."""
     refused = 0
     try:
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
@@ -357,7 +361,7 @@ def _end_as_expected(
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 def test_a_forked_process_leaves_its_blocks_quietly(served: NodeThread) -> None:
-    """It ends as it wants to, and what its parent registered and follows stays."""
+    """A forked child exits its `with` blocks without affecting the parent's session."""
     with connect(served) as registry:
         try:
             with registry.register("orders", host="10.0.0.1", port=1), registry.subscribe("orders"):
@@ -373,7 +377,7 @@ def test_a_forked_process_leaves_its_blocks_quietly(served: NodeThread) -> None:
 
 
 def test_a_program_that_just_ends_leaves_quietly(served: NodeThread) -> None:
-    """Its session ends with it though nobody closed the client, and though it looked up a name."""
+    """Exiting without closing the client still ends its session, even after a DNS lookup."""
     port = served.address.rpartition(":")[2]
     program = (
         "import ssgovern.blocking\n"
@@ -389,7 +393,8 @@ def test_a_program_that_just_ends_leaves_quietly(served: NodeThread) -> None:
 
 
 def test_threads_keep_their_client_when_the_main_thread_has_ended(served: NodeThread) -> None:
-    """It finds its node again by name, though executors take no work any more."""
+    """After the main thread exits and executors shut down, the client still reconnects by host
+    name."""
     port = served.address.rpartition(":")[2]
     served.node.cut[MessageType.STATUS] = 1
     program = (
@@ -412,7 +417,7 @@ def test_threads_keep_their_client_when_the_main_thread_has_ended(served: NodeTh
 
 
 def test_a_program_need_not_wait_for_the_registry(served: NodeThread) -> None:
-    """It is registered when a node takes it; what is wrong is told in words."""
+    """Background registration completes once a node accepts it, and errors are readable."""
     with ssgovern.blocking.connect(served.address) as registry:
         served.node.late_s[MessageType.REGISTER] = 0.2
         arguments: Any = {"port": "80", "host": "h"}

@@ -1,4 +1,4 @@
-"""The SDK when a primary is lost: latency, claims, outcomes that are not known. In virtual time."""
+"""The SDK during failover, in virtual time: latency, claims and unknown outcomes."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def test_a_dead_primary_is_latency_and_no_error() -> None:
             started = now()
             await registry.register(service.service, port=2)
             assert 5.5 <= now() - started < 6.5
-            # Who lives is not affected.
+            # Other primaries are not affected.
             [other] = led_by(stage, 1)
             started = now()
             await registry.register(other.service, port=2)
@@ -48,7 +48,7 @@ def test_a_dead_primary_is_latency_and_no_error() -> None:
 
 
 def test_a_silent_primary_is_latency_and_no_error() -> None:
-    """A primary that stands still is given up after its silence, and the next one is asked."""
+    """A request to a stalled primary is retried on its successor after the silence timeout."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -65,7 +65,7 @@ def test_a_silent_primary_is_latency_and_no_error() -> None:
 
 
 def test_a_shard_without_primary_is_refused_at_the_deadline() -> None:
-    """Nobody takes over: the caller is told at its deadline, with the reason, and not before."""
+    """A request for a leaderless shard fails with the reason at its deadline, not earlier."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -95,8 +95,8 @@ def test_a_shard_without_primary_is_refused_at_the_deadline() -> None:
     stage.play(program)
 
 
-def test_an_unknown_outcome_is_repeated_only_if_it_may_be() -> None:
-    """'May or may not be done' is done again if that does no harm, and told otherwise."""
+def test_an_unknown_outcome_is_retried_only_if_safe() -> None:
+    """An unknown outcome is retried if the request is idempotent, and raised otherwise."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -117,7 +117,7 @@ def test_an_unknown_outcome_is_repeated_only_if_it_may_be() -> None:
 
 
 def test_a_claim_after_failover_registers_only_what_is_missing() -> None:
-    """The new primary is asked what it has of ours; what it has is not registered again."""
+    """After a failover the client registers only the instances that the new primary lacks."""
     stage = ClusterStage()
     services = led_by(stage, 2, 5)
 
@@ -156,8 +156,8 @@ def test_a_claim_after_failover_registers_only_what_is_missing() -> None:
     stage.play(program)
 
 
-def test_what_somebody_else_deregistered_does_not_come_back() -> None:
-    """Told of the removal, a client claims that instance no more, whoever becomes primary."""
+def test_an_instance_removed_by_another_client_stays_removed() -> None:
+    """A client notified of an instance's removal does not claim it after a failover."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -179,8 +179,8 @@ def test_what_somebody_else_deregistered_does_not_come_back() -> None:
     stage.play(program)
 
 
-def test_a_primary_that_cannot_act_yet_is_claimed_from_later() -> None:
-    """A claim that is refused for one shard is made for the others, and again for that one."""
+def test_a_rejected_claim_is_retried() -> None:
+    """A claim rejected for one shard proceeds for the others and is retried for that shard."""
     stage = ClusterStage()
     services = led_by(stage, 2, 6)
 
@@ -205,7 +205,7 @@ def test_a_primary_that_cannot_act_yet_is_claimed_from_later() -> None:
 
 
 def test_a_claim_without_an_answer_ends_no_connection() -> None:
-    """It is made again on the same one, on which everything else goes on."""
+    """An unanswered claim is retried on the same connection."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -227,9 +227,9 @@ def test_a_claim_without_an_answer_ends_no_connection() -> None:
     stage.play(program, within_s=60)
 
 
-def test_what_a_primary_misses_and_cannot_take_yet_is_registered_later() -> None:
-    """It answers the claim and may write no more when it is told what it lacked: no new primary
-    comes, so nothing else would ever bring the instance back."""
+def test_a_rejected_reregistration_is_retried() -> None:
+    """If a primary answers a claim but cannot write yet, the missing instance is registered
+    later."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -248,8 +248,8 @@ def test_what_a_primary_misses_and_cannot_take_yet_is_registered_later() -> None
     stage.play(program)
 
 
-def test_what_changes_while_it_is_registered_again_stays_changed() -> None:
-    """What a busy primary refused is tried again as it is by then, not as it was."""
+def test_an_update_during_reregistration_is_kept() -> None:
+    """A retried re-registration sends the instance's current state."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -274,8 +274,8 @@ def test_what_changes_while_it_is_registered_again_stays_changed() -> None:
     stage.play(program)
 
 
-def test_what_changes_while_it_is_claimed_stays_changed() -> None:
-    """What was on its way when the node was found to miss it is not replaced by what was before."""
+def test_an_update_during_a_claim_is_kept() -> None:
+    """An update in flight during a claim is not overwritten by the older state."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -300,7 +300,8 @@ def test_what_changes_while_it_is_claimed_stays_changed() -> None:
 
 
 def test_a_node_that_does_not_know_the_session_gets_its_own_shards_again() -> None:
-    """`resumed` false: all that is held in shards of that node is registered, and no more."""
+    """If a node does not resume the session, only the instances in its shards are registered
+    again."""
     stage = ClusterStage()
     mine, others = led_by(stage, 2, 3), led_by(stage, 3, 3)
 
@@ -319,7 +320,7 @@ def test_a_node_that_does_not_know_the_session_gets_its_own_shards_again() -> No
 
 
 def test_an_acknowledgement_of_an_epoch_that_ended_is_claimed() -> None:
-    """Committed by the old primary, told after its end: the new one is asked for it."""
+    """A registration acknowledged late by the old primary is claimed from the new one."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -350,8 +351,8 @@ def test_an_acknowledgement_of_an_epoch_that_ended_is_claimed() -> None:
 
 
 @pytest.mark.parametrize("seed", range(1, 5))
-def test_who_registered_last_has_an_instance_also_after_a_failover(seed: int) -> None:
-    """A process whose successor has its id neither takes it back nor removes it when it ends."""
+def test_the_latest_owner_keeps_an_instance_after_failover(seed: int) -> None:
+    """A replaced process neither reclaims its id nor removes its successor on exit."""
     stage = ClusterStage(seed)
     [service] = led_by(stage, 2)
 
@@ -370,8 +371,9 @@ def test_who_registered_last_has_an_instance_also_after_a_failover(seed: int) ->
     stage.play(program)
 
 
-def test_what_a_process_that_died_still_has_is_registered_when_that_expired() -> None:
-    """A primary that lost the last registration, and not the one before, gets it again."""
+def test_an_instance_is_restored_after_its_dead_owner_expires() -> None:
+    """If failover reverts an instance to a dead owner, it is registered again once that one
+    expires."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -396,7 +398,7 @@ def test_what_a_process_that_died_still_has_is_registered_when_that_expired() ->
 
 
 def test_a_claim_that_is_not_allowed_costs_no_connection() -> None:
-    """Who may register nothing any more still follows lists, and what it registered lives on."""
+    """A client whose claim is denied keeps its connection, subscriptions and instances."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -419,7 +421,7 @@ def test_a_claim_that_is_not_allowed_costs_no_connection() -> None:
 
 
 def test_a_removal_that_comes_with_the_answer_to_the_registration_counts() -> None:
-    """Somebody else removed it at once: both arrive together, in their order."""
+    """A removal that arrives in the same read as the registration's reply is applied."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -449,8 +451,8 @@ def test_a_removal_that_comes_with_the_answer_to_the_registration_counts() -> No
     stage.play(program)
 
 
-def test_behind_a_name_for_all_nodes_one_that_is_down_costs_no_other_its_connection() -> None:
-    """Where another node answers by now, one that is away is not looked for again and again."""
+def test_a_dead_node_behind_a_shared_name_disrupts_no_other() -> None:
+    """A dead node is not redialled repeatedly at an address where another node now responds."""
     stage = ClusterStage()
     cluster = stage.cluster
     behind = cluster.nodes[1]
@@ -471,7 +473,7 @@ def test_behind_a_name_for_all_nodes_one_that_is_down_costs_no_other_its_connect
             stage.kill(1)
             before = behind.hellos
             await asyncio.sleep(20.0)
-            # Each hello there ends the connection before it.
+            # Each hello there would supersede the previous connection.
             assert behind.hellos - before == 1
 
     stage.world.process("any", balance).start()

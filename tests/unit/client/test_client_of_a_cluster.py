@@ -60,7 +60,7 @@ def test_one_seed_is_enough_to_reach_every_primary() -> None:
 
 
 def test_many_registrations_are_split_by_primary_and_answered_in_order() -> None:
-    """One request for each primary; outcomes are in the order of what was asked."""
+    """A batch becomes one request per primary, and results keep the input order."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -83,8 +83,8 @@ def test_many_registrations_are_split_by_primary_and_answered_in_order() -> None
     stage.play(program)
 
 
-def test_a_shard_that_takes_nothing_holds_up_no_other() -> None:
-    """Of many registrations those fail that concern it, though a node takes all or none at once."""
+def test_an_unwritable_shard_blocks_no_other() -> None:
+    """Only registrations for an unwritable shard fail, although a node rejects whole batches."""
     stage = ClusterStage()
     stuck = {shard_of(*each): None for each in led_by(stage, 2, 3)}
     stage.cluster.nodes[2].unavailable.update(stuck)
@@ -101,7 +101,7 @@ def test_a_shard_that_takes_nothing_holds_up_no_other() -> None:
 
 
 def test_a_read_with_little_time_is_repeated_like_any_other() -> None:
-    """A second is enough to ask another node after one that could not answer."""
+    """A read with a one-second timeout is still retried on another node."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -116,7 +116,7 @@ def test_a_read_with_little_time_is_repeated_like_any_other() -> None:
 
 
 def test_a_moved_shard_is_found() -> None:
-    """'Not mine' has the map looked at and the request sent to who has the shard now."""
+    """A request for a moved shard refreshes the map and is sent to the new primary."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -145,7 +145,7 @@ def test_a_moved_shard_is_found() -> None:
 
 
 def test_services_are_listed_from_all_primaries_in_order() -> None:
-    """A listing covers every shard once, whoever has it, and is sorted."""
+    """A listing covers every shard once and is sorted."""
     stage = ClusterStage(size=4, copies=2)
     names = sorted(f"s{n}" for n in range(40))
     for name in names:
@@ -154,7 +154,7 @@ def test_services_are_listed_from_all_primaries_in_order() -> None:
     async def program(runtime: SimRuntime) -> None:
         async with stage.connect(runtime) as registry:
             assert [line.service for line in await registry.services()] == names
-            # A shard that moved meanwhile is asked of who has it.
+            # A shard that has moved is listed from its new primary.
 
             def move(shard: int, row: Row) -> bool:
                 row.primary, row.epoch = row.holders[1], row.epoch + 1
@@ -169,7 +169,7 @@ def test_services_are_listed_from_all_primaries_in_order() -> None:
 
 
 def test_a_listing_notices_that_one_node_became_several() -> None:
-    """What began as a question to the only node ends as one to all who have shards by then."""
+    """A listing started on a single node continues on all the nodes that now hold shards."""
     stage = ClusterStage(size=2, copies=1)
     cluster = stage.cluster
     names = sorted(f"s{n}" for n in range(10))
@@ -196,8 +196,8 @@ def test_a_listing_notices_that_one_node_became_several() -> None:
     stage.play(program)
 
 
-def test_what_may_be_stale_is_read_from_any_holder() -> None:
-    """With `stale_ok` a replica answers while the primary is dead; without, the primary must."""
+def test_stale_reads_use_any_holder() -> None:
+    """While the primary is dead, a replica serves only reads with `stale_ok`."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
     stage.cluster.nodes[1].put(service, instance(1))
@@ -220,7 +220,7 @@ def test_what_may_be_stale_is_read_from_any_holder() -> None:
 
 
 def test_if_no_known_node_answers_the_seeds_are_tried() -> None:
-    """All nodes are gone; the one that comes back is found, whichever it is."""
+    """After all nodes go down, the client finds whichever one returns."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -236,14 +236,14 @@ def test_if_no_known_node_answers_the_seeds_are_tried() -> None:
             state = await registry.wait_connected(timeout=10)
             assert state.node_name == "n3"
             await asyncio.sleep(0)
-            # Each reason is told; that it is gone and back, once.
+            # Every reason is reported, but the outage and the recovery only once.
             assert [each for each, _ in groupby(states)] == [True, False, True]
 
     stage.play(program)
 
 
-def test_one_node_that_does_not_know_the_token_speaks_for_itself_only() -> None:
-    """While those that do are away, requests wait for them as for any node."""
+def test_one_node_rejecting_the_token_is_not_fatal() -> None:
+    """If only one node rejects the token, requests wait for the other nodes."""
     stage = ClusterStage(size=2)
     refusal = UnauthenticatedError("no such token")
     stage.cluster.nodes[1].refusals[MessageType.HELLO] = [refusal] * 1000
@@ -263,7 +263,7 @@ def test_one_node_that_does_not_know_the_token_speaks_for_itself_only() -> None:
 
 
 def test_losing_home_is_no_disconnection_while_another_node_answers() -> None:
-    """Connected means that some node answers."""
+    """The client counts as connected while any node responds."""
     stage = ClusterStage()
     [service] = led_by(stage, 3)
 
@@ -291,7 +291,7 @@ def test_losing_home_is_no_disconnection_while_another_node_answers() -> None:
 
 
 def test_connections_that_nobody_needs_are_closed() -> None:
-    """After half a minute only those are left that hold or follow something, and one at least."""
+    """Unused connections are closed after half a minute, but at least one is kept."""
     stage = ClusterStage()
     [held] = led_by(stage, 3)
 
@@ -315,7 +315,7 @@ def test_connections_that_nobody_needs_are_closed() -> None:
 
 
 def test_close_says_goodbye_to_every_node() -> None:
-    """Leaving removes what was registered, wherever it was."""
+    """Closing removes the client's instances from every node."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -329,7 +329,7 @@ def test_close_says_goodbye_to_every_node() -> None:
 
 
 def test_a_node_of_another_cluster_is_not_talked_to() -> None:
-    """What answers at an address of the map with another cluster's id gets nothing of ours."""
+    """A node with another cluster id receives no requests, even at an address in the map."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -344,8 +344,8 @@ def test_a_node_of_another_cluster_is_not_talked_to() -> None:
     stage.play(program)
 
 
-def test_many_callers_cost_few_questions_for_the_map() -> None:
-    """However many requests wait for a primary, the map is asked for a few times a second."""
+def test_map_refreshes_are_rate_limited() -> None:
+    """The map is fetched only a few times a second, however many requests wait for a primary."""
     stage = ClusterStage()
     services = led_by(stage, 2, 50)
 
@@ -371,8 +371,8 @@ def test_many_callers_cost_few_questions_for_the_map() -> None:
     stage.play(program)
 
 
-def test_a_node_older_than_shard_maps_is_all_there_is() -> None:
-    """A node that does not know the question is used as before, and asked nothing else new."""
+def test_a_node_without_shard_maps_is_standalone() -> None:
+    """A node that predates shard maps is treated as standalone and gets no other newer requests."""
     stage = Stage()
     unknown = UnsupportedTypeError("type 51 is not known here")
     stage.node.refusals[MessageType.SHARD_MAP] = [unknown] * 1000
@@ -391,8 +391,8 @@ def test_a_node_older_than_shard_maps_is_all_there_is() -> None:
     stage.play(program)
 
 
-def test_a_node_that_is_slow_to_tell_the_map_is_waited_for() -> None:
-    """It may have thousands of clients to tell: who gives up and comes again makes it worse."""
+def test_a_slow_map_response_is_awaited() -> None:
+    """The client waits for a slow map response instead of reconnecting."""
     stage = ClusterStage()
     for node in stage.cluster.nodes.values():
         node.late_s[MessageType.SHARD_MAP] = 2.0
@@ -406,7 +406,7 @@ def test_a_node_that_is_slow_to_tell_the_map_is_waited_for() -> None:
 
 
 def test_a_lost_push_of_the_map_is_noticed() -> None:
-    """A newer version in a heartbeat, or a push on top of what was missed, has it asked for."""
+    """A newer version in a heartbeat, or a gap in pushes, triggers a map refresh."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -432,8 +432,8 @@ def test_a_lost_push_of_the_map_is_noticed() -> None:
     stage.play(program)
 
 
-def test_a_node_with_an_older_map_takes_nothing_back() -> None:
-    """Told an older map, the client keeps its own."""
+def test_an_older_map_is_ignored() -> None:
+    """The client ignores a map older than its own."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -455,8 +455,8 @@ def test_a_node_with_an_older_map_takes_nothing_back() -> None:
     stage.play(program)
 
 
-def test_a_home_that_hears_nothing_is_not_the_only_one_asked() -> None:
-    """A node cut off from the controller keeps its old map; the others' is found."""
+def test_the_map_is_fetched_elsewhere_if_home_is_stale() -> None:
+    """If the home node's map is stale, the client gets the current one from another node."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
 
@@ -487,7 +487,7 @@ def _lead(row: Row, primary: int, wanted: bool) -> bool:
 
 
 def test_a_node_that_leads_again_is_dialled_soon_however_long_it_was_down() -> None:
-    """What is held at a new primary is claimed at once: not after a pause that grew meanwhile."""
+    """A node that becomes primary again is dialled promptly, regardless of accumulated backoff."""
     for seed in range(4):
         stage = ClusterStage(seed)
         services = led_by(stage, 2, 4)
@@ -498,7 +498,7 @@ def test_a_node_that_leads_again_is_dialled_soon_however_long_it_was_down() -> N
             async with stage.connect(runtime) as registry:
                 await registry.register_all([(each.service, instance(1)) for each in services])
                 stage.kill(2)
-                # Long enough for the longest pauses, and nobody else is given its shards.
+                # Long enough to reach the maximum backoff; its shards are not reassigned.
                 await asyncio.sleep(20.0)
                 stage.cluster.processes[2].start()
                 hellos = stage.cluster.nodes[2].count(MessageType.HELLO)
@@ -518,7 +518,7 @@ def test_a_node_that_leads_again_is_dialled_soon_however_long_it_was_down() -> N
 
 
 def test_close_ends_although_a_dial_succeeds_meanwhile() -> None:
-    """A connection that was in the making when the client was closed keeps nobody waiting."""
+    """A connection attempt that succeeds during close does not block the close."""
     for tenths in range(30, 90, 4):
         stage = ClusterStage()
         [service] = led_by(stage, 2)
@@ -533,7 +533,7 @@ def test_close_ends_although_a_dial_succeeds_meanwhile() -> None:
             async with stage.connect(runtime) as registry:
                 await registry.register(service.service, port=1)
                 machine.kill(power=True)
-                # Until, now and then, it is dialled while its machine is switched off.
+                # Wait so that some runs dial the node while its machine is off.
                 await asyncio.sleep(away_s)
                 stage.world.after(0.05, machine.start)
                 started = now()
@@ -543,8 +543,8 @@ def test_close_ends_although_a_dial_succeeds_meanwhile() -> None:
         stage.play(program)
 
 
-def test_what_left_with_the_goodbye_does_not_come_back() -> None:
-    """Other tasks still ask while the client is closed, and one node is slow to say goodbye."""
+def test_requests_during_close_restore_no_instances() -> None:
+    """Concurrent requests during a slow close do not register instances again."""
     stage = ClusterStage()
     [mine], [other] = led_by(stage, 1), led_by(stage, 3)
 

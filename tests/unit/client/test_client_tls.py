@@ -1,4 +1,4 @@
-"""How callers ask for TLS, and that wrong files are told at once."""
+"""The client's TLS options and their early validation."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ def papers(tmp_path: Path) -> Papers:
     return Papers(tmp_path)
 
 
-def test_each_way_to_say_it(papers: Papers) -> None:
-    """Off, a CA's file, files, a context; the name that is checked is the one dialled."""
+def test_each_form_of_the_tls_option(papers: Papers) -> None:
+    """TLS can be off, a CA file, a set of files or a context, and verifies the dialled name."""
     assert dialler_of(False) is None
     for option in (
         papers.ca,
@@ -39,8 +39,8 @@ def test_each_way_to_say_it(papers: Papers) -> None:
 
 
 @pytest.mark.parametrize("option", ["", "/nowhere/ca.pem", ssgovern.Tls(key="k.pem")])
-def test_what_cannot_be_used_is_refused_before_anything_is_dialled(option) -> None:
-    """`connect` itself raises."""
+def test_unusable_options_fail_before_dialling(option) -> None:
+    """`connect` itself raises for unusable TLS options."""
     with pytest.raises(ssgovern.InvalidArgumentError):
         ssgovern.connect("127.0.0.1:1", tls=option)
 
@@ -48,7 +48,7 @@ def test_what_cannot_be_used_is_refused_before_anything_is_dialled(option) -> No
 def test_replaced_files_are_used_from_the_next_dial_on(
     papers: Papers, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """What is worse than before is told and not used."""
+    """Replaced TLS files apply to the next dial; invalid ones are reported and ignored."""
     dialler = FileDialler(ssgovern.Tls(papers.ca))
     first = dialler.trust("a", 1).context
     assert dialler.trust("a", 1).context is first

@@ -1,4 +1,4 @@
-"""Following services in a cluster: which node tells, moves without a gap, and never backwards."""
+"""Subscriptions in a cluster: node selection, gapless moves and monotonic lists."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def follows(stage: ClusterStage, service: ServiceKey = ORDERS) -> list[int]:
     return stage.cluster.followers_of(service)
 
 
-# --- where -------------------------------------------------------------------------------------
+# --- node selection ----------------------------------------------------------------------------
 
 
 def test_subscriptions_of_one_client_share_a_node_and_clients_spread() -> None:
@@ -46,7 +46,7 @@ def test_subscriptions_of_one_client_share_a_node_and_clients_spread() -> None:
 
 
 def test_a_lost_node_is_left_at_once() -> None:
-    """The list stays, and another node goes on with it from the position it has."""
+    """When its node is lost, a subscription keeps its list and resumes on another node."""
     stage = ClusterStage()
     stage.cluster.nodes[1].put(ORDERS, instance(1))
 
@@ -67,7 +67,7 @@ def test_a_lost_node_is_left_at_once() -> None:
 
 
 def test_all_holders_gone_and_one_back_is_found() -> None:
-    """While no node that keeps the shard answers, all are tried in turn."""
+    """While no holder of the shard responds, all are tried in turn."""
     stage = ClusterStage()
     stage.cluster.nodes[1].put(ORDERS, instance(1))
 
@@ -94,9 +94,9 @@ def test_all_holders_gone_and_one_back_is_found() -> None:
 
 
 @pytest.mark.slow
-def test_a_returned_node_is_taken_again_later_and_without_a_gap() -> None:
-    """The subscription goes back 5 to 30 seconds after, and the new one is told before the old
-    one ends; clients do not come back in the same moment."""
+def test_a_subscription_returns_to_a_recovered_node() -> None:
+    """Subscriptions return to a recovered node after 5 to 30 seconds, staggered and without a
+    gap."""
     returns: list[float] = []
     for seed in range(8):
         stage = ClusterStage(seed)
@@ -107,7 +107,7 @@ def test_a_returned_node_is_taken_again_later_and_without_a_gap() -> None:
                 [node] = follows(stage)
                 stage.kill(node)
                 stage.cluster.fail_over(node)
-                # As long as it is dead nobody moves.
+                # No subscription moves while the node is dead.
                 await asyncio.sleep(60)
                 [other] = follows(stage)
                 stage.cluster.processes[node].start()
@@ -127,7 +127,8 @@ def test_a_returned_node_is_taken_again_later_and_without_a_gap() -> None:
 
 
 def test_a_node_that_fell_behind_is_left_for_one_in_sync() -> None:
-    """Out of the in-sync set: the subscription moves, and is current all the time."""
+    """A subscription leaves a node that drops out of the in-sync set, and stays current
+    throughout."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -150,7 +151,7 @@ def test_a_node_that_fell_behind_is_left_for_one_in_sync() -> None:
 
 
 def test_a_list_that_ended_on_its_way_to_another_node_is_not_current() -> None:
-    """Refused where it was to go on, a subscription ends, and says since when nobody tells it."""
+    """A subscription rejected by its new node ends and reports since when it is stale."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -175,8 +176,8 @@ def test_a_list_that_ended_on_its_way_to_another_node_is_not_current() -> None:
 
 
 @pytest.mark.parametrize("prefix", [False, True])
-def test_a_node_that_has_yet_to_hear_of_a_right_ends_no_subscription(prefix: bool) -> None:
-    """Another one is asked; the right is denied only if all deny it."""
+def test_a_node_with_stale_rights_ends_no_subscription(prefix: bool) -> None:
+    """A subscription denied by one node tries the others, and fails only if all deny it."""
     stage = ClusterStage()
     stage.cluster.nodes[1].put(ORDERS, instance(1))
 
@@ -201,7 +202,7 @@ def test_a_node_that_has_yet_to_hear_of_a_right_ends_no_subscription(prefix: boo
 
 
 def test_a_shard_that_left_the_node_is_followed() -> None:
-    """A node that keeps a shard no more is left, also if it refused before the map told."""
+    """A subscription leaves a node that lost the shard, even if rejected before the map changes."""
     stage = ClusterStage(size=4, copies=2)
     shard_number = shard_of(*ORDERS)
 
@@ -237,8 +238,8 @@ def test_a_shard_that_left_the_node_is_followed() -> None:
 # --- never backwards ---------------------------------------------------------------------------
 
 
-def test_a_node_that_lags_takes_nothing_back_and_is_not_current() -> None:
-    """Its older list is not shown; the list counts as current when the node has caught up."""
+def test_a_lagging_node_does_not_roll_back_the_list() -> None:
+    """A lagging node's older list is ignored, and the subscription is stale until it catches up."""
     stage = ClusterStage()
     stage.cluster.nodes[1].put(ORDERS, instance(1))
 
@@ -269,8 +270,8 @@ def test_a_node_that_lags_takes_nothing_back_and_is_not_current() -> None:
     stage.play(program)
 
 
-def test_what_was_lost_with_its_epoch_is_taken_back() -> None:
-    """A newer epoch with a lower revision is the truth: the log was cut, and so is the list."""
+def test_a_newer_epoch_rolls_back_lost_entries() -> None:
+    """A newer epoch with a lower revision rolls the list back to match the truncated log."""
     stage = ClusterStage()
     for number in (1, 2, 3):
         stage.cluster.nodes[1].put(ORDERS, instance(number))
@@ -299,7 +300,7 @@ def test_what_was_lost_with_its_epoch_is_taken_back() -> None:
 
 @pytest.mark.parametrize(("size", "copies"), [(3, 3), (5, 2), (4, 1)])
 def test_a_prefix_is_followed_at_as_many_nodes_as_it_takes(size: int, copies: int) -> None:
-    """At entry everything is there, from whichever node; changes come once, wherever made."""
+    """A prefix spanning several nodes is complete on entry and delivers each change once."""
     stage = ClusterStage(size=size, copies=copies)
     names = sorted(f"pay-{number}" for number in range(40))
     for name in names:
@@ -322,7 +323,7 @@ def test_a_prefix_is_followed_at_as_many_nodes_as_it_takes(size: int, copies: in
 
 
 def test_a_prefix_survives_each_node_in_turn() -> None:
-    """Whichever node goes, its shards come from others; nothing is told as gone that is not."""
+    """A prefix subscription survives the loss of any node without reporting false removals."""
     stage = ClusterStage(size=4, copies=2)
     names = sorted(f"pay-{number}" for number in range(30))
     for name in names:
@@ -356,7 +357,7 @@ def test_a_prefix_survives_each_node_in_turn() -> None:
 
 
 def test_a_prefix_over_two_nodes_is_whole_at_the_one_that_is_left() -> None:
-    """What was asked of two nodes in parts is asked of one, of which each part awaits its own."""
+    """A prefix split over two nodes becomes complete on the surviving one."""
     stage = ClusterStage(size=2, copies=2)
     names = sorted(f"pay-{number}" for number in range(30))
     for name in names:
@@ -368,7 +369,7 @@ def test_a_prefix_over_two_nodes_is_whole_at_the_one_that_is_left() -> None:
             stage.connect(runtime, "n1:7420,n2:7420") as registry,
             registry.subscribe_prefix("pay-") as pay,
         ):
-            # So that some shards are followed here, and some there.
+            # Split the subscription's shards over two nodes.
             halves = {1: range(0, SHARDS, 2), 2: range(1, SHARDS, 2)}
             for node, shards in halves.items():
                 cluster.change(lambda shard, row, n=node, s=shards: keep_only(shard, row, n, s))
@@ -385,8 +386,8 @@ def test_a_prefix_over_two_nodes_is_whole_at_the_one_that_is_left() -> None:
     stage.play(program, within_s=200)
 
 
-def test_a_shard_that_moves_before_it_was_told_is_not_awaited_at_its_old_node() -> None:
-    """A prefix is current when each shard's present node has told it."""
+def test_a_shard_moved_before_its_snapshot_is_not_awaited() -> None:
+    """A prefix is current once each shard's current node has sent its lists."""
     stage = ClusterStage()
     names = [f"pay-{number}" for number in range(8)]
     for name in names:
@@ -411,7 +412,7 @@ def test_a_shard_that_moves_before_it_was_told_is_not_awaited_at_its_old_node() 
 
 
 def test_a_shard_that_moves_away_from_a_node_that_lags_is_not_awaited_there() -> None:
-    """A prefix is current again although the node it had to go to never caught up in a shard."""
+    """A prefix becomes current when a shard moves off a node that never caught up."""
     stage = ClusterStage()
     for name in ("pay-a", "pay-b"):
         stage.cluster.nodes[1].put(key(name), instance(1))
@@ -441,9 +442,9 @@ def test_a_shard_that_moves_away_from_a_node_that_lags_is_not_awaited_there() ->
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
-def test_what_a_node_that_lagged_never_had_is_gone_when_it_leads(is_busy: bool) -> None:
-    """Where a primary alone may acknowledge, the next one lacks its last entries: every list that
-    had them is told anew, also if the new log is longer by then."""
+def test_entries_lost_in_failover_leave_every_list(is_busy: bool) -> None:
+    """Entries that a new primary never received vanish from all lists, even if its log is now
+    longer."""
     stage = ClusterStage()
     shard = shard_of(*key("pay-0"))
     names = [f"pay-{n}" for n in range(2000) if shard_of(*key(f"pay-{n}")) == shard][:3]
@@ -485,13 +486,13 @@ def test_what_a_node_that_lagged_never_had_is_gone_when_it_leads(is_busy: bool) 
 
 
 def leave_to(stage: ClusterStage, service: ServiceKey, node: int) -> None:
-    """Leave a service's shard to one node."""
+    """Make one node the only holder of a service's shard."""
     shards = range(shard_of(*service), shard_of(*service) + 1)
     stage.cluster.change(lambda shard, row: keep_only(shard, row, node, shards))
 
 
 def keep_only(shard: int, row: Row, node: int, shards: range) -> bool:
-    """Leave some shards to one node."""
+    """Make one node the only holder of some shards."""
     if shard not in shards:
         return False
     row.holders = row.in_sync = [node]
@@ -501,7 +502,7 @@ def keep_only(shard: int, row: Row, node: int, shards: range) -> bool:
 
 
 def test_whatever_happens_lists_converge_and_nothing_is_left_behind() -> None:
-    """Random failures, moves and changes; in the end every list is right and current."""
+    """After random failures, moves and changes, every list is correct and current."""
     for seed in range(8):
         stage = ClusterStage(seed, size=4, copies=2)
         names = [f"s{number}" for number in range(12)]
@@ -560,7 +561,7 @@ def test_whatever_happens_lists_converge_and_nothing_is_left_behind() -> None:
 
 
 def test_a_refused_subscription_is_not_made_current_by_another() -> None:
-    """What a prefix of the same node brings does not stand for what was not subscribed to."""
+    """A temporarily rejected subscription is retried even if a prefix delivered its list."""
     stage = ClusterStage(size=1, copies=1)
     stage.cluster.nodes[1].put(key("orders"), instance(1))
 

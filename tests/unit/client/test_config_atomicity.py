@@ -1,4 +1,4 @@
-"""Which versions a program may use together."""
+"""Atomic releases: the item versions that a client may use together."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def release(name: str, **prepared_at: int) -> ConfigRelease:
 
 
 def state(at: int, of: ConfigRelease | None = None, waits_for: str = "") -> ItemState:
-    """Return what is known as of a revision: a version that came then."""
+    """Return an item's state with a version published at the given revision."""
     version = ConfigVersion(at, "text", b"", 0, "", 0, "", "", "", {}, False, 0, at, release=of)
     return ItemState(version, LogPosition(1, at), waits_for)
 
@@ -34,7 +34,7 @@ OLD = {"a": state(5), "b": state(5)}
 
 
 def test_a_part_waits_for_the_rest() -> None:
-    """Whether the other item is as before, or still waits for the release."""
+    """An item of a release waits while another is unchanged or still has the release pending."""
     first = {"a": state(11, BOTH)}
     assert usable(OLD, first, ALL) == {}
     waiting = first | {"b": state(20, waits_for="one")}
@@ -43,8 +43,8 @@ def test_a_part_waits_for_the_rest() -> None:
     assert usable(OLD, whole, ALL) == whole
 
 
-def test_what_came_later_is_as_good() -> None:
-    """Another version, one that waits for another release, or none any more."""
+def test_a_later_change_satisfies_a_release() -> None:
+    """A later version, pending release or deletion of the other item ends the wait."""
     for later in (state(30), state(30, waits_for="two"), ItemState(None, LogPosition(1, 30))):
         told = {"a": state(11, BOTH), "b": later}
         assert usable(OLD, told, ALL) == told
@@ -55,8 +55,8 @@ def test_an_item_that_is_not_used_is_not_waited_for() -> None:
     assert usable({"a": OLD["a"]}, told, lambda name: name == "a") == told
 
 
-def test_who_waits_lets_others_wait() -> None:
-    """`b` belongs to two releases, of which one is not whole."""
+def test_waiting_is_transitive() -> None:
+    """An incomplete release also holds back another release that shares an item with it."""
     more = release("two", b=30, c=40)
     told = {"a": state(11, BOTH), "b": state(31, more), "c": state(39)}
     assert usable(OLD, told, ALL) == {"c": told["c"]}
@@ -64,8 +64,8 @@ def test_who_waits_lets_others_wait() -> None:
     assert usable(OLD, told, ALL) == told
 
 
-def test_what_is_used_already_is_not_asked_again() -> None:
-    """The other item may be forgotten by then."""
+def test_a_version_in_use_is_not_rechecked() -> None:
+    """A version already in use does not wait again for the rest of its release."""
     used = {"a": state(11, BOTH)}
     again = {"a": used["a"]._replace(waits_for="two")}
     assert usable(used, again, ALL) == again

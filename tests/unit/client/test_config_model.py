@@ -1,4 +1,4 @@
-"""Texts of every type as the values that programs want, or a sentence that names the place."""
+"""Converting configuration text to typed values, with errors that give the location."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Model(pydantic.BaseModel):
     ],
 )
 def test_every_type_of_file_gives_the_same(type_: str, text: str) -> None:
-    """Numbers and words for yes and no also as text."""
+    """Every file type yields the same values, converting numbers and booleans from text."""
     wanted = Settings(Pool(3), debug=True, hosts=["a"])
     assert converted(plain_value(text, type_), Settings) == wanted
 
@@ -72,7 +72,7 @@ def test_every_type_of_file_gives_the_same(type_: str, text: str) -> None:
         ({"pool": {"size": 1}, "hosts": [1]}, r"hosts\[0\]: text is needed, not 1"),
     ],
 )
-def test_what_does_not_fit_names_its_place(said: Any, wrong: str) -> None:
+def test_a_mismatch_names_its_location(said: Any, wrong: str) -> None:
     with pytest.raises(InvalidArgumentError, match=wrong):
         converted(said, Settings)
 
@@ -88,7 +88,7 @@ def test_a_model_of_pydantic_converts_itself() -> None:
 
 
 def test_properties_are_read_as_java_does() -> None:
-    """With its separators, comments, continued lines and escapes."""
+    """Properties follow Java's rules for separators, comments, continuation lines and escapes."""
     text = "# c\n! c\na = 1\nb:2\nc 3\n  d\\ e = f\\\n   g\nname=\\u4f60\nempty\nurl=http\\://x\n"
     assert plain_value(text, "properties") == {
         "a": "1",
@@ -102,7 +102,7 @@ def test_properties_are_read_as_java_does() -> None:
 
 
 @pytest.mark.parametrize(("type_", "text"), [("json", "{"), ("toml", "a =\n"), ("yaml", "a: ]")])
-def test_what_is_not_valid_is_named_with_its_line(type_: str, text: str) -> None:
+def test_a_syntax_error_names_its_line(type_: str, text: str) -> None:
     with pytest.raises(InvalidArgumentError, match=rf"not valid {type_}: .*line 1"):
         plain_value(text, type_)
 
@@ -128,7 +128,7 @@ def doubled(line: str) -> str:
 def test_aliases_that_multiply_are_refused(
     text: str, loader: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Before they take memory, with libyaml and without."""
+    """Exponentially expanding YAML aliases are rejected, with and without libyaml."""
     monkeypatch.setattr(yaml, "CSafeLoader", getattr(yaml, loader))
     tracemalloc.start()
     try:
@@ -139,7 +139,7 @@ def test_aliases_that_multiply_are_refused(
         tracemalloc.stop()
 
 
-def test_aliases_stand_for_what_they_refer_to() -> None:
+def test_aliases_are_resolved() -> None:
     text = "base: &base {size: 3, wait-s: 2}\npool: {<<: *base, size: 4}\nsame: [*base, *base]\n"
     base = {"size": 3, "wait-s": 2}
     assert plain_value(text, "yaml") == {
@@ -150,7 +150,7 @@ def test_aliases_stand_for_what_they_refer_to() -> None:
 
 
 def test_aliases_may_be_in_the_longest_item(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One alias does not make a file too long that is read without, however short its values."""
+    """One alias does not make a maximum-size YAML item exceed the expansion limit."""
     monkeypatch.setattr(syntax, "CONFIG_WRITTEN_OUT_MAX", 2 * 1_000)
     assert CONFIG_WRITTEN_OUT_MAX == 2 * CONFIG_CONTENT_BYTES_MAX
     values = ["a"] * 495
@@ -175,7 +175,7 @@ def test_an_empty_file_of_yaml_holds_nothing() -> None:
 def test_control_characters_in_yaml_are_refused(
     loader: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """With libyaml and without, which looks at them earlier."""
+    """Control characters in YAML are rejected, with and without libyaml."""
     monkeypatch.setattr(yaml, "CSafeLoader", getattr(yaml, loader))
     with pytest.raises(
         InvalidArgumentError, match="not valid yaml: line 1, column 4: unacceptable character"
@@ -183,8 +183,8 @@ def test_control_characters_in_yaml_are_refused(
         plain_value("a: \x01", "yaml")
 
 
-def test_a_name_that_the_type_lacks_is_found() -> None:
-    """`pool_sise: 50` would reset the size in silence."""
+def test_an_unknown_key_is_detected() -> None:
+    """An unknown key such as `pool_sise` is detected instead of silently leaving the default."""
 
     @dataclass
     class Pool:
@@ -194,7 +194,7 @@ def test_a_name_that_the_type_lacks_is_found() -> None:
 
 
 def test_a_file_with_comments_alone_leaves_all_defaults() -> None:
-    """As an override has that says nothing yet."""
+    """A file with only comments yields all defaults."""
 
     @dataclass
     class Pool:

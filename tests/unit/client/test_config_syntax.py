@@ -1,4 +1,4 @@
-"""What is wrong with a text, and where: for whoever saved it, in a sentence."""
+"""Syntax errors in configuration text, with their locations."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def refusal(content: bytes | str, type_: str) -> InvalidArgumentError:
         ("xml", "", 1, 1, ""),
     ],
 )
-def test_the_place_is_named_and_its_line_shown(
+def test_an_error_shows_its_location_and_line(
     type_: str, text: str, line: int, column: int, shown: str
 ) -> None:
     error = refusal(text, type_)
@@ -48,7 +48,7 @@ def test_of_a_long_line_its_place_is_shown() -> None:
     assert "1, x, 2" in message
 
 
-def test_without_libyaml_it_is_said_as_well(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_errors_are_reported_without_libyaml(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(yaml, "CSafeLoader", yaml.SafeLoader)
     message = refusal("a: 1\npool: size: 3\n", "yaml").message
     assert message.startswith("not valid yaml: line 2, column 11: mapping values")
@@ -67,13 +67,13 @@ def test_without_libyaml_it_is_said_as_well(monkeypatch: pytest.MonkeyPatch) -> 
         ("properties", "a\x85b = 1\n"),
     ],
 )
-def test_what_is_valid_passes(type_: str, text: str) -> None:
-    """Whatever it declares of itself, and without a look at anything it names."""
+def test_valid_text_passes(type_: str, text: str) -> None:
+    """Valid text passes regardless of its declarations, and external references are not loaded."""
     check_syntax(text.encode(), type_)
 
 
-def test_entities_that_multiply_take_nothing() -> None:
-    """In a text they stay as they are; in attributes, where they must be read, there is an end."""
+def test_entity_expansion_is_bounded() -> None:
+    """XML entities are not expanded in text, and their expansion in attributes is bounded."""
     levels = "".join(f'<!ENTITY e{n} "{f"&e{n - 1};" * 10}">' for n in range(1, 10))
     head = f'<!DOCTYPE a [<!ENTITY e0 "lol">{levels}]>'
     check_syntax(f"{head}<a>&e9;</a>".encode(), "xml")
@@ -90,16 +90,14 @@ def test_entities_that_multiply_take_nothing() -> None:
         (b"PK\x03\x04\x14\x00\xff\xff", "a zip file"),
     ],
 )
-def test_bytes_that_are_no_text_are_said_to_look_like_something(
-    content: bytes, looks_like: str
-) -> None:
+def test_undecodable_bytes_get_an_encoding_hint(content: bytes, looks_like: str) -> None:
     message = refusal(content, "yaml").message
     assert looks_like in message
     assert message.endswith("save it as UTF-8")
     assert check_syntax(content, "text") is None
 
 
-def test_a_program_takes_one_document() -> None:
+def test_a_client_accepts_only_one_document() -> None:
     with pytest.raises(InvalidArgumentError, match=r"line 2, column 1: .* another document"):
         plain_value("a: 1\n---\nb: 2\n", "yaml")
 

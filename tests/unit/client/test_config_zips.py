@@ -1,4 +1,4 @@
-"""Zip files with items, as this program, Nacos and Apollo make them, and as nobody should."""
+"""Zip files of items: our own format, Nacos and Apollo exports, and malformed archives."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def version(content: bytes, type_: str, **said: Any) -> ConfigVersion:
     )
 
 
-def test_what_is_exported_is_imported_as_it_was() -> None:
-    """Byte by byte, with what is said of it; also what is no text and what begins with a dot."""
+def test_export_and_import_round_trip() -> None:
+    """Items round-trip exactly with their metadata, including binary and dot-named ones."""
     file = io.BytesIO()
     items = {
         "shop/orders.yaml": version("池: 3\r\n".encode(), "yaml", labels={"team": "shop", "b": ""}),
@@ -58,7 +58,7 @@ def test_what_is_exported_is_imported_as_it_was() -> None:
     assert len(archive.items) == len(items)
 
 
-def test_a_name_that_would_lead_out_is_not_written() -> None:
+def test_a_path_traversal_name_is_not_exported() -> None:
     with (
         pytest.raises(InvalidArgumentError, match="would lead out of the zip file"),
         write_archive(io.BytesIO(), "default") as add,
@@ -67,7 +67,7 @@ def test_a_name_that_would_lead_out_is_not_written() -> None:
 
 
 def test_files_of_nacos() -> None:
-    """Of both of its versions, and without what they say besides."""
+    """Both Nacos export formats are read, and their metadata files do not become items."""
     said = """
 metadata:
 - !!com.alibaba.nacos.config.server.model.ConfigMetadata$ConfigExportItem
@@ -90,8 +90,8 @@ metadata:
     assert [each.type for each in old.items] == ["text", "text"]
 
 
-def test_files_that_somebody_packed() -> None:
-    """Those beside folders have no group; what systems add is left out."""
+def test_a_hand_made_archive() -> None:
+    """Top-level files have no group, and files added by the operating system are skipped."""
     names = ("a.yaml", "shop/b/c.toml", ".DS_Store", "__MACOSX/shop/._b", "shop/.schema.json")
     files = zipped(dict.fromkeys(names, "{}"))
     assert [(each.group, each.name) for each in Archive(files).items] == [
@@ -118,7 +118,8 @@ APOLLO = {
 
 
 def test_files_of_apollo() -> None:
-    """Names with values become properties that mean the same; older versions have texts."""
+    """Apollo key-value lists become equivalent properties, and older plain-text exports are read
+    too."""
     found = contents(Archive(zipped(APOLLO)))
     properties = found.pop("shop/application.properties").decode()
     assert properties.startswith("# first\n# of all\na = ")
@@ -127,7 +128,7 @@ def test_files_of_apollo() -> None:
 
 
 def test_files_of_an_older_apollo_are_known_by_their_names() -> None:
-    """They have no `.metadata` beside them; environments are Apollo's alone."""
+    """Older Apollo exports without `.metadata` are recognized by their file names."""
     older = {"ann/shop/PRO/shop+default+a.yml": "a: 1\n", "ann/shop/FAT/shop+default+a.yml": ""}
     assert contents(Archive(zipped(older), environment="PRO")) == {"shop/a.yml": b"a: 1\n"}
     with pytest.raises(InvalidArgumentError, match="only files of Apollo have environments"):
@@ -135,7 +136,7 @@ def test_files_of_an_older_apollo_are_known_by_their_names() -> None:
 
 
 def test_a_file_in_another_encoding_is_named() -> None:
-    """With what it looks like."""
+    """A file in another encoding is reported with its likely encoding."""
     archive = Archive(zipped({"G/a.yml": "名: 值\n".encode("gb18030")}))
     with pytest.raises(InvalidArgumentError, match=r"G/a\.yml is not UTF-8, this looks like GBK"):
         contents(archive)
@@ -151,8 +152,8 @@ def test_one_of_apollos_environments_is_chosen() -> None:
 
 
 @pytest.mark.parametrize("encoding", ["gb18030", "utf-8"])
-def test_names_in_the_encoding_of_who_made_the_file(encoding: str) -> None:
-    """As Windows and old programs write them, which do not say which one it is."""
+def test_file_names_in_a_legacy_encoding(encoding: str) -> None:
+    """File names in an undeclared legacy encoding, as written by Windows, can be read."""
     file = io.BytesIO(_unmarked("shop/订单.yaml".encode(encoding), b"a: 1"))
     assert contents(Archive(file)) == {"shop/订单.yaml": b"a: 1"}
 
@@ -182,18 +183,18 @@ def _unmarked(name: bytes, content: bytes) -> bytes:
 @pytest.mark.parametrize(
     "name", ["../a.yaml", "a/../../b", "/etc/passwd", "a//b", "..\\a.yaml", "./a"]
 )
-def test_names_that_lead_elsewhere_are_refused(name: str) -> None:
+def test_path_traversal_names_are_rejected(name: str) -> None:
     with pytest.raises(InvalidArgumentError, match="is not a safe relative path"):
         Archive(zipped({name: ""}))
 
 
-def test_folders_of_windows_are_folders() -> None:
+def test_backslashes_separate_folders() -> None:
     [found] = Archive(zipped({"shop\\a.yaml": ""})).items
     assert (found.group, found.name) == ("shop", "a.yaml")
 
 
 @pytest.mark.filterwarnings("ignore:Duplicate name")
-def test_a_name_that_is_there_twice_is_refused() -> None:
+def test_a_duplicate_name_is_rejected() -> None:
     file = zipped({"a/b": "1"})
     with zipfile.ZipFile(file, "a") as archive:
         archive.writestr("a/b", "2")
@@ -201,10 +202,10 @@ def test_a_name_that_is_there_twice_is_refused() -> None:
         Archive(file)
 
 
-def test_what_unpacks_to_more_than_there_may_be_is_refused(
+def test_unpacked_size_is_limited(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """One file, all together, or their number; whatever the file says of itself."""
+    """File size, total size and file count are limited, whatever the archive declares."""
     archive = Archive(zipped({"a/bomb": b"\0" * (64 << 20)}))
     with pytest.raises(LimitExceededError, match="exceeds the size limit of an item"):
         contents(archive)
@@ -216,7 +217,7 @@ def test_what_unpacks_to_more_than_there_may_be_is_refused(
         Archive(zipped({f"a/{number}": "" for number in range(3)}))
 
 
-def test_files_that_cannot_be_read_are_said_to_be_so() -> None:
+def test_unreadable_files_are_reported() -> None:
     whole = zipped({"a/b": "x" * 1_000}).getvalue()
     for raw, wrong in (
         (b"", "this is not a zip file"),

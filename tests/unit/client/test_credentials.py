@@ -1,4 +1,4 @@
-"""Where a token comes from, and how its file may be written."""
+"""Token sources and token file formats."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TOKEN = "ssg_a1_0123456789abcdef"
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("end", ["", "\n", "\r\n", " \n\n"])
 def test_a_file_holds_a_token_however_it_was_saved(encoding: str, end: str, tmp_path: Path) -> None:
-    """Editors add marks and newlines, which belong to the file."""
+    """Byte order marks and newlines in a token file are ignored."""
     file = tmp_path / "token"
     file.write_bytes((TOKEN + end).encode(encoding))
     assert read_token(str(file)) == TOKEN
@@ -33,18 +33,18 @@ def test_a_file_holds_a_token_however_it_was_saved(encoding: str, end: str, tmp_
 
 @pytest.mark.parametrize("content", [b"", b"\n", b"\xef\xbb\xbf", b"\xff\xff"])
 def test_a_file_without_a_token_is_named(content: bytes, tmp_path: Path) -> None:
-    """It does not mean that none is to be shown."""
+    """A file without a token is an error, not anonymous access."""
     file = tmp_path / "token"
     file.write_bytes(content)
     with pytest.raises(InvalidArgumentError, match=str(file)):
         read_token(str(file))
 
 
-# --- a node's own ---------------------------------------------------------------------------------
+# --- node credentials -----------------------------------------------------------------------------
 
 
 class Far:
-    """The channel to a node that asks for an answer, or knows no challenges."""
+    """A channel to a node that either issues a challenge or does not support challenges."""
 
     peer = "n2:7420"
 
@@ -60,7 +60,7 @@ class Far:
 
 
 def shown_to(far: Far, meant_for: int) -> str:
-    """Return what a node shows as the client of another."""
+    """Return the credentials that a node presents to another node."""
     said = ChallengeResponder(
         lambda session_id, nonce, node: f"{session_id!r} {nonce!r} {node}",
         lambda session_id: f"older {session_id!r}",
@@ -70,12 +70,12 @@ def shown_to(far: Far, meant_for: int) -> str:
 
 
 def test_a_node_answers_the_one_it_dialled() -> None:
-    """A challenge that comes from elsewhere may be that of a third node, passed on."""
+    """A node answers only the dialled node's challenge, since any other may have been relayed."""
     assert shown_to(Far(), 2) == shown_to(Far(), 0) == "b's' b'n' 2"
     with pytest.raises(UnavailableError, match="expected node 2 at n2:7420, but node 3 answered"):
         shown_to(Far(3), 2)
 
 
-def test_a_node_of_the_first_version_is_shown_what_it_knows() -> None:
-    """It refuses a challenge as whatever comes before a hello."""
+def test_a_first_version_node_gets_legacy_credentials() -> None:
+    """A first-version node, which rejects challenge requests, is sent the legacy credentials."""
     assert shown_to(Far(refusal=HelloRequiredError("say hello")), 2) == "older b's'"

@@ -1,4 +1,4 @@
-"""When what a node tells counts as up to date."""
+"""The conditions under which a node's feed counts as current."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ LEAST, MOST = (ServiceKey("test", "default", name) for name in ("least", "most")
 SHARD = ShardId(7)
 
 
-def test_a_node_has_to_come_as_far_as_the_best_known_service_of_a_shard() -> None:
-    """Each service of a prefix may be known to another position: the latest of them counts."""
+def test_a_node_must_reach_the_highest_known_position() -> None:
+    """A node must reach the highest position known for any of a prefix's services in the shard."""
     watch = Watch(Pattern("test", "default", ""), 0)
     feed = Feed(watch, Feeder(NodeId(1), cast("Any", None), cast("Any", None)), [SHARD])
     feed.awaited = {LEAST: None, MOST: None}
@@ -33,7 +33,7 @@ def test_a_node_has_to_come_as_far_as_the_best_known_service_of_a_shard() -> Non
 
 
 class _Owner:
-    """Has lists of what it is told to have, and notes what is settled."""
+    """Holds the given lists and records settlements."""
 
     is_single = True
 
@@ -57,7 +57,8 @@ class _Owner:
 
 
 class _Channel:
-    """To a node without services; another node tells of an empty one before it lists them."""
+    """A channel to an empty node; another node reports an empty service before the listing
+    returns."""
 
     def __init__(self, owner: _Owner) -> None:
         self.owner = owner
@@ -74,8 +75,8 @@ class _Channel:
         return encode(native_pb2.ListServicesResponse() if is_list else answer)
 
 
-def test_an_empty_service_that_another_node_told_meanwhile_is_not_waited_for_for_ever() -> None:
-    """Who was asked before it was known, and has no instance of it, will never tell it."""
+def test_an_empty_service_from_another_node_is_not_awaited() -> None:
+    """A feed does not wait for an empty service that another node reported after it subscribed."""
 
     async def body() -> None:
         owner = _Owner()

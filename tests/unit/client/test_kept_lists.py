@@ -29,7 +29,7 @@ ORDERS = key("orders")
 def two_lives(
     between: Callable[[Stage, SimRuntime], None], *, subscribe_to: str = "orders"
 ) -> list[Any]:
-    """Fill a cache, let something happen, start again without a node; return what was seen."""
+    """Fill a cache, apply a change, restart without a node and return the observations."""
     stage = Stage()
     for number in (1, 2):
         stage.node.put(ORDERS, instance(number))
@@ -65,7 +65,8 @@ def two_lives(
 
 
 def test_without_a_node_the_last_lists_are_served_from_disk() -> None:
-    """A client that starts alone enters soon, with the last list marked stale, and catches up."""
+    """With no node reachable, a client starts from its cached list, marked stale, and catches
+    up."""
     listed, current, change, _ = two_lives(lambda stage, runtime: None)
     assert listed == ["i1", "i2", "i3"]
     assert current is False
@@ -73,7 +74,7 @@ def test_without_a_node_the_last_lists_are_served_from_disk() -> None:
 
 
 def test_a_service_that_is_not_on_disk_is_unavailable_rather_than_empty() -> None:
-    """No node and no list kept: an error after the timeout, never an empty list."""
+    """With no node and no cached list, subscribing times out instead of returning an empty list."""
     error, took = two_lives(lambda stage, runtime: None, subscribe_to="others")
     assert isinstance(error, UnavailableError)
     assert timedelta(seconds=5) <= took < timedelta(seconds=5.2)
@@ -95,15 +96,15 @@ def cut_short(stage: Stage, runtime: SimRuntime) -> None:
 def test_damaged_lists_are_ignored(
     between: Callable[[Stage, SimRuntime], None], caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A list that is not what was written counts as none, with a warning."""
+    """A corrupt cached list is ignored with a warning."""
     with caplog.at_level(logging.WARNING, "ssgovern.client"):
         error, _ = two_lives(between)
     assert isinstance(error, UnavailableError)
     assert "ignored" in caplog.text
 
 
-def test_a_full_disk_hurts_nobody(caplog: pytest.LogCaptureFixture) -> None:
-    """Lists that cannot be kept are warned of once; everything else goes on."""
+def test_a_full_disk_only_causes_a_warning(caplog: pytest.LogCaptureFixture) -> None:
+    """A full disk causes one warning and does not affect the client otherwise."""
     stage = Stage()
     stage.node.put(ORDERS, instance(1))
 
@@ -125,7 +126,7 @@ def test_a_full_disk_hurts_nobody(caplog: pytest.LogCaptureFixture) -> None:
 
 
 def test_the_last_change_is_kept_once_there_is_space_again() -> None:
-    """Also of a service that does not change any more, and the prefix it is followed by."""
+    """Once there is disk space, pending lists and prefixes are written without a further change."""
     stage = Stage()
     stage.node.put(ORDERS, instance(1))
 
@@ -149,9 +150,8 @@ def test_the_last_change_is_kept_once_there_is_space_again() -> None:
     stage.play(program)
 
 
-def test_a_prefix_is_not_served_from_what_was_kept_of_one_of_its_services() -> None:
-    """Without a node a prefix begins with the lists on disk if it was followed before, and with
-    none if these may be some of them only."""
+def test_a_prefix_is_not_served_from_a_partial_cache() -> None:
+    """A prefix is served from the cache only if the prefix itself was subscribed to before."""
     stage = Stage()
     others = key("others")
     for service in (ORDERS, others):
@@ -209,7 +209,7 @@ def test_a_busy_service_is_written_once_a_second() -> None:
 
 
 def test_a_busy_service_is_written_once_a_second_also_if_that_takes_long() -> None:
-    """What changes while lists are written waits for the next time, and is not written at once."""
+    """Changes made during a slow cache write wait for the next interval."""
     stage = Stage()
     stage.node.put(ORDERS, instance(1))
 
@@ -265,7 +265,7 @@ def test_a_long_list_is_kept_without_holding_up_the_loop() -> None:
 
 
 def test_a_kept_list_reads_as_it_was_written() -> None:
-    """What is written is read, and no prefix or changed byte of it is taken for a list."""
+    """A cached list round-trips, and any truncation or changed byte is detected."""
     kept = CachedList(
         ServiceKey("n", "g", "s"),
         b"c" * 16,
@@ -282,8 +282,8 @@ def test_a_kept_list_reads_as_it_was_written() -> None:
             parse_list(content[:at] + bytes([content[at] ^ 1]) + content[at + 1 :])
 
 
-def test_clients_of_one_directory_share_what_the_first_of_them_keeps(tmp_path: Path) -> None:
-    """The workers of one server, say: one writes, and all start from its lists."""
+def test_clients_share_a_cache_directory(tmp_path: Path) -> None:
+    """Of the clients sharing a cache directory, one writes and all can start from its lists."""
 
     async def body() -> None:
         runtime = RealRuntime()

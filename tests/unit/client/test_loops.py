@@ -1,4 +1,4 @@
-"""A client whose event loop ends without it, and one that is used in another loop."""
+"""A client that outlives its event loop, or is used from another loop."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from ssgovern.sim.world.runtime import SimRuntime
 def test_a_client_that_was_not_closed_ends_quietly_with_its_loop(
     is_reversed: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """As `asyncio.run` ends it, in whatever order: one ResourceWarning, and nothing on stderr."""
+    """An unclosed client ends with its loop, with one ResourceWarning and nothing on stderr."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -55,7 +55,7 @@ async def serve(node: FakeNode) -> tuple[asyncio.Server, int]:
 
 @pytest.mark.filterwarnings("ignore:.*was not closed:ResourceWarning")
 def test_a_client_says_that_it_belongs_to_another_loop() -> None:
-    """One client and an `asyncio.run` for each task: an error in words, and closing is no error."""
+    """Using a client from another loop raises a clear error, but closing it does not."""
 
     async def first() -> ssgovern.Registry:
         server, port = await serve(FakeNode())
@@ -74,7 +74,7 @@ def test_a_client_says_that_it_belongs_to_another_loop() -> None:
             await client.open()
         await client.close()
 
-    # What `asyncio.run` does, but for the check that no test leaves tasks to it.
+    # Like `asyncio.run`, but without the test suite's check for leaked tasks.
     loop = asyncio.new_event_loop()
     client = loop.run_until_complete(first())
     left = asyncio.all_tasks(loop)
@@ -86,7 +86,7 @@ def test_a_client_says_that_it_belongs_to_another_loop() -> None:
 
 
 def test_a_forked_child_keeps_no_connection() -> None:
-    """The node hears of the parent's end at once, and the parent of nothing while it lives."""
+    """A forked child neither keeps the parent's connection open nor disturbs it."""
 
     async def body() -> None:
         node = FakeNode()
@@ -98,7 +98,7 @@ def test_a_forked_child_keeps_no_connection() -> None:
             descriptor = channel.transport.get_extra_info("socket").fileno()
             child = os.fork()
             if not child:
-                # No test goes on here, whatever happens.
+                # The child must never return into the test run.
                 is_kept = True
                 try:
                     is_kept = os.fstat(descriptor).st_mode & 0o170000 == 0o140000

@@ -1,4 +1,4 @@
-"""The SDK in the hands of callers that cancel, forget, mistype and give up."""
+"""SDK misuse: cancellation, unopened and closed clients, and invalid arguments."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from ssgovern.wire.frames import MessageType
 
 
 def test_a_cancelled_close_leaves_nobody_waiting() -> None:
-    """Whenever who closes is cancelled, and however often, closing again ends."""
+    """A close completes even after earlier closes were cancelled at any point."""
     for turns in range(1, 8):
         stage = Stage()
 
@@ -43,7 +43,7 @@ def test_a_cancelled_close_leaves_nobody_waiting() -> None:
 
 
 def test_a_client_that_was_not_entered_says_so_at_once() -> None:
-    """No request waits for a connection that nobody makes."""
+    """A request on a client that was never entered fails immediately."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -58,8 +58,8 @@ def test_a_client_that_was_not_entered_says_so_at_once() -> None:
     stage.play(program)
 
 
-def test_asking_a_closed_client_for_ever_costs_no_memory() -> None:
-    """Each refusal is an error of its own: one error raised again keeps every traceback."""
+def test_calls_on_a_closed_client_leak_no_memory() -> None:
+    """A closed client raises a new error each time, since a reused one accumulates tracebacks."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -78,8 +78,8 @@ def test_asking_a_closed_client_for_ever_costs_no_memory() -> None:
     stage.play(program)
 
 
-def test_what_is_asked_to_go_while_registering_again_does_not_come_back() -> None:
-    """A deregistration given up while a new session is being filled still counts."""
+def test_a_deregistration_during_session_recovery_holds() -> None:
+    """A deregistration abandoned during session recovery still takes effect."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -99,8 +99,8 @@ def test_what_is_asked_to_go_while_registering_again_does_not_come_back() -> Non
     stage.play(program)
 
 
-def test_what_is_asked_to_go_while_a_refused_batch_is_taken_apart_does_not_come_back() -> None:
-    """Rights changed, so what was held is registered again piece by piece: as it is held then."""
+def test_a_deregistration_during_a_split_retry_holds() -> None:
+    """An instance deregistered while a denied batch is retried in parts is not registered again."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -120,8 +120,8 @@ def test_what_is_asked_to_go_while_a_refused_batch_is_taken_apart_does_not_come_
 
 
 @pytest.mark.parametrize("pairs", [{"a": 1}, {1: "a"}, {"a": None}, {"a": "\udcff"}])
-def test_metadata_that_is_no_text_is_refused_in_words(pairs: dict[Any, Any]) -> None:
-    """Numbers and undecodable text are the caller's mistake, not a failure of the encoder."""
+def test_non_text_metadata_is_rejected(pairs: dict[Any, Any]) -> None:
+    """Numbers and invalid Unicode in metadata raise an argument error, not an encoder error."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -135,8 +135,8 @@ def test_metadata_that_is_no_text_is_refused_in_words(pairs: dict[Any, Any]) -> 
 
 
 @pytest.mark.parametrize("revision", [-1, 1 << 64])
-def test_a_revision_that_cannot_be_is_refused_in_words(revision: int) -> None:
-    """A condition must fit the field it is sent in."""
+def test_an_out_of_range_revision_is_rejected(revision: int) -> None:
+    """A revision that does not fit its wire field is rejected."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -150,7 +150,7 @@ def test_a_revision_that_cannot_be_is_refused_in_words(revision: int) -> None:
 
 
 def test_a_name_that_cannot_be_a_host_is_unavailable() -> None:
-    """What the resolver of the standard library rejects does not end the client."""
+    """A host name that the resolver rejects counts as unavailable and does not stop the client."""
 
     async def program() -> None:
         async with ssgovern.connect("a..b:1", timeout=0.2) as registry:

@@ -1,4 +1,4 @@
-"""What several nodes tell of one past, and of the same sessions, put together."""
+"""Merging events and sessions reported by several nodes."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ def decided(index: int, reason: str, time_ms: int = 5) -> Event:
     return Event(EventKind.CLUSTER, time_ms, LogPosition(0, index), reason=reason)
 
 
-def test_what_primary_and_replica_tell_is_told_once() -> None:
-    """By its place in the log, also where one entry is several events."""
+def test_events_from_primary_and_replica_are_deduplicated() -> None:
+    """Events are deduplicated by log position, even if one entry produces several."""
     ended = [event(7, 70, instance_id="a"), event(7, 70, instance_id="b")]
     primary = [event(5, 50), *ended, decided(3, "x"), decided(3, "y")]
     replica = [event(6, 60), *reversed(ended), decided(3, "x"), decided(4, "x")]
@@ -55,13 +55,13 @@ def test_what_primary_and_replica_tell_is_told_once() -> None:
 
 
 def test_clocks_do_not_change_the_order_within_a_shard() -> None:
-    """A new primary whose clock is behind goes on where the old one ended."""
+    """A shard's events stay in log order even if a new primary's clock is behind."""
     found = merged([[event(1, 100), event(2, 40), event(9, 70, shard=2)]])
     assert [(each.shard, each.position.revision) for each in found] == [(2, 9), (1, 1), (1, 2)]
 
 
-def test_who_follows_several_nodes_hears_each_event_once() -> None:
-    """Whoever tells it first; what others tell of it later is known by its position."""
+def test_following_several_nodes_yields_each_event_once() -> None:
+    """Each event is yielded once, whichever node reports it first."""
     heard = SeenEvents()
     told = [
         event(5, 0, instance_id="a"),
@@ -80,8 +80,8 @@ def test_who_follows_several_nodes_hears_each_event_once() -> None:
     ]  # fmt: skip
 
 
-def test_what_happens_after_entries_were_lost_is_news() -> None:
-    """The next primary may begin with revisions that the last one had given already."""
+def test_events_with_reused_revisions_are_new() -> None:
+    """A new primary's events are delivered even if they reuse the revisions of lost entries."""
     heard = SeenEvents()
     assert heard.record(event(9, 0))
     after = replace(event(7, 0), position=LogPosition(2, 7))
@@ -92,8 +92,8 @@ def test_what_happens_after_entries_were_lost_is_news() -> None:
     ]
 
 
-def test_a_kind_that_is_not_known_here_is_something_that_was_missed() -> None:
-    """A node of a newer version does not break an older client."""
+def test_an_unknown_event_kind_is_reported_as_missed() -> None:
+    """An unknown event kind from a newer node is reported as a missed event."""
     assert event_of(native_pb2.Event(kind=99)).kind is EventKind.MISSED  # type: ignore[arg-type]
 
 
@@ -106,7 +106,7 @@ def _page(node: int, *ids: int, more: bool = False, **fields: Any) -> native_pb2
 
 
 def test_a_session_that_several_nodes_know_is_one() -> None:
-    """What it owns is added up, and it is connected if it is so anywhere."""
+    """A session's counts are summed across nodes, and it is connected if any node reports so."""
     page = merged_sessions(
         [
             _page(1, 7, instances=2, heard_ms=900, client_name="shop", connected=True),
@@ -123,7 +123,7 @@ def test_a_session_that_several_nodes_know_is_one() -> None:
 
 
 def test_a_page_ends_where_the_shortest_of_its_parts_ends() -> None:
-    """What lies behind is left for the next page, where that node tells it too."""
+    """A merged page ends where the shortest node page ends, leaving the rest for the next."""
     page = merged_sessions([_page(1, 1, 3, more=True), _page(2, 2, 4, 5)], limit=10)
     assert [each.session_id for each in page.sessions] == ["01", "02", "03"]
     assert page.next_after == "03"
@@ -132,8 +132,8 @@ def test_a_page_ends_where_the_shortest_of_its_parts_ends() -> None:
     assert page.next_after == "02"
 
 
-def test_who_may_follow_events_no_more_is_told() -> None:
-    """A right that was taken away is not a silence in which nothing happens."""
+def test_losing_the_right_to_events_raises() -> None:
+    """Following events raises an error when the right is revoked."""
     stage = Stage()
     stage.node.late_s[MessageType.EVENTS] = 0.5
 
@@ -147,8 +147,8 @@ def test_who_may_follow_events_no_more_is_told() -> None:
     stage.play(program)
 
 
-def test_a_node_that_has_yet_to_hear_of_a_right_does_not_end_events() -> None:
-    """Others tell what happens."""
+def test_a_node_with_stale_rights_does_not_end_events() -> None:
+    """Events continue from other nodes when one node denies access."""
     stage = ClusterStage()
     for node in stage.cluster.nodes.values():
         node.late_s[MessageType.EVENTS] = 0.5

@@ -1,4 +1,4 @@
-"""A client that subscribes to what it has just changed: its first list has the change."""
+"""Read-your-writes: a subscription's first list includes the client's earlier changes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ORDERS = key("orders")
 
 
 async def led_elsewhere(stage: ClusterStage, registry: ssgovern.Registry) -> tuple[int, str]:
-    """Return the node that tells a client its lists, and a service of which another is primary."""
+    """Return the node serving a client's subscriptions, and a service with another primary."""
     async with registry.subscribe("orders"):
         [told_by] = stage.cluster.followers_of(ORDERS)
     [service] = led_by(stage, told_by % 3 + 1)
@@ -24,7 +24,8 @@ async def led_elsewhere(stage: ClusterStage, registry: ssgovern.Registry) -> tup
 @pytest.mark.parametrize("prefix", [False, True])
 @pytest.mark.parametrize("is_followed", [False, True])
 def test_a_first_list_has_what_this_client_changed_before(prefix: bool, is_followed: bool) -> None:
-    """Also if the node that tells it lags, and others follow the same already: it is waited for."""
+    """The first list includes the client's own writes, even on a lagging node or shared
+    subscription."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -54,7 +55,7 @@ def test_a_first_list_has_what_this_client_changed_before(prefix: bool, is_follo
 
 
 def test_a_node_that_never_catches_up_does_not_keep_a_subscriber_waiting() -> None:
-    """After the timeout the caller has the last list there is, and sees that it is stale."""
+    """If the node never catches up, the subscriber gets a list marked stale after the timeout."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -71,7 +72,7 @@ def test_a_node_that_never_catches_up_does_not_keep_a_subscriber_waiting() -> No
 
 
 def test_a_change_acknowledged_before_a_failover_is_in_the_first_list_after_it() -> None:
-    """Of a newer epoch any position is newer, also one with a lower revision."""
+    """A position in a newer epoch satisfies read-your-writes, even with a lower revision."""
     stage = ClusterStage()
 
     async def program(runtime: SimRuntime) -> None:

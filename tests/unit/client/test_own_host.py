@@ -1,4 +1,4 @@
-"""The host an instance gets if its caller names none, on a machine whose address changes."""
+"""The default host of an instance, on a machine whose address changes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ORDERS = key("orders")
 
 
 class Machine:
-    """Its address is what connections say that it is."""
+    """A machine whose address is the local address reported by its connections."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, address: str) -> None:
         self.address = address
@@ -28,7 +28,7 @@ class Machine:
 
 @pytest.mark.parametrize("lossy", [False, True])
 def test_an_instance_follows_its_machine(monkeypatch: pytest.MonkeyPatch, lossy: bool) -> None:
-    """Registered at the new address, gone from the old one; a host that was named stays."""
+    """An instance moves to the machine's new address, unless its host was given explicitly."""
     machine = Machine(monkeypatch, "10.0.0.3")
     stage = Stage()
 
@@ -67,7 +67,7 @@ def test_an_instance_follows_its_machine(monkeypatch: pytest.MonkeyPatch, lossy:
 def test_a_machine_that_comes_back_to_an_address_stays_registered_there(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Also if the instance that it left there has yet to be removed."""
+    """Returning to an old address keeps the instance there, even if its removal was pending."""
     machine = Machine(monkeypatch, "10.0.0.3")
     stage = Stage()
 
@@ -96,7 +96,7 @@ def test_a_machine_that_comes_back_to_an_address_stays_registered_there(
 def test_a_machine_may_move_again_before_its_instances_have(
     monkeypatch: pytest.MonkeyPatch, last: str, fault: str
 ) -> None:
-    """Further, or back: in the end each is registered at the present address, and nowhere else."""
+    """After rapid address changes, each instance is registered only at the current address."""
     machine = Machine(monkeypatch, "10.0.0.3")
     stage = Stage()
 
@@ -124,10 +124,10 @@ def test_a_machine_may_move_again_before_its_instances_have(
     stage.play(program)
 
 
-def test_who_registers_a_loopback_address_in_a_cluster_is_told_what_to_set(
+def test_a_loopback_address_in_a_cluster_warns(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Callers on other machines would call themselves. Said once."""
+    """Registering a loopback address in a cluster logs one warning that names the setting."""
     Machine(monkeypatch, "127.0.0.1")
     stage = ClusterStage()
 
@@ -145,6 +145,6 @@ def test_who_registers_a_loopback_address_in_a_cluster_is_told_what_to_set(
 
 
 def test_a_loopback_address_is_known_by_any_spelling() -> None:
-    """A name that means this machine, too."""
+    """A loopback address is recognized in any spelling, including by name."""
     assert all(map(is_loopback, ("127.0.0.1", "127.1.2.3", "::1", "localhost", "LocalHost.")))
     assert not any(map(is_loopback, ("10.0.0.1", "::", "example.org", "")))

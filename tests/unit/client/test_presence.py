@@ -1,4 +1,4 @@
-"""A program's instance, kept as the program is."""
+"""Keeping a program's instance in step with its lifecycle."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2
 
 
-def test_a_place_has_all_that_registering_takes() -> None:
-    """What `register` learns, programs can say as well."""
+def test_a_place_has_every_argument_of_register() -> None:
+    """A place accepts the same options as `register`."""
     said_elsewhere = {"self", "service", "port", "status", "wait", "timeout"}
     taken = set(inspect.signature(Registry.register).parameters) - said_elsewhere
     assert set(Place.__annotations__) == taken
 
 
 def test_a_server_that_is_stopped_while_it_starts_leaves_nothing() -> None:
-    """Its worker is cancelled instead of drained, and has registered by then."""
+    """A worker cancelled during startup leaves no instance registered."""
     stage = Stage()
     orders = key("orders")
 
@@ -49,7 +49,7 @@ def test_a_server_that_is_stopped_while_it_starts_leaves_nothing() -> None:
 
 
 def test_a_program_that_is_stopped_while_it_is_registered_is_drained() -> None:
-    """The node has it before its answer is here: callers would be sent to a program that ends."""
+    """A program stopped while its registration reply is in flight is still drained."""
     stage = Stage()
     stage.node.late_s[MessageType.REGISTER] = 1.0
     stage.node.has_subscribers_that_know = True

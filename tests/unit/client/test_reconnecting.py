@@ -1,4 +1,4 @@
-"""The SDK when its connection is lost: the session, and what was registered. In virtual time."""
+"""Session and registration recovery after a lost connection, in virtual time."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ ORDERS = key("orders")
 
 
 def test_a_restarted_node_resumes_the_session() -> None:
-    """A node that remembers the session is sent no registration a second time."""
+    """No registration is resent to a node that resumes the session."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -43,10 +43,10 @@ def test_a_restarted_node_resumes_the_session() -> None:
     stage.play(program)
 
 
-def test_a_token_that_was_replaced_is_shown_with_the_next_hello(
+def test_a_replaced_token_is_sent_with_the_next_hello(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Tokens end, and files get others: a client need not be started again for it."""
+    """The next hello uses a replaced token without a client restart."""
     stage = Stage()
     file = tmp_path / "token"
     file.write_text("first\n")
@@ -66,13 +66,13 @@ def test_a_token_that_was_replaced_is_shown_with_the_next_hello(
                 await until(lambda: not registry.connection.connected)
 
     stage.play(program)
-    # Without a file the last one is as good as any.
+    # If the file is missing, the last token is reused.
     assert shown == ["first", "second", "second"]
 
 
 @pytest.mark.parametrize("fault", [OSError("no way to the vault"), KeyError("token"), None])
-def test_a_program_that_cannot_make_its_token_shows_the_last_one(fault: Exception | None) -> None:
-    """Whatever the caller's code raises or returns, its client goes on."""
+def test_a_failing_token_callback_reuses_the_last_token(fault: Exception | None) -> None:
+    """If the token callback raises or returns an invalid value, the last token is reused."""
     stage = Stage()
     broken = False
 
@@ -97,7 +97,7 @@ def test_a_program_that_cannot_make_its_token_shows_the_last_one(fault: Exceptio
 
 
 def test_a_lost_session_is_registered_again_before_anything_else() -> None:
-    """A node that forgot the session is sent all that is held, then requests, then the rest."""
+    """After a lost session, instances are registered again before any other request is sent."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -123,8 +123,8 @@ def test_a_lost_session_is_registered_again_before_anything_else() -> None:
 
 
 def test_a_full_disk_keeps_nobody_from_reading() -> None:
-    """A node that cannot take back what a lost session had still answers its client, which
-    registers again when there is space."""
+    """A client can read while a full disk blocks re-registration, which completes once there is
+    space."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -143,7 +143,7 @@ def test_a_full_disk_keeps_nobody_from_reading() -> None:
 
 
 def test_writes_that_hang_keep_nobody_from_reading() -> None:
-    """As with a full disk; and the connection, which is good, is not given up for them."""
+    """Hanging re-registrations neither block reads nor close the connection."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -165,7 +165,7 @@ def test_writes_that_hang_keep_nobody_from_reading() -> None:
 
 
 def test_a_lost_answer_to_a_hello_does_not_lose_registrations() -> None:
-    """A hello whose answer is lost opened an empty session: resuming that is not enough."""
+    """Resuming an empty session opened by an unanswered hello still triggers re-registration."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -180,7 +180,7 @@ def test_a_lost_answer_to_a_hello_does_not_lose_registrations() -> None:
 
 
 def test_a_node_made_from_a_backup_gets_instances_as_they_are() -> None:
-    """What it has of them is old, and is replaced though it is there."""
+    """The client overwrites its outdated instances on a node restored from a backup."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -196,8 +196,8 @@ def test_a_node_made_from_a_backup_gets_instances_as_they_are() -> None:
     stage.play(program)
 
 
-def test_registering_again_goes_on_where_it_was_cut() -> None:
-    """A connection lost while all is registered again does not leave the half of it."""
+def test_interrupted_reregistration_completes() -> None:
+    """Re-registration completes even if the connection is lost halfway."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -213,8 +213,8 @@ def test_registering_again_goes_on_where_it_was_cut() -> None:
     stage.play(program)
 
 
-def test_what_was_asked_to_go_is_not_brought_back() -> None:
-    """A deregistration of unknown outcome still keeps a lost session from registering again."""
+def test_a_deregistered_instance_is_not_restored() -> None:
+    """An instance whose deregistration had an unknown outcome is not registered again."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -232,7 +232,7 @@ def test_what_was_asked_to_go_is_not_brought_back() -> None:
 
 
 def test_an_expired_session_is_noticed_by_its_heartbeat() -> None:
-    """A session that the node ended while connected is opened and filled again."""
+    """A session that expires while connected is reopened and its instances are registered again."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -246,7 +246,7 @@ def test_an_expired_session_is_noticed_by_its_heartbeat() -> None:
 
 
 def test_silence_is_noticed_within_three_heartbeats() -> None:
-    """A node that takes everything and answers nothing is given up after two to three beats."""
+    """The client drops an unresponsive node after two to three heartbeats."""
     stage = Stage()
     states: list[ssgovern.ConnectionState] = []
 
@@ -268,7 +268,7 @@ def test_silence_is_noticed_within_three_heartbeats() -> None:
 
 
 def test_a_long_request_over_a_slow_line_is_no_silence() -> None:
-    """The node answers nothing before it has all of it, and takes it all the time."""
+    """A node that is still receiving a long request does not count as unresponsive."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -283,7 +283,7 @@ def test_a_long_request_over_a_slow_line_is_no_silence() -> None:
     stage.play(program)
 
 
-def test_a_process_that_stood_still_does_not_blame_the_node() -> None:
+def test_a_paused_client_keeps_its_connection() -> None:
     """After a pause shorter than its time to live the client keeps its connection."""
     stage = Stage()
 
@@ -302,10 +302,10 @@ def test_a_process_that_stood_still_does_not_blame_the_node() -> None:
 @pytest.mark.parametrize(
     "type_", [MessageType.SHARD_MAP, MessageType.DEREGISTER, MessageType.SNAPSHOT]
 )
-def test_a_push_that_makes_no_sense_ends_its_connection_and_nothing_more(
+def test_an_invalid_push_only_closes_the_connection(
     type_: MessageType,
 ) -> None:
-    """The node's fault is the node's: the client dials again and goes on."""
+    """An invalid push makes the client reconnect and continue."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -319,8 +319,8 @@ def test_a_push_that_makes_no_sense_ends_its_connection_and_nothing_more(
     stage.play(program)
 
 
-def test_redialling_is_no_storm() -> None:
-    """While no node answers, dials become few; when one is back, it is found within seconds."""
+def test_redialling_backs_off() -> None:
+    """Dialling backs off while no node responds, yet finds a returning node within seconds."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -341,7 +341,7 @@ def test_redialling_is_no_storm() -> None:
 
 
 def test_a_node_that_refuses_every_hello_is_not_hammered() -> None:
-    """Hellos that are refused count as failures: their pauses grow."""
+    """Rejected hellos count as failures and increase the backoff."""
     stage = Stage()
     stage.node.refusals[MessageType.HELLO] = [ShuttingDownError("stopping")] * 1000
 
@@ -355,7 +355,7 @@ def test_a_node_that_refuses_every_hello_is_not_hammered() -> None:
 
 
 def test_all_seed_addresses_are_tried() -> None:
-    """One living node among the addresses is found at once, whichever it is."""
+    """The only live node among the seeds is found immediately, whichever it is."""
     for seed in range(4):
         stage = Stage(seed)
 
@@ -370,7 +370,7 @@ def test_all_seed_addresses_are_tried() -> None:
 
 
 def test_a_node_that_hangs_is_left_for_another() -> None:
-    """A hello that waits its whole time for nothing is no connection that lasted."""
+    """A hello that times out counts as a failure, so the client tries another node."""
     for seed in range(4):
         stage = Stage(seed)
         hanging = FakeNode()
@@ -386,8 +386,8 @@ def test_a_node_that_hangs_is_left_for_another() -> None:
         stage.play(program)
 
 
-def test_what_may_not_be_registered_any_more_does_not_hold_up_the_rest() -> None:
-    """Rights change: a lost session gets back what it may have, and the client goes on."""
+def test_a_denied_reregistration_does_not_block_the_rest() -> None:
+    """After a rights change, session recovery restores the instances that are still allowed."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:

@@ -1,4 +1,4 @@
-"""Registering for those who have no connection, with the SDK and a real node, simulated."""
+"""Lease-based registration on behalf of other programs, with the SDK and a simulated node."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def registrar_at(address: str, runtime: Any) -> AsyncIterator[Registrar]:
 
 
 def play(*bodies: Body) -> None:
-    """Run bodies with a node and a client of it, each in a life of the node."""
+    """Run each body with a node and a client, restarting the node in between."""
 
     def life(body: Body) -> Callable[[SimRuntime], Coroutine[Any, Any, None]]:
         async def run(runtime: SimRuntime) -> None:
@@ -70,7 +70,7 @@ async def ids(registry: ssgovern.Registry, key: ServiceKey = ORDERS) -> list[str
 
 
 def test_a_lease_lives_as_long_as_it_is_renewed() -> None:
-    """What it keeps is there while it is renewed, and gone a time to live after that."""
+    """A leased instance remains while renewed and is removed one TTL after the last renewal."""
 
     async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
         kept = await registrar.register(ORDERS, instance("a"), LEASE)
@@ -89,8 +89,8 @@ def test_a_lease_lives_as_long_as_it_is_renewed() -> None:
     play(body)
 
 
-def test_it_is_not_this_clients() -> None:
-    """What was registered for a lease stays when the client that asked for it closes."""
+def test_a_lease_outlives_the_client() -> None:
+    """A leased instance remains after the client that registered it closes."""
 
     async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
         async with registrar_at(
@@ -105,7 +105,7 @@ def test_it_is_not_this_clients() -> None:
 
 
 def test_only_the_owner_may_change_it() -> None:
-    """Who shows another lease is refused, an operator is not."""
+    """An operator can change a leased instance, but the holder of another lease cannot."""
 
     async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
         await registrar.register(ORDERS, instance("a"), LEASE)
@@ -129,7 +129,7 @@ def test_only_the_owner_may_change_it() -> None:
 
 
 def test_a_restart_gives_every_lease_its_own_time() -> None:
-    """After a restart a lease has all of its time to live again, not that of a session."""
+    """After a restart a lease gets its own full TTL, not the session TTL."""
     lease = LeaseGrant(secret_of("long"), 20_000)
 
     async def before(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
@@ -144,8 +144,8 @@ def test_a_restart_gives_every_lease_its_own_time() -> None:
     play(before, after)
 
 
-def test_nobody_keeps_what_is_persistent() -> None:
-    """Registered without a lease an instance stays, healthy, when nobody is left."""
+def test_a_persistent_instance_needs_no_owner() -> None:
+    """An instance registered without a lease stays registered and healthy without any client."""
 
     async def before(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
         await registrar.register(ORDERS, instance("p", ephemeral=False), None)
@@ -161,7 +161,7 @@ def test_nobody_keeps_what_is_persistent() -> None:
 
 
 def test_a_persistent_instance_of_a_lease_that_ended_is_unhealthy() -> None:
-    """A lease that keeps a persistent instance measures its health, as a session does."""
+    """A persistent instance becomes unhealthy when its lease expires."""
 
     async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
         await registrar.register(ORDERS, instance("p", ephemeral=False), LEASE)
@@ -173,7 +173,7 @@ def test_a_persistent_instance_of_a_lease_that_ended_is_unhealthy() -> None:
 
 
 def test_many_are_renewed_at_once() -> None:
-    """Each has its own outcome: renewed, unknown, or refused."""
+    """Each lease in a batch has its own outcome: renewed, unknown or rejected."""
     forged = native_pb2.Renewal(session_id=LEASE.id, session_secret=OTHER.secret)
 
     async def body(stage: Stage, registry: ssgovern.Registry, registrar: Registrar) -> None:
@@ -193,7 +193,8 @@ def test_many_are_renewed_at_once() -> None:
 
 
 def test_without_a_node_each_renewal_fails_by_its_deadline() -> None:
-    """Who cannot be reached cannot say; it is not taken for an unknown lease."""
+    """With no node reachable, a renewal fails by its deadline and is not reported as an unknown
+    lease."""
 
     async def life(runtime: SimRuntime) -> None:
         async with registrar_at("127.0.0.1:1", runtime) as registrar:
@@ -204,7 +205,7 @@ def test_without_a_node_each_renewal_fails_by_its_deadline() -> None:
 
 
 def test_a_secret_is_not_shown() -> None:
-    """The secret of a lease is in no text about it, and has to have its length."""
+    """A lease's secret never appears in its text form and must have the right length."""
     assert LEASE.secret.hex() not in repr(LEASE)
     assert repr(LEASE.secret) not in repr(LEASE)
     with pytest.raises(InvalidArgumentError):

@@ -1,4 +1,4 @@
-"""The SDK against a node that can be told to misbehave, in virtual time."""
+"""The SDK against a fake node with injected faults, in virtual time."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ ORDERS = key("orders")
 # --- registering -------------------------------------------------------------------------------
 
 
-def test_a_registration_carries_what_was_said() -> None:
-    """All fields reach the node; the host is the address by which the node is reached."""
+def test_a_registration_carries_all_fields() -> None:
+    """All fields reach the node, and the host defaults to the connection's local address."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -72,7 +72,7 @@ def test_a_registration_carries_what_was_said() -> None:
 
 
 def test_close_says_goodbye() -> None:
-    """Leaving the context removes ephemeral instances at once, also when it is left by an error."""
+    """Leaving the context removes ephemeral instances immediately, even on an exception."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -113,10 +113,10 @@ def test_close_says_goodbye() -> None:
         (lambda r: r.deregister("orders", ""), InvalidArgumentError),
     ],
 )
-def test_what_is_not_allowed_is_not_even_sent(
+def test_invalid_values_are_rejected_locally(
     call: Callable[[Any], Any], kind: type[SsGovernError]
 ) -> None:
-    """A value outside the limits raises the node's error without a node."""
+    """A value outside the limits raises the node's error locally."""
     stage = Stage()
     stage.process.kill()
 
@@ -128,8 +128,8 @@ def test_what_is_not_allowed_is_not_even_sent(
     stage.play(program)
 
 
-def test_register_all_cuts_batches_and_tells_each_outcome() -> None:
-    """Many instances go in batches within the limits; one that is refused affects no other."""
+def test_register_all_splits_batches_and_reports_each_outcome() -> None:
+    """Instances are sent in batches within the limits, and a rejected one affects no other."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -156,7 +156,7 @@ def test_register_all_cuts_batches_and_tells_each_outcome() -> None:
 
 
 def test_without_a_node_a_request_fails_at_its_deadline() -> None:
-    """A request waits for a node as long as its caller allows, and says what is wrong."""
+    """With no node reachable, a request fails at its deadline with the reason."""
     stage = Stage()
     stage.process.kill()
 
@@ -171,7 +171,7 @@ def test_without_a_node_a_request_fails_at_its_deadline() -> None:
 
 
 def test_a_request_waits_for_a_node_that_comes() -> None:
-    """A program may start before its registry."""
+    """A request made before the node starts succeeds once it is up."""
     stage = Stage()
     stage.process.kill()
 
@@ -185,7 +185,7 @@ def test_a_request_waits_for_a_node_that_comes() -> None:
 
 @pytest.mark.parametrize("fault", ["cut", "mute"])
 def test_a_request_whose_answer_is_lost_is_repeated(fault: str) -> None:
-    """What may be repeated is, on a new connection; a silent one uses up the deadline."""
+    """An idempotent request is retried on a new connection, or times out if never answered."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -224,7 +224,7 @@ def test_a_conditional_request_is_never_repeated_blindly(verb: str) -> None:
             with pytest.raises(UnavailableError, match="not known"):
                 await ask()
             assert stage.node.count(type_) == 1
-            # Refused without effect: this may be repeated.
+            # Rejected without effect, so a retry is safe.
             stage.node.put(ORDERS, instance(1))
             stage.node.refusals[type_] = [OverloadedError("later"), ShuttingDownError("bye")]
             await ask()
@@ -234,7 +234,7 @@ def test_a_conditional_request_is_never_repeated_blindly(verb: str) -> None:
 
 
 def test_an_overloaded_node_is_asked_again_with_pauses() -> None:
-    """'Try later' is obeyed: pauses grow, and at the deadline the node's error is raised."""
+    """Overload errors are retried with growing backoff and raised at the deadline."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -256,8 +256,8 @@ def test_an_overloaded_node_is_asked_again_with_pauses() -> None:
     stage.play(program)
 
 
-def test_a_refusal_for_good_is_raised_at_once() -> None:
-    """An error with retry NEVER is not repeated."""
+def test_a_permanent_error_is_raised_immediately() -> None:
+    """An error marked NEVER is not retried."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -271,7 +271,7 @@ def test_a_refusal_for_good_is_raised_at_once() -> None:
 
 
 def test_a_node_that_stops_is_left_and_found_again() -> None:
-    """'Shutting down' makes the client dial again and repeat the request."""
+    """A shutting-down error makes the client reconnect and retry."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -355,8 +355,8 @@ def test_close_ends_whatever_waits() -> None:
     stage.play(program)
 
 
-def test_close_when_the_node_is_deaf_takes_a_second() -> None:
-    """A goodbye that is not answered does not hold up the program."""
+def test_close_waits_a_second_for_an_unresponsive_node() -> None:
+    """An unanswered goodbye delays closing by only about a second."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -373,7 +373,7 @@ def test_close_when_the_node_is_deaf_takes_a_second() -> None:
 
 
 def test_nothing_follows_a_goodbye() -> None:
-    """A heartbeat of a session that has ended would be refused, and the goodbye lost with it."""
+    """No heartbeat follows a goodbye, since its rejection would lose the goodbye's reply."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -406,8 +406,8 @@ def test_never_opened_and_never_connected_close_at_once() -> None:
     stage.play(program)
 
 
-def test_register_all_does_what_may_be_done() -> None:
-    """A service for which there is no right affects no other."""
+def test_register_all_registers_the_allowed_services() -> None:
+    """A denied service does not affect the others in a batch."""
     stage = Stage()
     stage.node.forbidden = {"s3": None, "s7": None}
 
@@ -424,8 +424,9 @@ def test_register_all_does_what_may_be_done() -> None:
     stage.play(program)
 
 
-def test_register_all_takes_the_last_of_those_that_are_named_twice() -> None:
-    """What a node would not take together does not keep it from taking the rest."""
+def test_register_all_keeps_the_last_duplicate() -> None:
+    """Of duplicate instances in a batch the last is registered, along with the rest of the
+    batch."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -443,8 +444,8 @@ def test_register_all_takes_the_last_of_those_that_are_named_twice() -> None:
     stage.play(program)
 
 
-def test_leaving_a_registration_does_not_hide_why() -> None:
-    """Whoever cancels the block is not told instead that the node is away."""
+def test_leaving_a_registration_preserves_cancellation() -> None:
+    """Cancelling a registration block is not masked by an error from an unreachable node."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -461,8 +462,9 @@ def test_leaving_a_registration_does_not_hide_why() -> None:
     stage.play(program)
 
 
-def test_a_process_that_was_followed_by_another_ends_in_peace() -> None:
-    """The other has its id by now: there is nothing to deregister, and nothing wrong."""
+def test_a_replaced_process_exits_cleanly() -> None:
+    """A process whose id was taken over exits without an error and leaves its successor
+    registered."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:

@@ -1,4 +1,4 @@
-"""Waiting for subscribers, where nodes are not what the client hopes for."""
+"""Waiting for subscribers when nodes are old, unresponsive or unavailable."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from ssgovern.wire.frames import MessageType
 
 
 def test_a_node_that_is_older_is_named_at_once() -> None:
-    """The removal is done, and that nobody can say who knows of it is told without a wait."""
+    """A removal succeeds and immediately names a node too old to report its subscribers."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -37,7 +37,7 @@ def test_a_node_that_is_older_is_named_at_once() -> None:
 
 
 def test_a_node_that_never_answers_costs_no_more_than_the_time_given() -> None:
-    """The removal is known to be done; the wait ends at the deadline, whatever nodes do."""
+    """A removal succeeds and its wait ends at the deadline, even if a node never responds."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -54,8 +54,8 @@ def test_a_node_that_never_answers_costs_no_more_than_the_time_given() -> None:
     stage.play(program)
 
 
-def test_nobody_can_be_asked_while_no_node_is_known_to_be_live() -> None:
-    """As after all nodes were away: an error that says so, which goes by itself."""
+def test_waiting_fails_while_no_node_is_live() -> None:
+    """With no node known to be live, the query fails with a transient error."""
     stage = ClusterStage()
     stage.cluster.live = dict.fromkeys(stage.cluster.live, False)
 
@@ -67,8 +67,8 @@ def test_nobody_can_be_asked_while_no_node_is_known_to_be_live() -> None:
     stage.play(program)
 
 
-def test_what_is_refused_is_raised() -> None:
-    """A removal that is not allowed is an error, and nothing is waited for."""
+def test_a_rejected_removal_raises() -> None:
+    """A rejected removal raises without waiting for subscribers."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -83,7 +83,7 @@ def test_what_is_refused_is_raised() -> None:
 
 @pytest.mark.parametrize("comes_again", [True, False])
 def test_who_comes_while_an_instance_is_drained_stays(comes_again: bool) -> None:
-    """An operator removes what was drained, though it changed; not who took over its id."""
+    """An operator's drain removes an updated instance, but not a successor with its id."""
     stage = Stage()
     stage.node.has_subscribers_that_know = True
     orders, old = key("orders"), instance(1, registered_at_ms=5)
@@ -105,7 +105,7 @@ def test_who_comes_while_an_instance_is_drained_stays(comes_again: bool) -> None
 
 @pytest.mark.parametrize("by_another", [True, False])
 def test_an_owner_that_registers_again_while_it_drains_stays(by_another: bool) -> None:
-    """What it said of stopping ended with that; nor is it an error if another process came."""
+    """An owner's drain leaves an instance that it or another process has registered again."""
     stage = Stage()
     stage.node.has_subscribers_that_know = True
 
@@ -127,8 +127,8 @@ def test_an_owner_that_registers_again_while_it_drains_stays(by_another: bool) -
     stage.play(program)
 
 
-def test_what_a_primary_lost_for_a_moment_is_drained() -> None:
-    """The session ended there while it was not reached: the owner does not see that."""
+def test_a_drain_survives_a_lost_session() -> None:
+    """A drain succeeds even if the session expired while the primary was unreachable."""
     stage = ClusterStage()
     [service] = led_by(stage, 2)
     for node in stage.cluster.nodes.values():

@@ -1,4 +1,4 @@
-"""A node that hears where something changes in services that others hold."""
+"""A node's change notifications for services held by other nodes."""
 
 from __future__ import annotations
 
@@ -21,13 +21,14 @@ ALL = Pattern("test", "default", "")
 
 
 def kept() -> int:
-    """Return how many instances a client made out of what it was told, and keeps."""
+    """Return the number of decoded instances that a client retains."""
     gc.collect()
     return sum(isinstance(each, Instance) and each.zone == "told" for each in gc.get_objects())
 
 
-def test_who_follows_all_hears_where_something_changes_and_keeps_no_lists() -> None:
-    """What is there, what comes and goes, of what it may read; also after a node is lost."""
+def test_watching_all_services_notifies_without_keeping_lists() -> None:
+    """A watcher is notified of changes to readable services, even after node loss, and keeps no
+    lists."""
     stage = ClusterStage()
     for service in PAY:
         for number in range(50):

@@ -1,4 +1,4 @@
-"""The two faces of the SDK: whatever one can do, the other can, by the same arguments."""
+"""The async and blocking clients have the same methods and arguments."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from ssgovern.capabilities.configuration.sdk.blocking import (
 )
 
 PAIRS: list[tuple[Any, Any, set[str]]] = [
-    # The last has what the first has and nobody needs without an event loop.
+    # The last element lists async members that the blocking class does not need.
     (
         ssgovern.Registry,
         ssgovern.blocking.Registry,
@@ -48,8 +48,8 @@ def public(kind: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(("kind", "blocking", "own"), PAIRS)
-def test_both_faces_have_the_same_calls(kind: Any, blocking: Any, own: set[str]) -> None:
-    """An argument that is new in one is new in the other."""
+def test_both_clients_have_the_same_calls(kind: Any, blocking: Any, own: set[str]) -> None:
+    """Async and blocking methods have the same arguments."""
     calls, others = public(kind), public(blocking)
     assert set(calls) - own - set(others) == set()
     for name in calls.keys() & others.keys():
@@ -57,13 +57,13 @@ def test_both_faces_have_the_same_calls(kind: Any, blocking: Any, own: set[str])
             parameters = inspect.signature(calls[name]).parameters
             found = dict(inspect.signature(others[name]).parameters)
             if "timeout" not in parameters:
-                # One that waits for its result may have a time to wait for it.
+                # A blocking method may add a timeout.
                 found.pop("timeout", None)
             assert list(found) == list(parameters), name
 
 
-def test_both_faces_are_made_by_the_same_arguments() -> None:
-    """Of `connect`, in the same order and with the same defaults."""
+def test_both_clients_have_the_same_connect_arguments() -> None:
+    """Both `connect` functions have the same arguments, order and defaults."""
     made, other = map(inspect.signature, (ssgovern.connect, ssgovern.blocking.connect))
     assert {name: each.default for name, each in made.parameters.items()} == {
         name: each.default for name, each in other.parameters.items()

@@ -1,4 +1,4 @@
-"""The client's map: what nodes say comes in, what changed comes out."""
+"""The client's shard map: applying updates from nodes and reporting the changes."""
 
 from __future__ import annotations
 
@@ -43,15 +43,16 @@ def three_nodes() -> ClientMap:
 
 
 def test_an_empty_address_is_the_one_that_was_dialled() -> None:
-    """A node that does not say where it is, is where it answered."""
+    """A node with an empty address in the map gets the address that was dialled."""
     found = three_nodes()
     assert found.address_of(NodeId(1)) == HERE
     assert found.addresses() == [HERE, Address("b", 1), Address("c", 2)]
     assert found.address_of(NodeId(9)) is None
 
 
-def test_an_update_tells_which_shards_are_led_by_another() -> None:
-    """Primary or epoch: both are to be claimed; a row that only lost a replica is not."""
+def test_an_update_reports_leadership_changes() -> None:
+    """An update reports shards with a new primary or epoch, but not those that only lost a
+    replica."""
     found = three_nodes()
     change = found.apply(update(6, {0: (2, 1), 1: (1, 2)}, since=5), HERE)
     assert change is not MAP_GAP
@@ -64,17 +65,17 @@ def test_an_update_tells_which_shards_are_led_by_another() -> None:
 
 
 def test_a_gap_changes_nothing() -> None:
-    """An update on top of what we have not got has the whole map asked for."""
+    """An update based on a missed version changes nothing and requires the full map."""
     found = three_nodes()
     assert found.apply(update(9, {0: (9, 3)}, since=6), HERE) is MAP_GAP
     assert (found.version, found.primary_of(ShardId(0))) == (5, 1)
-    # Overlapping what we have is no gap.
+    # An overlapping update is not a gap.
     assert found.apply(update(9, {0: (9, 3)}, since=2), HERE) is not MAP_GAP
     assert found.primary_of(ShardId(0)) == 3
 
 
 def test_an_older_map_is_ignored() -> None:
-    """Within one cluster the map never goes back, nor does a row."""
+    """Within one cluster, neither the map nor a row reverts to an older version."""
     found = three_nodes()
     found.apply(update(8, {0: (4, 2)}, since=5), HERE)
     assert not found.apply(update(7, {0: (9, 3)}), HERE)
@@ -96,8 +97,8 @@ def test_another_clusters_map_is_refused_until_we_start_over() -> None:
 
 
 @pytest.mark.parametrize("address", ["[::1", "x:0", " "])
-def test_a_map_that_makes_no_sense_changes_nothing(address: str) -> None:
-    """Garbage is the node's fault and leaves the map as it was."""
+def test_an_invalid_map_changes_nothing(address: str) -> None:
+    """An invalid map is a protocol error and leaves the current map unchanged."""
     found = three_nodes()
     with pytest.raises(RemoteProtocolError):
         found.apply(update(6, {0: (2, 1)}, since=5, nodes={1: address}), HERE)
@@ -106,8 +107,8 @@ def test_a_map_that_makes_no_sense_changes_nothing(address: str) -> None:
     assert (found.version, found.primary_of(ShardId(0))) == (5, 1)
 
 
-def test_a_node_without_a_map_is_all_there_is() -> None:
-    """A node older than maps leads every shard; a map that comes later takes its place."""
+def test_a_node_without_a_map_leads_every_shard() -> None:
+    """A node that predates shard maps leads every shard until a map arrives."""
     found = ClientMap()
     found.assume_single(NodeId(4), "old", HERE)
     assert found.is_single
@@ -129,7 +130,7 @@ def test_a_mask_names_its_shards(shards: set[int]) -> None:
 
 
 def test_clients_spread_over_all_holders_and_each_likes_few() -> None:
-    """One order of nodes for all shards; the first places are shared out evenly."""
+    """Each client prefers the same nodes for all shards, and preferences are spread evenly."""
     found = three_nodes()
     chosen = {1: 0, 2: 0, 3: 0}
     for number in range(300):
@@ -140,8 +141,8 @@ def test_clients_spread_over_all_holders_and_each_likes_few() -> None:
     assert min(chosen.values()) > 70, chosen
 
 
-def test_a_node_left_out_is_taken_again_after_a_while() -> None:
-    """While one is left out the next is chosen; with all left out, who failed first."""
+def test_an_excluded_node_is_retried_later() -> None:
+    """A failed node is skipped for a while; if all have failed, the earliest is chosen."""
     found = three_nodes()
     spread = Spread(b"s" * 16, found)
     best = spread.holder(ShardId(0), 0.0)
@@ -157,8 +158,8 @@ def test_a_node_left_out_is_taken_again_after_a_while() -> None:
     assert spread.holder(ShardId(0), 5.0) == second
 
 
-def test_who_is_dead_or_behind_is_chosen_last() -> None:
-    """In sync and alive before anything else."""
+def test_dead_or_lagging_nodes_are_chosen_last() -> None:
+    """Live, in-sync nodes are preferred over all others."""
     found = three_nodes()
     spread = Spread(b"s" * 16, found)
     best = spread.holder(ShardId(0), 0.0)

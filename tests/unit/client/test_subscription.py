@@ -1,4 +1,4 @@
-"""Following services: lists that stay, and changes that lead from one to the next."""
+"""Subscriptions: instance lists and the changes between them."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ORDERS = key("orders")
 
 
 def test_a_subscriber_sees_the_list_and_then_each_change() -> None:
-    """At entry the list is there; each change comes once, with what is different."""
+    """A subscription has its list on entry and delivers each change once."""
     stage = Stage()
     stage.node.put(ORDERS, instance(1))
 
@@ -51,7 +51,7 @@ def test_a_subscriber_sees_the_list_and_then_each_change() -> None:
 
 
 def test_a_service_need_not_exist() -> None:
-    """An empty list that was told is a list, and the first instance is a change."""
+    """An unknown service has an empty list, and its first instance arrives as a change."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -68,7 +68,7 @@ def test_a_service_need_not_exist() -> None:
 
 
 def test_a_restart_is_not_seen_but_what_changed_meanwhile_is() -> None:
-    """While the node is away the list stays; afterwards only true differences are told."""
+    """The list survives a node restart, and only real differences are reported afterwards."""
     stage = Stage()
     for number in (1, 2):
         stage.node.put(ORDERS, instance(number))
@@ -88,7 +88,7 @@ def test_a_restart_is_not_seen_but_what_changed_meanwhile_is() -> None:
             assert isinstance(request, native_pb2.SubscribeRequest)
             assert request.known[0].revision == 2
 
-            # Nothing changed: nobody is told anything.
+            # Nothing changed, so no change is delivered.
             stage.restart_node(down_s=1.0)
             await until(lambda: not orders.is_current)
             await until(lambda: orders.is_current)
@@ -99,8 +99,8 @@ def test_a_restart_is_not_seen_but_what_changed_meanwhile_is() -> None:
     stage.play(program)
 
 
-def test_a_node_that_is_reached_at_another_address_still_tells() -> None:
-    """The way it was reached before is dead: that this is found out later changes nothing."""
+def test_a_subscription_survives_a_node_address_change() -> None:
+    """A subscription at a node's new address survives the late failure of the old connection."""
     stage = Stage()
     stage.world.process("door", stage.node.main).start()
 
@@ -126,7 +126,8 @@ def test_a_node_that_is_reached_at_another_address_still_tells() -> None:
 
 
 def test_another_cluster_at_the_same_address_starts_from_a_snapshot() -> None:
-    """A position of a log that is gone is not used; the list is compared, not replaced blindly."""
+    """With a new cluster, the old position is discarded and the snapshot is diffed against the
+    list."""
     stage = Stage()
     for number in range(1, 6):
         stage.node.put(ORDERS, instance(number))
@@ -146,7 +147,7 @@ def test_another_cluster_at_the_same_address_starts_from_a_snapshot() -> None:
 
 
 def test_a_lost_delta_is_repaired_by_a_snapshot() -> None:
-    """A delta that does not fit makes the client ask anew; the difference is told as one change."""
+    """A gap makes the client fetch a snapshot and report the difference as one change."""
     stage = Stage()
     stage.node.put(ORDERS, instance(1))
 
@@ -199,7 +200,7 @@ def test_a_slow_reader_gets_merged_changes_in_bounded_memory() -> None:
 
 
 def test_subscriptions_to_one_service_share_what_is_sent() -> None:
-    """Two readers are one subscription at the node, which ends with the last of them."""
+    """Two readers share one subscription on the node, which ends when the last one leaves."""
     stage = Stage()
     stage.node.put(ORDERS, instance(1))
 
@@ -214,7 +215,7 @@ def test_subscriptions_to_one_service_share_what_is_sent() -> None:
                 assert stage.node.count(MessageType.SUBSCRIBE) == 1
             await until(lambda: stage.node.count(MessageType.UNSUBSCRIBE) == 1)
             assert ids(one.instances) == ["i1", "i2", "i3"]
-            # Entered anew: from the node, not from what is long gone.
+            # A new subscription gets its list from the node, not from old state.
             stage.at_node(stage.node.put, ORDERS, instance(4))
             async with registry.subscribe("orders") as three:
                 assert ids(three.instances) == ["i1", "i2", "i3", "i4"]
@@ -223,8 +224,8 @@ def test_subscriptions_to_one_service_share_what_is_sent() -> None:
     stage.play(program)
 
 
-def test_entered_and_left_in_haste_leaves_nothing_at_the_node() -> None:
-    """However subscriptions are opened and closed, the node ends with what is wanted."""
+def test_rapid_enter_and_exit_leaks_no_subscription() -> None:
+    """After rapid opening and closing, the node has only the subscriptions still wanted."""
     for seed in range(20):
         stage = Stage(seed)
         stage.node.put(ORDERS, instance(1))
@@ -249,7 +250,7 @@ def test_entered_and_left_in_haste_leaves_nothing_at_the_node() -> None:
 
 
 def test_a_refused_subscription_raises() -> None:
-    """A refusal for good reaches who enters; 'try later' is tried later."""
+    """A permanent rejection raises on entry, and a temporary one is retried."""
     stage = Stage()
     stage.node.put(ORDERS, instance(1))
 
@@ -272,8 +273,8 @@ def test_a_refused_subscription_raises() -> None:
 # --- many services -----------------------------------------------------------------------------
 
 
-def test_who_is_known_to_no_node_is_told_so_at_once() -> None:
-    """A subscription does not wait for a list that nobody will tell, as no request does."""
+def test_rejected_credentials_fail_immediately() -> None:
+    """A subscription fails immediately if every node rejects the credentials."""
     stage = Stage()
     stage.node.refusals[MessageType.HELLO] = [UnauthenticatedError("no token") for _ in range(9)]
 
@@ -290,7 +291,7 @@ def test_who_is_known_to_no_node_is_told_so_at_once() -> None:
 
 
 def test_a_prefix_is_entered_whole_and_follows_new_services() -> None:
-    """At entry all services are there, pages and all; services that come are told by name."""
+    """A prefix has all its services on entry, across pages, and reports new ones by name."""
     stage = Stage()
     for name in ("pay-a", "pay-b", "pay-c", "pay-d", "other"):
         stage.node.put(key(name), instance(1))
@@ -309,7 +310,7 @@ def test_a_prefix_is_entered_whole_and_follows_new_services() -> None:
             assert (change.service, shape(change)) == ("pay-a", ([], [], ["i1"]))
             assert pay.services == ("pay-b", "pay-c", "pay-d", "pay-x")
 
-            # What vanished while the node was away is told too.
+            # Removals during the outage are reported too.
             stage.restart_node()
             stage.node.take(key("pay-b"), "i1")
             await until(lambda: not pay.is_current)
@@ -326,7 +327,7 @@ def test_a_prefix_is_entered_whole_and_follows_new_services() -> None:
 
 
 def test_a_prefix_forgets_services_that_are_long_gone() -> None:
-    """Names that come and go do not pile up: here, on disk, and in what a node is told is known."""
+    """Removed services do not accumulate in memory, on disk or in subscribe requests."""
     stage = Stage()
 
     async def program(runtime: SimRuntime) -> None:
@@ -352,7 +353,7 @@ def test_a_prefix_forgets_services_that_are_long_gone() -> None:
                 if isinstance(message, native_pb2.SubscribeRequest)
             ]
             assert max(len(message.known) for message in asked) < 15
-            # What came back is told as new, and what is followed by its name is never forgotten.
+            # A returning service is reported as new; one subscribed to by name is never evicted.
             stage.at_node(stage.node.put, key("build-1"), instance(1))
             assert ids((await anext(everything)).added) == ["i1"]
             assert first.revision > 0
@@ -360,8 +361,8 @@ def test_a_prefix_forgets_services_that_are_long_gone() -> None:
     stage.play(program, within_s=7200)
 
 
-def test_a_prefix_of_which_something_is_missing_is_not_current_by_what_else_it_is_told() -> None:
-    """A gap in one service is known, whatever comes of others, until its list was told anew."""
+def test_a_prefix_with_a_gap_stays_stale() -> None:
+    """A gap in one service keeps the prefix stale until that service's snapshot arrives."""
     stage = Stage()
     for name in ("pay-a", "pay-b"):
         stage.node.put(key(name), instance(1))
@@ -385,8 +386,8 @@ def test_a_prefix_of_which_something_is_missing_is_not_current_by_what_else_it_i
     stage.play(program)
 
 
-def test_a_prefix_is_not_current_before_its_last_service_was_told() -> None:
-    """A node that tells services one by one, late, is waited for at entry and after a return."""
+def test_a_prefix_is_not_current_until_its_last_service_arrives() -> None:
+    """A prefix waits for all its services, both on entry and after reconnecting."""
     stage = Stage()
     for name in ("pay-a", "pay-b", "pay-c"):
         stage.node.put(key(name), instance(1))
@@ -406,8 +407,8 @@ def test_a_prefix_is_not_current_before_its_last_service_was_told() -> None:
     stage.play(program)
 
 
-def test_a_prefix_is_not_entered_with_what_is_known_of_one_of_its_services() -> None:
-    """Without a node, a list that another subscription has is no list of all services."""
+def test_a_prefix_is_not_entered_with_a_partial_list() -> None:
+    """With no node reachable, one service's list does not satisfy a prefix subscription."""
     stage = Stage()
     for name in ("pay-a", "pay-b"):
         stage.node.put(key(name), instance(1))
@@ -424,8 +425,8 @@ def test_a_prefix_is_not_entered_with_what_is_known_of_one_of_its_services() -> 
     stage.play(program)
 
 
-def test_left_in_the_middle_of_repairs_leaves_nothing_at_the_node() -> None:
-    """Whatever is being asked for again when readers leave, the node is told to stop."""
+def test_leaving_during_a_repair_leaks_no_subscription() -> None:
+    """Leaving during a gap repair still unsubscribes on the node."""
     for seed in range(30):
         stage = Stage(seed)
         stage.node.put(ORDERS, instance(1))
@@ -452,7 +453,7 @@ def test_left_in_the_middle_of_repairs_leaves_nothing_at_the_node() -> None:
 
 
 def test_a_prefix_and_one_of_its_services_may_both_be_followed() -> None:
-    """Told twice by the node, each reader hears of each change once."""
+    """With overlapping subscriptions, each reader receives each change once."""
     stage = Stage()
     stage.node.put(ORDERS, instance(1))
 
@@ -476,8 +477,9 @@ def test_a_prefix_and_one_of_its_services_may_both_be_followed() -> None:
     stage.play(program)
 
 
-def test_who_speaks_to_no_node_as_it_does_is_told_so_at_once() -> None:
-    """Without TLS where all is TLS, time does not help; one address that fits is enough."""
+def test_a_tls_mismatch_fails_immediately() -> None:
+    """A plaintext client fails immediately if every address requires TLS, but not if one does
+    not."""
     stage = Stage()
     tls = RemoteProtocolError("this port speaks TLS")
     stage.node.refusals[MessageType.HELLO] = [tls] * 99

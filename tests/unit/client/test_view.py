@@ -1,4 +1,4 @@
-"""A service's list: what the node pushes comes in, what the caller sees comes out."""
+"""The client's view of a service: applying pushes and reporting changes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def view_with(*instances: Instance, revision: int = 5) -> ServiceView:
 
 
 def test_the_first_snapshot_adds_everything() -> None:
-    """A view that knows nothing sees a snapshot as so many additions, in the order of ids."""
+    """The first snapshot reports every instance as added, in id order."""
     view = ServiceView(ORDERS)
     change = view.on_snapshot(LogPosition(1, 5), [instance(2), instance(1)])
     assert change is not None
@@ -32,7 +32,7 @@ def test_the_first_snapshot_adds_everything() -> None:
 
 
 def test_a_later_snapshot_shows_only_differences() -> None:
-    """A snapshot never removes and adds what was there before and still is."""
+    """A later snapshot does not report unchanged instances."""
     view = view_with(instance(1), instance(2), instance(3))
     heavier = instance(2, weight=7.0)
     change = view.on_snapshot(LogPosition(1, 9), [instance(1), heavier, instance(4)])
@@ -42,7 +42,7 @@ def test_a_later_snapshot_shows_only_differences() -> None:
 
 
 def test_an_equal_snapshot_is_no_change() -> None:
-    """A snapshot that says what is known moves the position and tells nobody."""
+    """An identical snapshot advances the position without reporting a change."""
     view = view_with(instance(1))
     before = view.instances
     assert view.on_snapshot(LogPosition(2, 9), [instance(1)]) is None
@@ -57,7 +57,7 @@ def test_a_snapshot_from_the_past_is_ignored() -> None:
     assert ids(view.instances) == ["i1"]
 
 
-def test_an_empty_list_is_taken_when_it_is_told() -> None:
+def test_an_empty_snapshot_empties_the_list() -> None:
     """An empty snapshot at a newer revision empties the list."""
     view = view_with(instance(1))
     change = view.on_snapshot(LogPosition(1, 6), [])
@@ -104,14 +104,14 @@ def test_a_missing_delta_is_a_gap_until_a_snapshot() -> None:
 
 
 def test_a_delta_of_a_newer_epoch_with_an_older_revision_is_a_gap() -> None:
-    """A log that lost its tail is not continued: what we know of it never was committed."""
+    """A delta with a newer epoch but an older revision is a gap, because the log was truncated."""
     view = view_with(instance(1), revision=9)
     assert view.on_delta(3, LogPosition(2, 7), [], ["i1"]) is GAP
     assert ids(view.instances) == ["i1"]
 
 
 def test_current_moves_the_position_only() -> None:
-    """To be told that one is current changes no list."""
+    """A 'current' message advances the position without changing the list."""
     view = view_with(instance(1), revision=5)
     assert view.on_current(LogPosition(2, 50)) is None
     assert view.position == LogPosition(2, 50)
@@ -119,8 +119,9 @@ def test_current_moves_the_position_only() -> None:
     assert ids(view.instances) == ["i1", "i2"]
 
 
-def test_current_does_not_stand_for_what_was_cut_from_the_log() -> None:
-    """It was said of revision 5: what a lost primary told until it came is to be taken back."""
+def test_current_does_not_confirm_truncated_entries() -> None:
+    """A 'current' message for an earlier revision does not confirm a lost primary's later
+    entries."""
     view = view_with(instance(1))
     assert view.on_delta(5, LogPosition(1, 9), [instance(2)], []) is not None
     assert view.on_current(LogPosition(2, 7)) is GAP
@@ -129,19 +130,19 @@ def test_current_does_not_stand_for_what_was_cut_from_the_log() -> None:
 
 
 def test_current_without_a_list_is_a_gap() -> None:
-    """A node that takes us for current while we have nothing is asked for everything."""
+    """A 'current' message for a view without a list is a gap."""
     assert ServiceView(ORDERS).on_current(LogPosition(1, 3)) is GAP
 
 
 def test_a_new_service_of_a_pattern_begins_with_a_delta() -> None:
-    """A delta since the beginning applies to a service never heard of."""
+    """A delta from the start of the log applies to an unknown service."""
     view = ServiceView(ORDERS)
     assert isinstance(view.on_delta(0, LogPosition(1, 3), [instance(1)], []), Change)
     assert ServiceView(ORDERS).on_delta(2, LogPosition(1, 3), [instance(1)], []) is GAP
 
 
 def test_a_position_of_another_log_is_not_built_upon() -> None:
-    """After the cluster changed the list stays, deltas do not apply and any snapshot does."""
+    """After a cluster change the list is kept, deltas are rejected and any snapshot is accepted."""
     view = view_with(instance(1), revision=500)
     view.forget_position()
     assert view.known == ORIGIN
@@ -169,13 +170,13 @@ STEPS = st.lists(
 def test_a_view_is_right_or_knows_that_it_is_not(
     steps: list[tuple[int, int | None, str]],
 ) -> None:
-    """Whatever is lost, repeated or late, a view without a gap is the node's list as told."""
+    """Despite lost, duplicate or late pushes, a view without a gap matches the node's list."""
     truth: dict[str, Instance] = {}
     at: dict[int, dict[str, Instance]] = {0: {}}
     view = ServiceView(ORDERS)
     view.on_snapshot(LogPosition(1, 0), [])
     seen: dict[str, Instance] = {}
-    told = 0  # the node's idea of where this subscriber is
+    told = 0  # the subscriber's position according to the node
     for number, weight, fate in steps:
         revision = len(at)
         name = f"i{number}"
@@ -222,7 +223,7 @@ def test_a_view_is_right_or_knows_that_it_is_not(
     assert not view.has_gap
 
 
-# --- changes that wait -------------------------------------------------------------------------
+# --- queued changes ----------------------------------------------------------------------------
 
 
 def change_of(revision: int, **parts: tuple[Instance, ...]) -> Change:
@@ -236,7 +237,7 @@ def change_of(revision: int, **parts: tuple[Instance, ...]) -> Change:
 
 
 def test_merged_changes_cancel_out() -> None:
-    """Added and removed is nothing, removed and added is changed, added and changed is added."""
+    """Add then remove cancels out, remove then add is a change, and add then change is an add."""
     merged = MergedChange(ORDERS)
     merged.add(change_of(1, added=(instance(1), instance(2)), removed=(instance(3),)))
     merged.add(change_of(2, removed=(instance(1),), changed=(instance(2, weight=2.0),)))
@@ -250,7 +251,7 @@ def test_merged_changes_cancel_out() -> None:
 def test_a_bounded_queue_leads_to_the_same_list(
     steps: list[tuple[int, bool]], changes_max: int
 ) -> None:
-    """Merged or not, the changes read lead from the list at the start to that at the end."""
+    """Applying the queued changes, merged or not, produces the final list."""
     queue = ChangeQueue(changes_max)
     truth: dict[str, Instance] = {}
     for revision, (number, there) in enumerate(steps, 1):
@@ -279,7 +280,7 @@ def test_a_bounded_queue_leads_to_the_same_list(
 
 
 def test_restored_lists_keep_their_position() -> None:
-    """A list kept on disk resumes from where it was written."""
+    """A list restored from disk resumes at its saved position."""
     view = ServiceView(ORDERS)
     view.restore(LogPosition(3, 7), [replace(instance(1), revision=7)])
     assert view.known == LogPosition(3, 7)
