@@ -1,4 +1,4 @@
-"""What set-up, CI, the image and releases install is locked; files of others are as they were."""
+"""Installed dependencies are locked, and vendored files are unmodified."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ENTRY = re.compile(r"([a-z0-9-]+)==(\S+)((?: +--hash=sha256:[0-9a-f]{64})+)")
 
 
 def versions(name: str) -> dict[str, str]:
-    """Return what pip installs by a file: each line is an entry with hashes or includes a file."""
+    """Return the versions pinned with hashes in a lock file and the files it includes."""
     found = {}
     for line in (LOCK / name).read_text("utf-8").replace("\\\n", "").splitlines():
         if line.startswith("-r "):
@@ -38,7 +38,7 @@ def check(root: Path) -> subprocess.CompletedProcess[str]:
 
 
 def test_the_lock_has_what_pyproject_asks_for() -> None:
-    """Each requirement is there, in a version that it allows, with hashes."""
+    """Every requirement is locked with hashes, at a version that it allows."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))
     extras = project["project"]["optional-dependencies"]
     server = [
@@ -67,8 +67,8 @@ def test_the_lock_has_what_pyproject_asks_for() -> None:
         ('"celery>=5.4,<6",', "", "dev.txt was made for celery>=5.4,<6: "),
     ],
 )
-def test_a_lock_that_does_not_fit_is_told(tmp_path: Path, old: str, new: str, said: str) -> None:
-    """Without packages and index, with the requirement and what to do."""
+def test_a_stale_lock_is_reported(tmp_path: Path, old: str, new: str, said: str) -> None:
+    """The check reports a stale lock with the requirement and the command that fixes it."""
     (tmp_path / "scripts").mkdir()
     shutil.copy(ROOT / "scripts/lock.py", tmp_path / "scripts")
     shutil.copytree(LOCK, tmp_path / "requirements")
@@ -82,7 +82,7 @@ def test_a_lock_that_does_not_fit_is_told(tmp_path: Path, old: str, new: str, sa
 
 
 def test_vendored_files_are_those_of_their_projects() -> None:
-    """Their checksums hold, and no minified file is without one."""
+    """Every vendored file matches its checksum, and every minified file has one."""
     lines = (LOCK / "vendored.sha256").read_text("utf-8").splitlines()
     listed = dict(reversed(line.split()) for line in lines if not line.startswith("#"))
     for path, expected in listed.items():

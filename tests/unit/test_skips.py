@@ -1,4 +1,4 @@
-"""A green run in CI has tested what it promises: nothing is skipped in silence."""
+"""In CI, a test may be skipped only for an approved reason."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ MODULE = "import pytest\npytest.importorskip('nowhere_to_be_found')\n"
 
 
 def run(folder: Path, ci: str) -> tuple[int, str]:
-    """Run these tests with the rules that all tests here have."""
+    """Run the sample tests with this project's conftest."""
     (folder / "test_some.py").write_text(SKIPPED)
     (folder / "test_module.py").write_text(MODULE)
     (folder / "pytest.ini").write_text("[pytest]")
@@ -58,7 +58,7 @@ def run(folder: Path, ci: str) -> tuple[int, str]:
 
 
 def test_ci_fails_what_is_skipped_without_a_known_reason(tmp_path: Path) -> None:
-    """The run says which test was skipped, and why."""
+    """In CI, an unapproved skip fails the run with the test's name and the reason."""
     code, said = run(tmp_path, "true")
     assert code != 0
     assert "test_some.py::test_by_a_mark may not be skipped in CI. Skipped: no browser here" in said
@@ -68,7 +68,7 @@ def test_ci_fails_what_is_skipped_without_a_known_reason(tmp_path: Path) -> None
 
 
 def test_elsewhere_a_test_may_be_skipped(tmp_path: Path) -> None:
-    """Whoever has no browser still runs all the others."""
+    """Outside CI, skipped tests do not fail the run."""
     code, said = run(tmp_path, "")
     assert code == 0, said
     assert "4 skipped, 1 xfailed" in said

@@ -1,4 +1,4 @@
-"""A tame cluster for each test, whose invariants are checked when the test is over."""
+"""A fake cluster for each test; its invariants are checked at teardown."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ssgovern.sim.cores.controller_scale import TameCluster
 
 @pytest.fixture
 def make_cluster() -> Iterator[MakeCluster]:
-    """Make a cluster of so many nodes, at rest: `make_cluster(3, zones=2)`."""
+    """Return a factory for settled clusters: `make_cluster(3, zones=2)`."""
     made: list[TameCluster] = []
 
     def make(

@@ -1,4 +1,4 @@
-"""What the fixture `make_cluster` is."""
+"""The type of the `make_cluster` fixture."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What may become of users, tokens and roles."""
+"""The controller's decisions on changes to users, tokens and roles."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def after(state: AccessState, *commands: AccessCommand) -> AccessState:
     return state
 
 
-def test_the_first_one_has_to_be_able_to_administer() -> None:
-    """A first user or token without the role admin would lock everybody out, and is refused."""
+def test_the_first_principal_must_be_an_admin() -> None:
+    """A first user or token without the admin role is rejected, to prevent a lockout."""
     with pytest.raises(InvalidArgumentError, match="access init"):
         decide_access(EMPTY_ACCESS, SetUser("ann", create=True, roles=("reader",)), NOW_MS)
     with pytest.raises(InvalidArgumentError, match="access init"):
@@ -62,7 +62,7 @@ def test_the_first_one_has_to_be_able_to_administer() -> None:
     ],
 )
 def test_the_last_admin_stays(command: AccessCommand) -> None:
-    """Nothing takes away the last one who may administer; with another one it may go."""
+    """The last admin cannot be removed, disabled or demoted until there is another."""
     state = governed()
     with pytest.raises(InvalidArgumentError):
         decide_access(state, command, NOW_MS)
@@ -71,7 +71,7 @@ def test_the_last_admin_stays(command: AccessCommand) -> None:
 
 
 def test_a_password_that_was_changed_meanwhile_stays() -> None:
-    """Whoever showed the old one changes nothing any more, however late that is decided."""
+    """A password change is rejected if the old password was replaced in the meantime."""
     state = after(governed(), SetUser("ann", password_hash="$reset$"))
     late = SetUser("ann", password_hash="$stolen$", if_password_hash=ANN.password_hash)
     with pytest.raises(InvalidArgumentError, match="meanwhile"):
@@ -81,7 +81,7 @@ def test_a_password_that_was_changed_meanwhile_stays() -> None:
 
 
 def test_an_expiring_token_is_no_last_admin() -> None:
-    """A token that will expire does not count as somebody who is left."""
+    """An admin token with an expiry date does not count as a remaining admin."""
     state = after(
         governed(), AddToken(Token("t1", HASH, roles=("admin",), expires_at_ms=NOW_MS * 2))
     )
@@ -89,8 +89,8 @@ def test_an_expiring_token_is_no_last_admin() -> None:
         decide_access(state, RemoveUser("ann"), NOW_MS)
 
 
-def test_a_user_goes_with_its_tokens() -> None:
-    """Tokens that speak for a user are gone when the user is."""
+def test_removing_a_user_removes_its_tokens() -> None:
+    """Removing a user also removes the tokens that the user owns."""
     state = after(
         governed(),
         SetUser("bob", create=True, roles=("reader",)),
@@ -101,7 +101,7 @@ def test_a_user_goes_with_its_tokens() -> None:
 
 
 def test_a_token_has_no_role_that_its_owner_lost() -> None:
-    """What a token may is looked up in its owner's roles as they are now."""
+    """A token's roles are limited to its owner's current roles."""
     state = after(
         governed(),
         SetUser("bob", create=True, roles=("reader", "operator")),
@@ -123,27 +123,27 @@ def test_a_token_has_no_role_that_its_owner_lost() -> None:
         AddToken(Token("t1", HASH, roles=("reader",))),
     ],
 )
-def test_what_is_asked_again_is_no_error(command: AccessCommand) -> None:
-    """The answer was lost with the controller that gave it: who waits for it asks the next."""
+def test_a_retried_create_is_idempotent(command: AccessCommand) -> None:
+    """Retrying the creation of a user or token succeeds and changes nothing."""
     state = after(governed(), command)
     assert decide_access(state, command, NOW_MS + 5_000).change is None
 
 
 def test_revoking_twice_is_revoking_once() -> None:
-    """A token that was revoked stays as such, and saying so again changes nothing."""
+    """Revoking a revoked token changes nothing."""
     state = after(governed(), AddToken(Token("t1", HASH, roles=("reader",))), RevokeToken("t1"))
     assert state.tokens["t1"].revoked
     assert decide_access(state, RevokeToken("t1"), NOW_MS).change is None
 
 
-def test_a_configured_token_is_not_said_to_be_harmless() -> None:
-    """Who wants to revoke the first token, which nodes know by their configuration, is told how."""
+def test_revoking_a_configured_token_names_the_setting() -> None:
+    """Revoking a token from the configuration fails with an error that names the setting."""
     with pytest.raises(NotFoundError, match=r"access\.admin_token_hash"):
         decide_access(governed(), RevokeToken("first"), NOW_MS)
 
 
-def test_tokens_that_are_over_make_room() -> None:
-    """With as many tokens as there may be, those that are over go; if none is, it is said."""
+def test_revoked_tokens_are_evicted_at_the_limit() -> None:
+    """At the token limit, a new token evicts a revoked one, or is rejected if there is none."""
     tokens = {
         f"t{n}": Token(f"t{n}", HASH, roles=("reader",)) for n in range(limits.ACCESS_TOKENS_MAX)
     }
@@ -173,7 +173,7 @@ def test_tokens_that_are_over_make_room() -> None:
         (AddToken(Token("t1", b"short", roles=("reader",))), InvalidArgumentError),
         (AddToken(Token("t1", HASH, owner="bob")), NotFoundError),
         (AddToken(Token("t1", HASH, roles=("reader",), expires_at_ms=1)), InvalidArgumentError),
-        # Beyond the year 9999: whoever lists tokens with their dates would fail.
+        # Beyond the year 9999: listing tokens with their dates would fail.
         (
             AddToken(Token("t1", HASH, roles=("reader",), expires_at_ms=1 << 50)),
             InvalidArgumentError,
@@ -190,13 +190,13 @@ def test_tokens_that_are_over_make_room() -> None:
     ],
 )
 def test_refusals(command: AccessCommand, error: type[Exception]) -> None:
-    """What cannot be is refused, and names why."""
+    """Each invalid command raises the matching error."""
     with pytest.raises(error):
         decide_access(governed(), command, NOW_MS)
 
 
 def test_a_role_in_use_stays() -> None:
-    """A role that somebody has is not removed from under them."""
+    """A role cannot be removed while a user has it."""
     role = Role("shop", (Grant("prod", "default/shop-*", ("read",)),))
     state = after(governed(), SetRole(role), SetUser("bob", create=True, roles=("shop",)))
     with pytest.raises(InvalidArgumentError, match="bob"):
@@ -205,8 +205,8 @@ def test_a_role_in_use_stays() -> None:
     assert not state.roles
 
 
-def test_a_token_that_is_over_holds_no_role() -> None:
-    """Roles of a token cannot be taken from it: once it is revoked, they may go."""
+def test_a_revoked_token_holds_no_role() -> None:
+    """A token's role can be removed only after the token is revoked."""
     state = after(
         governed(),
         SetRole(Role("shop", (Grant("prod", "*", ("read",)),))),
@@ -217,8 +217,8 @@ def test_a_token_that_is_over_holds_no_role() -> None:
     assert not after(state, RevokeToken("t1"), RemoveRole("shop")).roles
 
 
-def test_all_of_it_is_one_change_from_nothing() -> None:
-    """A state is what its own `whole` makes of nothing."""
+def test_whole_rebuilds_the_state() -> None:
+    """Applying `whole()` to the empty state reproduces the state."""
     state = after(
         governed(),
         SetRole(Role("shop", (Grant("prod", "*", ("read",)),))),
@@ -230,14 +230,14 @@ def test_all_of_it_is_one_change_from_nothing() -> None:
 
 
 def test_secrets_are_not_shown() -> None:
-    """Hashes are in no repr, so in no log line either."""
+    """Password and token hashes do not appear in a repr."""
     assert "argon2id" not in repr(ANN)
     assert HASH.hex() not in repr(Token("t1", HASH)).encode().hex()
     assert "\\x" not in repr(Token("t1", HASH))
 
 
-def test_one_role_has_only_so_many_bytes() -> None:
-    """More is refused with a way out; a role that is stored stays, and others can be changed."""
+def test_role_size_is_limited() -> None:
+    """A new oversized role is rejected, but one that is already stored remains usable."""
     grants = tuple(Grant("prod", f"default/{n:02}{'x' * 2000}", ("read",)) for n in range(32))
     stored = Role("large", grants)
     state = AccessState({"ann": ANN}, roles={"large": stored})

@@ -1,4 +1,4 @@
-"""The bytes of the metadata log, for ever: every candidate has them on disk."""
+"""The on-disk format of the metadata log, which must never change."""
 
 from __future__ import annotations
 
@@ -112,15 +112,15 @@ def check_golden(name: str, data: bytes, pytestconfig: pytest.Config) -> None:
 
 
 @pytest.mark.parametrize("name", CHANGES)
-def test_records_are_what_they_were(name: str, pytestconfig: pytest.Config) -> None:
-    """A record is encoded to the bytes that were checked in, and comes back from them."""
+def test_records_match_golden_bytes(name: str, pytestconfig: pytest.Config) -> None:
+    """Each record encodes to its golden bytes and round-trips."""
     record = record_of(name)
     check_golden(name, encode_record(record), pytestconfig)
     assert decode_record(encode_record(record)) == record
 
 
-def test_snapshots_are_what_they_were(pytestconfig: pytest.Config) -> None:
-    """A snapshot is encoded to the bytes that were checked in, and is the whole state."""
+def test_snapshots_match_golden_bytes(pytestconfig: pytest.Config) -> None:
+    """A snapshot encodes to its golden bytes and restores the whole state."""
     state = snapshot_state()
     data = encode_snapshot(state, 300)
     check_golden("snapshot", data, pytestconfig)
@@ -130,8 +130,8 @@ def test_snapshots_are_what_they_were(pytestconfig: pytest.Config) -> None:
     assert (back.rows, back.map_version, back.retired) == (state.rows, 1, {NodeId(4): None})
 
 
-def test_a_snapshot_has_who_may_do_what(pytestconfig: pytest.Config) -> None:
-    """Users, tokens and roles are in a snapshot, as they are after all changes."""
+def test_a_snapshot_includes_access_state(pytestconfig: pytest.Config) -> None:
+    """A snapshot contains the current users, tokens and roles."""
     state = snapshot_state()
     state.replay(Record("", CHANGES["access_changed"]))
     data = encode_snapshot(state, 300)
@@ -151,22 +151,22 @@ def test_every_kind_of_record_has_its_bytes() -> None:
     assert {path.stem for path in GOLDEN.glob("*.hex")} == names
 
 
-def test_a_record_of_a_newer_version_stops_with_words() -> None:
-    """Replaying half of what is meant would be worse than not starting."""
+def test_a_record_of_a_newer_version_is_rejected() -> None:
+    """Decoding a record of an unknown kind raises `UnsupportedVersionError`."""
     with pytest.raises(UnsupportedVersionError, match="does not know"):
         decode_record(metadata_pb2.MetadataRecord(reason="new").SerializeToString())
 
 
 @pytest.mark.parametrize("body", [b"\xff", b"\x0a\x05ab", b"\x0b"])
 def test_garbage(body: bytes) -> None:
-    """What is no message is the documented error."""
+    """Decoding malformed bytes raises `InvalidArgumentError`."""
     for decode in (decode_record, decode_snapshot, decode_timed_entry):
         with pytest.raises(InvalidArgumentError):
             decode(body)
 
 
 def test_an_entry_holds_what_was_decided_together() -> None:
-    """Records of one entry come back in order; an entry of the consensus' own has none."""
+    """An entry's records decode in order, and an empty Raft entry has none."""
     records = [record_of(name) for name in CHANGES]
     assert decode_timed_entry(encode_entry(records)) == (0, records)
     assert decode_timed_entry(b"") == (0, [])
@@ -188,8 +188,8 @@ IN_SYNC = InSyncRequest(ShardId(255), NodeId(300), 7, 9, 301, ((NodeId(1), 2), (
 RESIGNED = Resigned(ShardId(255), NodeId(300), 7, 9, 301)
 
 
-def test_requests_come_back() -> None:
-    """What a node asks of the controller is what the controller's core is asked."""
+def test_requests_round_trip() -> None:
+    """Requests to the controller round-trip through their wire form."""
     assert registration_from_wire(registration_to_wire(REGISTRATION)) == REGISTRATION
     assert in_sync_from_wire(in_sync_to_wire(IN_SYNC)) == IN_SYNC
     assert resigned_from_wire(resigned_to_wire(RESIGNED)) == RESIGNED
@@ -205,8 +205,8 @@ def test_requests_come_back() -> None:
         ("boot_id", bytes(33)),
     ],
 )
-def test_a_node_that_says_too_much(field: str, value: object) -> None:
-    """What would have to be kept for ever is bounded, and the refusal names it."""
+def test_registration_fields_are_bounded(field: str, value: object) -> None:
+    """A registration with a field of invalid length is rejected, naming the field."""
     message = registration_to_wire(REGISTRATION)
     setattr(message.node, field, value)
     with pytest.raises(InvalidArgumentError, match=field):
@@ -214,7 +214,7 @@ def test_a_node_that_says_too_much(field: str, value: object) -> None:
 
 
 def test_shards_that_do_not_exist() -> None:
-    """A shard beyond the last is refused wherever it is named."""
+    """An out-of-range shard number is rejected in every request."""
     with pytest.raises(InvalidArgumentError, match="shards are numbered"):
         registration_from_wire(
             peer_pb2.NodeRegisterRequest(
@@ -227,7 +227,7 @@ def test_shards_that_do_not_exist() -> None:
         resigned_from_wire(peer_pb2.ShardResignedRequest(shard=256))
 
 
-def test_an_in_sync_set_without_end() -> None:
+def test_an_oversized_in_sync_set_is_rejected() -> None:
     """A set with more members than a shard can have holders is refused."""
     members = [peer_pb2.InSyncMember(node_id=node) for node in range(1, 20)]
     with pytest.raises(InvalidArgumentError, match="at most"):

@@ -1,4 +1,4 @@
-"""Who gets what: even, spread over zones, and with few moves."""
+"""Shard placement: balanced, spread over zones, and with few moves."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ def nodes_of(sizes: dict[str, int]) -> dict[str, list[NodeId]]:
         ({"a": 5}, 3, [Share(153, 154)] * 5),
         # Three zones, three copies: each zone has each shard once, whatever its size.
         ({"a": 1, "b": 1, "c": 4}, 3, [Share(256, 256)] * 2 + [Share(64, 64)] * 4),
-        # A zone takes no more than one copy of each shard.
+        # A zone holds at most one copy of each shard.
         ({"a": 1, "b": 1, "c": 8}, 2, [Share(128, 128)] * 2 + [Share(32, 32)] * 8),
         # Fewer zones than copies: each has each shard at least once.
         ({"a": 1, "b": 5}, 3, [Share(256, 256)] + [Share(102, 103)] * 5),
     ],
 )
 def test_shares(sizes: dict[str, int], copies: int, wanted: list[Share]) -> None:
-    """As even as the rule about zones allows."""
+    """Copies are shared among nodes as evenly as the zone rule allows."""
     zones = nodes_of(sizes)
     given = shares(zones, SHARDS, copies)
     assert [given[node] for nodes in zones.values() for node in nodes] == wanted
@@ -63,7 +63,7 @@ def assert_even(cluster: TameCluster) -> None:
 def test_the_first_placement_is_even_at_once(
     nodes: int, zones: int, make_cluster: MakeCluster
 ) -> None:
-    """256 empty shards are placed by one record: copies, zones and primaries."""
+    """The first map version already balances the copies and primaries of all shards."""
     cluster = make_cluster(nodes, shards=SHARDS, zones=zones)
     assert cluster.state.map_version == 1
     assert spread(cluster) == {min(3, zones)}
@@ -84,8 +84,8 @@ def test_a_join_moves_the_share_of_the_new_node_and_no_more(
     assert cluster.handovers <= 2 * SHARDS // (nodes + 1) + nodes
 
 
-def test_what_one_node_loses_falls_to_many(make_cluster: MakeCluster) -> None:
-    """The shards of a dead node are promoted and copied on all others, not on a neighbour."""
+def test_a_dead_nodes_load_is_spread(make_cluster: MakeCluster) -> None:
+    """A dead node's primaries and copies are spread over all other nodes."""
     cluster = make_cluster(9, shards=SHARDS)
     cluster.kill([4])
     cluster.run_pass()
@@ -105,7 +105,7 @@ def replaced(cluster: TameCluster, gone: NodeId) -> TameCluster:
 
 
 def test_a_node_that_comes_back_soon_moves_no_copy(make_cluster: MakeCluster) -> None:
-    """Only primaries move: away to others, and back again for balance."""
+    """A brief outage moves primaries away and back, but moves no copies."""
     cluster = make_cluster(6, shards=SHARDS, zones=3)
     cluster.kill([2])
     cluster.settle()
@@ -118,7 +118,7 @@ def test_a_node_that_comes_back_soon_moves_no_copy(make_cluster: MakeCluster) ->
 
 
 def test_a_lost_zone_is_copied_into_the_others_and_returns(make_cluster: MakeCluster) -> None:
-    """Two zones hold all copies while the third is away, and a third of them once it is back."""
+    """A lost zone's copies are rebuilt in the other zones and move back when it returns."""
     cluster = make_cluster(6, shards=SHARDS, zones=3)
     cluster.kill([3, 6])
     cluster.settle()
@@ -133,10 +133,10 @@ def test_a_lost_zone_is_copied_into_the_others_and_returns(make_cluster: MakeClu
     assert_even(cluster)
 
 
-def test_no_more_under_way_than_allowed_and_every_step_is_resumed(
+def test_moves_are_limited_and_survive_failover(
     make_cluster: MakeCluster,
 ) -> None:
-    """With a new controller at every pass, a join ends where it would have ended."""
+    """Rebalancing obeys `moves_max` and completes even with a new controller on every pass."""
     settings = ClusterSettings(copies=3, nodes_initial=3, min_in_sync=2, moves_max=3)
     cluster = make_cluster(3, shards=24, settings=settings)
     cluster.join(4, "z0")
@@ -153,7 +153,7 @@ def test_no_more_under_way_than_allowed_and_every_step_is_resumed(
 
 
 def test_a_copy_goes_only_when_the_new_one_is_in_sync(make_cluster: MakeCluster) -> None:
-    """Until its primary says so, the one that goes stays and stays in sync."""
+    """The outgoing copy stays in sync until the primary reports the new copy in sync."""
     cluster = make_cluster(3, shards=12)
     cluster.join(4, "z0")
     cluster.run_pass()
@@ -166,7 +166,7 @@ def test_a_copy_goes_only_when_the_new_one_is_in_sync(make_cluster: MakeCluster)
 
 
 def test_more_and_fewer_copies(make_cluster: MakeCluster) -> None:
-    """Shards follow the setting, up and down."""
+    """Every shard gains or loses copies when the `copies` setting changes."""
     cluster = make_cluster(4, shards=12)
     for copies in (2, 4, 1):
         wanted = ChangeSettings(copies=copies, min_in_sync=1)
@@ -176,8 +176,8 @@ def test_more_and_fewer_copies(make_cluster: MakeCluster) -> None:
         assert_even(cluster)
 
 
-def test_what_was_not_appended_is_decided_again(make_cluster: MakeCluster) -> None:
-    """Also what was due because a pause had ended: in a cluster at rest nothing else recalls it."""
+def test_uncommitted_decisions_are_repeated(make_cluster: MakeCluster) -> None:
+    """A pass whose records were not appended repeats them, even if a timer triggered them."""
     cluster = make_cluster(3, shards=12)
     cluster.stuck[NodeId(4)] = None
     cluster.join(4, "z0")
@@ -190,7 +190,7 @@ def test_what_was_not_appended_is_decided_again(make_cluster: MakeCluster) -> No
 
 
 def test_a_pass_says_what_and_why(make_cluster: MakeCluster) -> None:
-    """One sentence for people, and the same words in the log."""
+    """A pass is summarized in one sentence that reuses the reasons in its records."""
     cluster = make_cluster(3, shards=3)
     cluster.kill([3])
     decision = cluster.run_pass()
@@ -201,8 +201,8 @@ def test_a_pass_says_what_and_why(make_cluster: MakeCluster) -> None:
     assert cluster.run_pass().sentence == ""
 
 
-def test_a_move_that_nobody_can_go_on_with_holds_up_no_other(make_cluster: MakeCluster) -> None:
-    """A shard loses all its copies while it is moved: the others get theirs back all the same."""
+def test_a_stuck_move_blocks_no_other(make_cluster: MakeCluster) -> None:
+    """A shard that loses all copies during a move does not block the repair of other shards."""
     settings = ClusterSettings(copies=2, nodes_initial=5, moves_max=1)
     cluster = make_cluster(5, shards=30, settings=settings)
     cluster.stuck[NodeId(6)] = None
@@ -222,8 +222,8 @@ def test_a_move_that_nobody_can_go_on_with_holds_up_no_other(make_cluster: MakeC
     assert all(row.incoming == NOBODY for row in cluster.state.rows)
 
 
-def test_who_gives_a_shard_back_is_given_no_other_for_a_while(make_cluster: MakeCluster) -> None:
-    """Its disk is full: what it is to lead for balance would have no primary until it left."""
+def test_a_node_that_resigned_leads_nothing_for_a_while(make_cluster: MakeCluster) -> None:
+    """A node that resigned its shards is not made primary again until a backoff expires."""
     cluster = make_cluster(3)
     rows = cluster.state.rows
     ill = rows[0].primary
@@ -241,8 +241,8 @@ def test_who_gives_a_shard_back_is_given_no_other_for_a_while(make_cluster: Make
     assert cluster.loads()[1][ill] == 3
 
 
-def test_a_shard_that_nobody_can_lead_does_not_go_round(make_cluster: MakeCluster) -> None:
-    """All disks are full: each change would be told to all nodes and clients, and help nobody."""
+def test_repeated_resignations_are_throttled(make_cluster: MakeCluster) -> None:
+    """If every primary of a shard resigns, each holder is tried once before a backoff."""
     cluster = make_cluster(3)
 
     def give_back() -> None:

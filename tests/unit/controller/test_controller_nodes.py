@@ -1,4 +1,4 @@
-"""Who belongs to the cluster: what is granted, what is refused and in which words."""
+"""Cluster membership: which registrations are accepted, and the errors for the others."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
 
 def registration(cluster: TameCluster, node: NodeId) -> NodeRegistration:
-    """Return what a known node says when its process started anew."""
+    """Return the registration that a known node sends after a restart."""
     known = cluster.state.nodes[node]
     return NodeRegistration(
         node,
@@ -52,7 +52,7 @@ def registration(cluster: TameCluster, node: NodeId) -> NodeRegistration:
 def test_a_restart_fences_the_old_session_before_it_grants_a_new_one(
     make_cluster: MakeCluster,
 ) -> None:
-    """The node leaves every in-sync set in between, and its session rises."""
+    """A restarted node leaves every in-sync set and gets a higher session number."""
     cluster = make_cluster(3)
     asked = registration(cluster, TWO)
     decision = cluster.decide(asked)
@@ -67,8 +67,8 @@ def test_a_restart_fences_the_old_session_before_it_grants_a_new_one(
     cluster.controller.record_heartbeat(TWO, 2, cluster.now_ms)
 
 
-def test_asking_again_changes_nothing(make_cluster: MakeCluster) -> None:
-    """A node whose answer was lost asks again and has the session it has."""
+def test_a_retried_registration_is_idempotent(make_cluster: MakeCluster) -> None:
+    """A retried registration keeps the node's session and counts as a heartbeat."""
     cluster = make_cluster(3)
     asked = replace(registration(cluster, TWO), boot_id=cluster.state.nodes[TWO].boot_id)
     decision = cluster.decide(asked)
@@ -113,8 +113,8 @@ REFUSED: dict[str, tuple[dict[str, Any], type[SsGovernError], str]] = {
 
 
 @pytest.mark.parametrize("name", REFUSED)
-def test_what_is_refused(name: str, make_cluster: MakeCluster) -> None:
-    """Each with words that say what to do, and without a record."""
+def test_invalid_registrations_are_rejected(name: str, make_cluster: MakeCluster) -> None:
+    """Each invalid registration is rejected with a message that names the cause."""
     cluster = make_cluster(3)
     fields, kind, words = REFUSED[name]
     asked = replace(registration(cluster, TWO), **fields)
@@ -125,7 +125,7 @@ def test_what_is_refused(name: str, make_cluster: MakeCluster) -> None:
 def test_a_node_that_moved_is_let_in_when_the_old_address_is_silent(
     make_cluster: MakeCluster,
 ) -> None:
-    """Until then trying again helps, and the error says so."""
+    """Registering from a new address fails with a retryable error until the old one is dead."""
     cluster = make_cluster(3)
     asked = replace(registration(cluster, TWO), address="elsewhere:7420")
     with pytest.raises(InvalidArgumentError) as error:
@@ -136,8 +136,8 @@ def test_a_node_that_moved_is_let_in_when_the_old_address_is_silent(
     assert cluster.state.nodes[TWO].address == "elsewhere:7420"
 
 
-def test_silence_is_fenced_after_its_time_and_not_before(make_cluster: MakeCluster) -> None:
-    """4.999 s are no reason, 5 s are."""
+def test_a_silent_node_is_fenced_at_the_timeout(make_cluster: MakeCluster) -> None:
+    """A node is fenced after 5 s without a heartbeat, and not after 4.999 s."""
     cluster = make_cluster(3)
     cluster.away[TWO] = None
     cluster.wait(4_999)
@@ -148,8 +148,8 @@ def test_silence_is_fenced_after_its_time_and_not_before(make_cluster: MakeClust
     assert decision.sentence.startswith("Fenced node 2 (silent for 5 s)")
 
 
-def test_a_new_controller_gives_everybody_the_full_time(make_cluster: MakeCluster) -> None:
-    """What the old one heard is not known to the new one, and nobody pays for it."""
+def test_a_new_controller_resets_heartbeat_deadlines(make_cluster: MakeCluster) -> None:
+    """A new controller gives every node a full heartbeat timeout."""
     cluster = make_cluster(3)
     cluster.wait(60_000)
     heir = Controller(cluster.state, 60_000)
@@ -157,18 +157,18 @@ def test_a_new_controller_gives_everybody_the_full_time(make_cluster: MakeCluste
     assert heir.decide_pass(65_000).records != ()
 
 
-def test_a_stall_of_the_controller_is_nobodys_silence(make_cluster: MakeCluster) -> None:
-    """What it could not hear it does not hold against anybody; what comes after it does."""
+def test_a_controller_stall_extends_deadlines(make_cluster: MakeCluster) -> None:
+    """Time during which the controller stalled does not count towards heartbeat timeouts."""
     cluster = make_cluster(3)
     cluster.controller.suspend(20_000)
     assert cluster.controller.decide_pass(24_999).records == ()
     assert cluster.controller.decide_pass(25_000).records != ()
 
 
-def test_a_node_just_fenced_is_not_given_up_for_an_earlier_absence(
+def test_each_fencing_restarts_the_lost_timer(
     make_cluster: MakeCluster,
 ) -> None:
-    """The time after which shards are copied elsewhere begins with each fencing."""
+    """The timeout that marks a node as lost restarts each time the node is fenced."""
     cluster = make_cluster(3)
     cluster.kill([2])
     cluster.run_pass()
@@ -184,7 +184,7 @@ def test_a_node_just_fenced_is_not_given_up_for_an_earlier_absence(
 
 
 def test_a_node_leaves_and_its_id_is_never_given_again(make_cluster: MakeCluster) -> None:
-    """It hands over, its copies go elsewhere, it is removed, and it cannot come back."""
+    """A leaving node is drained and removed, and cannot register again."""
     cluster = make_cluster(4)
     asked = registration(cluster, TWO)
     cluster.commit(cluster.decide(Leave(TWO)))
@@ -198,8 +198,8 @@ def test_a_node_leaves_and_its_id_is_never_given_again(make_cluster: MakeCluster
         cluster.decide(Leave(TWO))
 
 
-def test_leaving_can_be_taken_back(make_cluster: MakeCluster) -> None:
-    """The node takes its share again."""
+def test_leaving_can_be_cancelled(make_cluster: MakeCluster) -> None:
+    """A node whose leave is cancelled regains its share of copies and primaries."""
     cluster = make_cluster(4, shards=12)
     cluster.commit(cluster.decide(Leave(TWO)))
     cluster.run_pass()
@@ -225,7 +225,7 @@ def test_too_few_would_remain(make_cluster: MakeCluster) -> None:
 
 
 def test_a_damaged_log_is_not_eligible(make_cluster: MakeCluster) -> None:
-    """Of the shards a node says are damaged, it is no last hope; of the others it is."""
+    """A node is not promoted for shards it reports as damaged, but is for the others."""
     cluster = make_cluster(1, shards=4, settings=ClusterSettings(copies=1))
     cluster.kill([1])
     assert "UNAVAILABLE, waiting for node 1" in cluster.run_pass().sentence
@@ -236,7 +236,7 @@ def test_a_damaged_log_is_not_eligible(make_cluster: MakeCluster) -> None:
 
 
 def test_a_newer_format_is_used_when_every_node_knows_it(make_cluster: MakeCluster) -> None:
-    """Not while one is an older version; from then on older ones are refused."""
+    """The format is upgraded once all nodes support it; older nodes are then rejected."""
     cluster = make_cluster(3)
     controller = cluster.controller
     for node in (1, 2):
@@ -254,7 +254,7 @@ def test_a_newer_format_is_used_when_every_node_knows_it(make_cluster: MakeClust
 
 
 def test_a_capability_is_used_when_every_node_has_it(make_cluster: MakeCluster) -> None:
-    """Not while one lacks it, whose copies it would break; from then on such nodes are refused."""
+    """A capability is enabled once all nodes have it; nodes without it are then rejected."""
     cluster = make_cluster(2)
     controller = cluster.controller
     controller.note_known(NodeId(1), FORMAT_VERSION_MAX, ["config", "notes"])

@@ -1,4 +1,4 @@
-"""Who becomes primary, who may not, and what everybody is told when nobody may."""
+"""Primary election: which replicas qualify, and what is reported when none does."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def sole_shard(make_cluster: MakeCluster, min_in_sync: int = 2) -> TameCluster:
 
 
 def test_the_highest_log_position_wins(make_cluster: MakeCluster) -> None:
-    """Not the highest id: it has more of what was not acknowledged yet."""
+    """The replica with the highest log position is promoted, regardless of node id."""
     cluster = sole_shard(make_cluster)
     cluster.controller.record_heartbeat(B, 1, 0, {S0: LogPosition(1, 9)})
     cluster.controller.record_heartbeat(C, 1, 0, {S0: LogPosition(1, 8)})
@@ -57,7 +57,7 @@ def test_the_highest_log_position_wins(make_cluster: MakeCluster) -> None:
 
 
 def test_the_higher_id_wins_a_tie(make_cluster: MakeCluster) -> None:
-    """The outcome is predictable."""
+    """Among replicas at the same log position, the one with the highest id is promoted."""
     cluster = sole_shard(make_cluster)
     cluster.kill([1])
     cluster.run_pass()
@@ -65,8 +65,8 @@ def test_the_higher_id_wins_a_tie(make_cluster: MakeCluster) -> None:
 
 
 @pytest.mark.parametrize("gone", [True, False])
-def test_who_seems_dead_as_well_does_not_follow(gone: bool, make_cluster: MakeCluster) -> None:
-    """Two nodes fail one after the other: the shard does not wait until the second is fenced."""
+def test_a_suspected_replica_is_not_promoted(gone: bool, make_cluster: MakeCluster) -> None:
+    """Promotion skips a replica that appears dead but is not fenced yet."""
     cluster = sole_shard(make_cluster)
     controller, later_ms = cluster.controller, cluster.now_ms + 2_000
     for node in (A, B, C) if gone else (A, B):
@@ -79,7 +79,7 @@ def test_who_seems_dead_as_well_does_not_follow(gone: bool, make_cluster: MakeCl
 
 
 def test_a_slow_node_is_spared_only_if_others_can_do_its_work(make_cluster: MakeCluster) -> None:
-    """The disks of two nodes are slow at once: the second goes on, or nobody could write."""
+    """Of two slow nodes only the first may step down, because writes need the second."""
     cluster = sole_shard(make_cluster)
 
     def ask(node: NodeId) -> Decision:
@@ -96,8 +96,8 @@ def test_a_slow_node_is_spared_only_if_others_can_do_its_work(make_cluster: Make
     assert misses(cluster.state, A)
 
 
-def test_who_is_not_in_sync_is_not_promoted(make_cluster: MakeCluster) -> None:
-    """The last in sync dies: who fell behind while it wrote alone stays out, loudly."""
+def test_an_out_of_sync_replica_is_not_promoted(make_cluster: MakeCluster) -> None:
+    """If the last in-sync copy dies, the shard is reported unavailable until it returns."""
     cluster = sole_shard(make_cluster, min_in_sync=1)
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
     assert cluster.state.rows[0].eligible == ()
@@ -111,8 +111,8 @@ def test_who_is_not_in_sync_is_not_promoted(make_cluster: MakeCluster) -> None:
     assert "All shards have a primary again" in cluster.run_pass().sentence
 
 
-def test_who_left_when_nothing_could_be_committed_is_eligible(make_cluster: MakeCluster) -> None:
-    """Below the minimum nothing is acknowledged, so who left still has it all."""
+def test_a_replica_dropped_below_the_minimum_is_eligible(make_cluster: MakeCluster) -> None:
+    """A replica whose removal leaves fewer than `min_in_sync` copies can still be promoted."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(request(cluster, {A: 1, C: 1})))
     assert cluster.state.rows[0].eligible == ()
@@ -124,8 +124,8 @@ def test_who_left_when_nothing_could_be_committed_is_eligible(make_cluster: Make
     assert (row.primary, row.in_sync, row.eligible) == (C, (C,), (A,))
 
 
-def test_who_has_it_all_leads_where_too_few_follow_the_primary(make_cluster: MakeCluster) -> None:
-    """All are here: something is between the primary and the others. It is asked to stop first."""
+def test_an_isolated_primary_is_replaced(make_cluster: MakeCluster) -> None:
+    """A primary that stays below `min_in_sync` hands over to a live eligible replica."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
     cluster.run_pass()
@@ -138,14 +138,14 @@ def test_who_has_it_all_leads_where_too_few_follow_the_primary(make_cluster: Mak
     cluster.commit(cluster.decide(resigned))
     row = cluster.state.rows[0]
     assert (row.primary, row.in_sync, row.eligible) == (C, (C,), (A, B))
-    # That did not help either: all have their time.
+    # The new primary is isolated too, but is not replaced as quickly.
     cluster.now_ms += 2 * ALONE_MS
     cluster.run_pass()
     assert cluster.state.rows[0].successor == NOBODY
 
 
-def test_nobody_leads_for_want_of_followers_whose_disk_is_full(make_cluster: MakeCluster) -> None:
-    """It could not begin, and the primary that can be read would be gone."""
+def test_a_replica_with_a_full_disk_is_no_successor(make_cluster: MakeCluster) -> None:
+    """An isolated primary is not replaced by a replica whose disk is full."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
     for node in (B, C):
@@ -159,8 +159,8 @@ def test_nobody_leads_for_want_of_followers_whose_disk_is_full(make_cluster: Mak
     assert cluster.state.rows[0].successor == B
 
 
-def test_a_successor_that_is_gone_does_not_follow(make_cluster: MakeCluster) -> None:
-    """It was not in sync, so that no row changed when it went. Found by seed 102214 of the walk."""
+def test_a_stopped_successor_is_not_promoted(make_cluster: MakeCluster) -> None:
+    """A hand-over is cancelled if its successor, which was not in sync, stops."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
     cluster.run_pass()
@@ -177,7 +177,7 @@ def test_a_successor_that_is_gone_does_not_follow(make_cluster: MakeCluster) -> 
 
 
 def test_nodes_that_fall_silent_together_are_all_eligible(make_cluster: MakeCluster) -> None:
-    """Power fails: whoever comes back first, even node 2 alone, has all that was acknowledged."""
+    """After all nodes fail together, the first to return becomes primary."""
     cluster = sole_shard(make_cluster)
     cluster.kill([1, 2, 3])
     cluster.run_pass()
@@ -188,7 +188,7 @@ def test_nodes_that_fall_silent_together_are_all_eligible(make_cluster: MakeClus
 
 @pytest.mark.parametrize("minimum", [1, 2, 3])
 def test_rows_after_any_promotion_are_sound(minimum: int) -> None:
-    """From the in-sync set or from who is eligible, the row's invariants hold."""
+    """Promoting any eligible node raises the epoch and preserves the row's invariants."""
     row = placed(PlacementRow(), [A, B, C], A)
     for gone in ([B, C], [C], []):
         row = with_in_sync(row, gone, minimum)
@@ -200,7 +200,7 @@ def test_rows_after_any_promotion_are_sound(minimum: int) -> None:
 
 
 def test_in_sync_is_compare_and_set(make_cluster: MakeCluster) -> None:
-    """A request made at an older version of the row is refused, and one that is not is not."""
+    """An in-sync change is accepted only at the row's current version."""
     cluster = sole_shard(make_cluster)
     old = cluster.state.rows[0].version
     cluster.commit(cluster.decide(request(cluster, {A: 1, B: 1})))
@@ -210,7 +210,7 @@ def test_in_sync_is_compare_and_set(make_cluster: MakeCluster) -> None:
     assert decision.sentence == "Node 3 caught up in shard 0, says its primary 1."
 
 
-def test_a_member_of_an_older_life_is_refused(make_cluster: MakeCluster) -> None:
+def test_a_member_with_an_old_session_is_rejected(make_cluster: MakeCluster) -> None:
     """A node that restarted since it caught up has to catch up again."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(request(cluster, {A: 1, B: 1})))
@@ -222,8 +222,10 @@ def test_a_member_of_an_older_life_is_refused(make_cluster: MakeCluster) -> None
 
 
 @pytest.mark.parametrize("members", [{B: 1, C: 1}, {A: 1, NodeId(9): 1}, {}])
-def test_sets_that_can_never_be(members: dict[NodeId, int], make_cluster: MakeCluster) -> None:
-    """Without the primary, or with who does not hold the shard: no retry helps."""
+def test_invalid_in_sync_sets_are_rejected(
+    members: dict[NodeId, int], make_cluster: MakeCluster
+) -> None:
+    """An in-sync set is invalid if it lacks the primary or names a non-holder."""
     cluster = sole_shard(make_cluster)
     with pytest.raises(InvalidArgumentError):
         cluster.decide(request(cluster, members))
@@ -231,8 +233,8 @@ def test_sets_that_can_never_be(members: dict[NodeId, int], make_cluster: MakeCl
         cluster.decide(InSyncRequest(ShardId(7), A, 1, 1, 1, ()))
 
 
-def test_a_hand_over_that_nobody_answers_is_taken_back(make_cluster: MakeCluster) -> None:
-    """The primary goes on, and its late word that it stopped is refused."""
+def test_an_unanswered_hand_over_is_cancelled(make_cluster: MakeCluster) -> None:
+    """A hand-over that times out is cancelled, and a late resignation is rejected."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(Transfer(S0, B)))
     row = cluster.state.rows[0]
@@ -249,7 +251,7 @@ def test_a_hand_over_that_nobody_answers_is_taken_back(make_cluster: MakeCluster
 
 
 def test_a_single_node_becomes_the_first_of_several() -> None:
-    """It keeps its data and its epochs; others join and take their share."""
+    """A standalone node that founds a cluster continues its epochs and shares its shards."""
     alone = ShardMap(7, tuple(ShardAssignment(epoch, A, (), (A,)) for epoch in (7, 3, 5)))
     cluster = TameCluster(ClusterSettings(), 3)
     state = ClusterState(3)
@@ -271,8 +273,8 @@ def test_a_single_node_becomes_the_first_of_several() -> None:
     assert set(primaries.values()) == {1}
 
 
-def test_lowering_the_minimum_takes_eligibility(make_cluster: MakeCluster) -> None:
-    """From then on writes go on without those who left: they no longer hold it all."""
+def test_lowering_the_minimum_clears_eligibility(make_cluster: MakeCluster) -> None:
+    """Lowering `min_in_sync` so that writes resume makes out-of-sync replicas ineligible."""
     cluster = sole_shard(make_cluster)
     cluster.commit(cluster.decide(request(cluster, {A: 1})))
     assert cluster.state.rows[0].eligible == (B, C)
@@ -292,14 +294,14 @@ def test_lowering_the_minimum_takes_eligibility(make_cluster: MakeCluster) -> No
     ],
 )
 def test_settings_that_cannot_work(settings: ClusterSettings) -> None:
-    """Refused with the name of the field."""
+    """Invalid settings are rejected with the name of the field."""
     with pytest.raises(InvalidArgumentError) as error:
         check_settings(settings)
     assert hasattr(settings, error.value.fields["field"])
 
 
-def test_nobody_waits_for_a_replica_whose_process_is_gone(make_cluster: MakeCluster) -> None:
-    """It leaves the in-sync set at once; where it is primary its lease has to end first."""
+def test_a_dead_replica_leaves_the_in_sync_set(make_cluster: MakeCluster) -> None:
+    """A dead replica leaves the in-sync set immediately, but a dead primary keeps its lease."""
     cluster = sole_shard(make_cluster)
     controller = cluster.controller
     controller.note_gone(C, gone=True)
@@ -311,8 +313,8 @@ def test_nobody_waits_for_a_replica_whose_process_is_gone(make_cluster: MakeClus
     assert cluster.state.rows[0] == row
 
 
-def test_the_last_copy_but_one_is_waited_for(make_cluster: MakeCluster) -> None:
-    """Below min_in_sync nothing commits, so that nobody is taken out for the sake of it."""
+def test_a_dead_replica_stays_in_sync_at_the_minimum(make_cluster: MakeCluster) -> None:
+    """A dead replica is not removed early if that would go below `min_in_sync`."""
     cluster = sole_shard(make_cluster, min_in_sync=3)
     cluster.controller.note_gone(C, gone=True)
     cluster.commit(cluster.controller.decide_pass(cluster.now_ms))

@@ -1,4 +1,4 @@
-"""Several requests decided as one entry, and what operators may order."""
+"""Batches of requests decided as one entry, and operator commands."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def commit(cluster: TameCluster, decided: BatchDecision) -> None:
 
 
 def without(cluster: TameCluster, shard: int, node: NodeId) -> InSyncRequest:
-    """Return what the primary of a shard asks when a node fell behind."""
+    """Return a primary's request to remove a lagging node from the in-sync set."""
     row = cluster.state.rows[shard]
     session = {node: cluster.state.nodes[node].session for node in row.in_sync}
     return InSyncRequest(
@@ -58,8 +58,8 @@ def replica(cluster: TameCluster, shard: int) -> NodeId:
     return next(node for node in row.in_sync if node != row.primary)
 
 
-def test_each_is_decided_in_the_state_that_the_others_lead_to(make_cluster: MakeCluster) -> None:
-    """Of two changes of one row the second is too late; of two rows both are made."""
+def test_each_request_sees_earlier_ones_in_its_batch(make_cluster: MakeCluster) -> None:
+    """In one batch, a second change to a row is fenced, but a change to another row succeeds."""
     cluster = make_cluster(3)
     first = without(cluster, 0, replica(cluster, 0))
     other = without(cluster, 1, replica(cluster, 1))
@@ -73,7 +73,7 @@ def test_each_is_decided_in_the_state_that_the_others_lead_to(make_cluster: Make
 
 
 def test_deciding_changes_nothing(make_cluster: MakeCluster) -> None:
-    """Not before the records are committed."""
+    """Deciding requests leaves the state unchanged until the records are committed."""
     cluster = make_cluster(4)
     before = cluster.state.copy()
     decide(cluster, Leave(TWO), Transfer(ShardId(0), replica(cluster, 0)))
@@ -82,7 +82,7 @@ def test_deciding_changes_nothing(make_cluster: MakeCluster) -> None:
 
 
 def test_refusals_are_outcomes(make_cluster: MakeCluster) -> None:
-    """Each has its own error, and what is possible is done."""
+    """Each invalid request in a batch gets its own error, and the valid ones succeed."""
     cluster = make_cluster(4)
     decided = decide(
         cluster,
@@ -123,8 +123,8 @@ def test_settings_that_are_not_named_stay(make_cluster: MakeCluster) -> None:
     assert isinstance(outcome, InvalidArgumentError)
 
 
-def test_who_is_a_candidate_is_written_down_once(make_cluster: MakeCluster) -> None:
-    """Only what changes; and the node's session, positions and silence stay what they were."""
+def test_only_changes_of_candidates_are_recorded(make_cluster: MakeCluster) -> None:
+    """Setting the candidates records only changes, and does not count as a heartbeat."""
     cluster = make_cluster(3)
     cluster.wait(1_000)
     cluster.away[TWO] = None
@@ -141,8 +141,8 @@ def test_who_is_a_candidate_is_written_down_once(make_cluster: MakeCluster) -> N
     assert not cluster.state.nodes[TWO].candidate
 
 
-def test_a_candidate_is_not_removed_before_it_votes_no_more(make_cluster: MakeCluster) -> None:
-    """Its copies go at once; it stays one of the cluster until the others agree without it."""
+def test_a_candidate_is_not_removed_while_it_votes(make_cluster: MakeCluster) -> None:
+    """A leaving candidate is drained, but stays a member until it is no longer a voter."""
     cluster = make_cluster(4)
     commit(cluster, decide(cluster, Candidates((ONE, TWO, THREE)), Leave(TWO)))
     cluster.settle()
@@ -163,10 +163,10 @@ def test_a_candidate_is_not_removed_before_it_votes_no_more(make_cluster: MakeCl
         ((3,), 4, ""),
     ],
 )
-def test_leaving_says_if_an_even_number_votes_then(
+def test_leaving_warns_of_an_even_number_of_voters(
     make_cluster: MakeCluster, voters: tuple[int, ...], nodes: int, advice: str
 ) -> None:
-    """And which node could take its place; who does not vote is not missed."""
+    """If an even number of voters would remain, the reply to a leave suggests a replacement."""
     cluster = make_cluster(
         nodes, settings=ClusterSettings(copies=2, min_in_sync=1, nodes_initial=nodes)
     )
@@ -177,15 +177,15 @@ def test_leaving_says_if_an_even_number_votes_then(
 
 
 def test_leaving_says_if_fewer_nodes_than_copies_are_left(make_cluster: MakeCluster) -> None:
-    """The operator learns at once that the next failure would cost more."""
+    """The reply to a leave warns if fewer nodes than copies remain."""
     cluster = make_cluster(3, settings=ClusterSettings(copies=3, min_in_sync=2, nodes_initial=3))
     (outcome,) = decide(cluster, Leave(ONE)).outcomes
     assert isinstance(outcome, Decision)
     assert outcome.sentence.endswith("was asked to leave; 2 nodes left for 3 copies.")
 
 
-def test_shards_that_met_the_same_fate_are_one_sentence(make_cluster: MakeCluster) -> None:
-    """What a node falls behind in is said at once; what was refused is not said here."""
+def test_equal_outcomes_share_one_sentence(make_cluster: MakeCluster) -> None:
+    """Shards with the same outcome are logged in one sentence, and rejections are omitted."""
     cluster = make_cluster(3, settings=ClusterSettings(copies=3, min_in_sync=2, nodes_initial=3))
     mine = [shard for shard, row in enumerate(cluster.state.rows) if row.primary == ONE]
     asked: list[Request] = [without(cluster, shard, TWO) for shard in mine]
@@ -199,7 +199,7 @@ def test_shards_that_met_the_same_fate_are_one_sentence(make_cluster: MakeCluste
 
 
 def test_a_refused_setting_says_what_is_allowed(make_cluster: MakeCluster) -> None:
-    """The operator need not guess."""
+    """The error for an invalid setting states the allowed range."""
     (outcome,) = decide(make_cluster(3), ChangeSettings(copies=3, min_in_sync=4)).outcomes
     assert isinstance(outcome, InvalidArgumentError)
     assert outcome.message == (
@@ -208,7 +208,7 @@ def test_a_refused_setting_says_what_is_allowed(make_cluster: MakeCluster) -> No
 
 
 def test_the_only_candidate_may_not_leave(make_cluster: MakeCluster) -> None:
-    """Nobody could decide anything without it."""
+    """A request to remove the only candidate is rejected."""
     cluster = make_cluster(4)
     decided = decide(cluster, Candidates((ONE,)), Leave(ONE))
     assert isinstance(decided.outcomes[1], InvalidArgumentError)
@@ -216,7 +216,7 @@ def test_the_only_candidate_may_not_leave(make_cluster: MakeCluster) -> None:
 
 
 def test_an_unclean_promotion_leaves_nobody_eligible(make_cluster: MakeCluster) -> None:
-    """Who had more may not become primary again: its log is another branch now."""
+    """After an unclean promotion, previously eligible replicas are no longer eligible."""
     cluster = make_cluster(
         3, shards=1, settings=ClusterSettings(copies=3, min_in_sync=2, nodes_initial=3)
     )
@@ -238,7 +238,7 @@ def test_an_unclean_promotion_leaves_nobody_eligible(make_cluster: MakeCluster) 
 
 @pytest.mark.parametrize("failures", [1, 2, 3, 10])
 def test_a_node_that_leaves_copies_unfinished_waits_longer_each_time(failures: int) -> None:
-    """Twice as long, up to a limit; one that is finished ends that."""
+    """The backoff doubles with each failed copy, up to a limit, and a success resets it."""
     attempts = MoveAttempts()
     now_ms = 0.0
     for _ in range(failures):
@@ -255,8 +255,8 @@ def test_a_node_that_leaves_copies_unfinished_waits_longer_each_time(failures: i
     assert attempts.end_pauses(now_ms + COPY_PAUSE_MS)
 
 
-def test_copies_of_an_ill_node_go_elsewhere(make_cluster: MakeCluster) -> None:
-    """What one node does not take, another does; the shards have their copies meanwhile."""
+def test_copies_for_a_stuck_node_go_elsewhere(make_cluster: MakeCluster) -> None:
+    """Copies that a stuck node never finishes are placed on other nodes."""
     cluster = make_cluster(4, shards=12)
     cluster.join(5)
     cluster.stuck[NodeId(5)] = None

@@ -1,4 +1,4 @@
-"""The one node's shard map: every start grants epochs that were never used."""
+"""A standalone node's shard map: every start uses new epochs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ ME = NodeId(4)
 
 
 def test_epochs_rise_above_log_and_promises() -> None:
-    """Each shard's new epoch is above what its log has and what it promised to obey."""
+    """Each shard's new epoch exceeds both its last logged epoch and its promised epoch."""
     recovered = [LogPosition(0, 0), LogPosition(3, 17), LogPosition(2, 5)]
     made = decide_shard_map(ME, recovered, {2: 9})
     assert [row.epoch for row in made.shards] == [1, 4, 10]
@@ -19,7 +19,7 @@ def test_epochs_rise_above_log_and_promises() -> None:
 
 
 def test_the_node_is_primary_of_all_and_alone_in_sync() -> None:
-    """With one node there is nobody else."""
+    """A standalone node is the primary and only in-sync copy of every shard."""
     made = decide_shard_map(ME, [LogPosition(0, 0)] * 3, {})
     for shard in range(3):
         row = made.assignment(ShardId(shard))
@@ -30,8 +30,8 @@ NEW_YEAR_MS = 1_798_761_600_000
 """2027-01-01T00:00:00Z."""
 
 
-def test_a_log_begins_in_an_epoch_that_none_before_it_had() -> None:
-    """However often that one was started since it began; and JavaScript holds it exactly."""
+def test_the_first_epoch_follows_the_clock() -> None:
+    """A new log's first epoch grows with the clock and stays in range for any clock value."""
     before, after = first_epoch(NEW_YEAR_MS), first_epoch(NEW_YEAR_MS + 60_000)
     assert after - before == 120
     assert after < 1 << 31
@@ -40,7 +40,7 @@ def test_a_log_begins_in_an_epoch_that_none_before_it_had() -> None:
 
 
 def test_a_directory_goes_on_from_its_own_epochs() -> None:
-    """Whether it began with 1, as earlier versions did, or by the clock; versions stay small."""
+    """An existing directory continues from its own epochs, and map versions stay small."""
     old = decide_shard_map(ME, [LogPosition(3, 17)] * 2, {})
     assert (old.shards[0].epoch, old.version) == (4, 4)
     first = first_epoch(NEW_YEAR_MS)

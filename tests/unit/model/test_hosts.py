@@ -1,4 +1,4 @@
-"""Hosts and addresses: which spellings are one, and which nobody can call."""
+"""Hosts and addresses: equivalent spellings, and hosts that clients cannot connect to."""
 
 from __future__ import annotations
 
@@ -33,15 +33,15 @@ UNCALLABLE = [
 
 
 @pytest.mark.parametrize("host", CALLABLE)
-def test_a_host_that_somebody_may_call(host: str) -> None:
+def test_callable_hosts_are_accepted(host: str) -> None:
     """Names, addresses and their usual spellings pass."""
     assert why_uncallable(host) == ""
     check_instance("a", host, 80, 1.0, "", "")
 
 
 @pytest.mark.parametrize(("host", "cause"), UNCALLABLE)
-def test_a_host_that_nobody_can_call(host: str, cause: str) -> None:
-    """The refusal names the mistake; what older clients hold may be let through."""
+def test_uncallable_hosts_are_rejected(host: str, cause: str) -> None:
+    """An uncallable host is rejected with the reason, unless `any_host` is set."""
     with pytest.raises(InvalidArgumentError, match=cause) as caught:
         check_instance("a", host, 80, 1.0, "", "")
     assert caught.value.fields["field"] == "host"
@@ -49,7 +49,7 @@ def test_a_host_that_nobody_can_call(host: str, cause: str) -> None:
 
 
 def test_an_id_has_one_pair_of_brackets() -> None:
-    """Whether or not the host came with some."""
+    """An IPv6 instance id is the same whether or not the host was given in brackets."""
     assert instance_id("[::1]", 80) == instance_id("::1", 80) == "[::1]:80"
 
 
@@ -62,7 +62,7 @@ def test_an_id_has_one_pair_of_brackets() -> None:
     ],
 )
 def test_a_url_is_no_address(text: str, write: str) -> None:
-    """Who gives one is told what to write."""
+    """A URL given as an address is rejected with the correct spelling."""
     with pytest.raises(ValueError, match="it is a URL") as caught:
         parse_address(text)
     assert str(caught.value).endswith(f"write {write}")
@@ -84,6 +84,6 @@ def test_a_url_is_no_address(text: str, write: str) -> None:
         ("a:b:c", "a:b:c"),
     ],
 )
-def test_whoever_has_a_network_is_one(origin: str, counted: str) -> None:
-    """An address counts without its port, one of IPv6 with all of its /64."""
+def test_origins_are_counted_by_network(origin: str, counted: str) -> None:
+    """An origin is counted without its port, and a global IPv6 origin by its /64."""
     assert counted_as(origin) == counted

@@ -1,4 +1,4 @@
-"""Which services a right is for."""
+"""The set of services that a permission covers."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from ssgovern.model import Reach, ServiceKey
     ],
 )
 def test_patterns(pattern: str, name: str, matches: bool) -> None:
-    """A `*` is anything, nothing included; every other character is itself."""
+    """A `*` matches any string, even an empty one; all other characters are literal."""
     for at in range(3):
         names = ["same"] * 3
         names[at] = pattern
@@ -35,7 +35,7 @@ def test_patterns(pattern: str, name: str, matches: bool) -> None:
 
 
 def test_any_of_several_patterns_is_enough() -> None:
-    """A star ends with the part it is in; in which order patterns were said does not matter."""
+    """A key is in reach if one pattern matches all its parts; pattern order is irrelevant."""
     patterns = [ServiceKey("prod", "*", "shop-*"), ServiceKey("te*", "a", "b")]
     reach = Reach(patterns)
     within = [("prod", "any", "shop-1"), ("test", "a", "b")]

@@ -39,7 +39,7 @@ def test_slots_are_those_of_redis_cluster() -> None:
 
 
 def test_slots_and_shards_never_move() -> None:
-    """Where a service lives is written into every data directory: these numbers are for ever."""
+    """Slot and shard numbers are fixed, because data directories depend on them."""
     assert (SLOTS, SHARDS) == (16384, 256)
     assert slot_of("prod", "default", "orders") == 9235
     assert slot_of("prod", "default", "订单") == 13771
@@ -47,7 +47,7 @@ def test_slots_and_shards_never_move() -> None:
 
 
 def test_shards_are_equal_runs_of_slots() -> None:
-    """Each shard has 64 slots in a row, and both ways to a shard agree."""
+    """Each shard has 64 consecutive slots, and `shard_of` agrees with `slot_of`."""
     shards = [slot // SLOTS_PER_SHARD for slot in range(SLOTS)]
     assert shards == sorted(shards)
     assert all(shards.count(shard) == 64 for shard in (0, 1, 255))
@@ -60,13 +60,13 @@ def test_shards_are_equal_runs_of_slots() -> None:
     "name", ["a", "com.acme.OrderService:1.0", "订单", "a@b", "a/b", "x" * 512, "订" * 512]
 )
 def test_names_that_are_allowed(name: str) -> None:
-    """Names of every ecosystem fit."""
+    """Names in the styles of other ecosystems are accepted."""
     check_name("service", name)
 
 
 @pytest.mark.parametrize("name", ["", "a b", "a*", "?", "a@@b", "a\n", "a\u00a0b", "a\u200bb"])
-def test_names_that_are_not(name: str) -> None:
-    """What would not print, or means something in a pattern or a key, is refused."""
+def test_invalid_names_are_rejected(name: str) -> None:
+    """Names that are empty or contain unprintable or reserved characters are rejected."""
     with pytest.raises(InvalidArgumentError) as error:
         check_name("service", name)
     assert error.value.fields["field"] == "service"
@@ -74,14 +74,14 @@ def test_names_that_are_not(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["x" * 513, "订" * 513])
 def test_names_that_are_too_long(name: str) -> None:
-    """The limit is in characters, whatever bytes they take, and is named."""
+    """The name limit counts characters, not bytes, and the error states it."""
     with pytest.raises(LimitExceededError) as error:
         check_name("service", name)
     assert error.value.fields["limit"] == str(limits.NAME_CHARS_MAX)
 
 
 def test_ids_as_other_registries_make_them() -> None:
-    """Cluster, group and service are in one, joined as in no name."""
+    """An instance id may contain the `#` and `@@` separators that other registries use."""
     check_instance_id("10.0.0.5#8080#DEFAULT#DEFAULT_GROUP@@orders")
     check_instance_id(f"10.0.0.5#8080#DEFAULT#DEFAULT_GROUP@@{'x' * 512}")
     for wrong in ("", "a b", "a*", "a\n", "x" * 1025):
@@ -92,7 +92,7 @@ def test_ids_as_other_registries_make_them() -> None:
 @pytest.mark.parametrize(
     "weight", [-1e-9, limits.WEIGHT_MAX * 1.001, math.nan, math.inf, -math.inf]
 )
-def test_weights_that_are_not(weight: float) -> None:
+def test_invalid_weights_are_rejected(weight: float) -> None:
     """A weight is finite, not negative and bounded."""
     with pytest.raises(InvalidArgumentError):
         check_weight(weight)
@@ -100,12 +100,12 @@ def test_weights_that_are_not(weight: float) -> None:
 
 @pytest.mark.parametrize("weight", [0.0, 0.5, limits.WEIGHT_MAX])
 def test_weights_that_are_allowed(weight: float) -> None:
-    """Both ends are included."""
+    """The range of valid weights includes both bounds."""
     check_weight(weight)
 
 
 def slowly(*fields: Any) -> type[SsGovernError] | None:
-    """Check the fields where the quick look at all of them at once cannot apply."""
+    """Return the type of error that `check_instance` raises for the fields, if any."""
     try:
         check_instance(*fields)
     except SsGovernError as error:
@@ -127,7 +127,7 @@ def test_quick_and_thorough_checks_agree(bad: str, field: int) -> None:
 
 
 def test_quick_and_thorough_checks_of_metadata_agree() -> None:
-    """The same for metadata, with its size known or not."""
+    """Metadata validation gives the same result with and without a precomputed size."""
     for metadata in (
         {"a": "b"},
         {"": "b"},
@@ -150,7 +150,7 @@ def test_quick_and_thorough_checks_of_metadata_agree() -> None:
 
 
 def test_ids_from_addresses() -> None:
-    """An IPv6 address gets its brackets."""
+    """An instance id is `host:port`, with brackets around an IPv6 host."""
     assert instance_id("10.0.0.1", 80) == "10.0.0.1:80"
     assert instance_id("::1", 80) == "[::1]:80"
 
@@ -170,8 +170,8 @@ def test_availability(fields: dict[str, Any], available: bool) -> None:
     assert Instance("a", "h", 1, **fields).available is available
 
 
-def test_a_session_is_who_has_its_secret() -> None:
-    """Only the secret an id was made of matches it."""
+def test_a_session_id_matches_only_its_secret() -> None:
+    """A session id matches only the secret that it was derived from."""
     secret = b"s" * 16
     session_id = session_id_of(secret)
     assert len(session_id) == 16

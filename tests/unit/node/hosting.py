@@ -1,6 +1,6 @@
-"""All shards of one node over a log in memory, with peers and a controller that tests speak for.
+"""One node's shards over an in-memory log; tests act as the peers and the controller.
 
-Cores, drivers and metadata are the real ones; links and controller keep what they are told.
+Cores, drivers and metadata are real; the fake links and controller record their messages.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ M = TypeVar("M", bound=Message)
 
 
 class FakeWal:
-    """A log in memory that takes a while, and is full when told to be."""
+    """An in-memory log with latency that can simulate a full disk."""
 
     def __init__(self) -> None:
         self.written: list[LogEntry] = []
@@ -88,7 +88,7 @@ class FakeWal:
         await asyncio.sleep(self.takes_s)
 
     def of(self, shard: ShardId) -> list[tuple[int, int, int]]:
-        """Kind, epoch and revision of a shard's records, but for how far it is committed."""
+        """Return kind, epoch and revision of a shard's records, except commit markers."""
         return [
             (e.kind, e.epoch, e.revision)
             for e in self.written
@@ -97,7 +97,7 @@ class FakeWal:
 
 
 class FakeLinks:
-    """Keeps what was sent; rows of messages go when the gate is open."""
+    """Records sent messages; paced sends wait until the gate is open."""
 
     def __init__(self) -> None:
         self.sent: list[tuple[NodeId, int, bytes]] = []
@@ -118,7 +118,7 @@ class FakeLinks:
 
 
 class FakeRegistry:
-    """What the use cases are told of shards, in order."""
+    """Records the shard events that the service layer receives, in order."""
 
     def __init__(self, states: list[ShardState]) -> None:
         self._states = states
@@ -203,7 +203,7 @@ class Hosting:
     def __getitem__(self, shard: ShardId) -> HostedShard:
         return self.host.hosted[shard]
 
-    # --- seams -----------------------------------------------------------------------------
+    # --- injected dependencies -------------------------------------------------------------
 
     async def _ask(self, type_: int, body: bytes, deadline: float) -> bytes:
         self.asked.append((type_, body))
@@ -224,7 +224,7 @@ class Hosting:
     def _on_metadata(self, change: MetadataChange) -> None:
         self.host.on_rows_changed(change.shards)
 
-    # --- what the controller does ----------------------------------------------------------
+    # --- controller actions ----------------------------------------------------------------
 
     def agree(self, change: Change | None = None, **rows: PlacementRow) -> None:
         """Append a record to the metadata; `s3=row(...)` is a row of shard 3."""
@@ -243,10 +243,10 @@ class Hosting:
     def lease(self) -> None:
         self.host.on_lease(asyncio.get_running_loop().time() * 1000.0 + LEASE_MS)
 
-    # --- what peers do ---------------------------------------------------------------------
+    # --- peer actions ----------------------------------------------------------------------
 
     def tell(self, *messages: Message) -> None:
-        """Let a peer send messages, as one read of a socket."""
+        """Deliver messages from a peer, as one socket read."""
         source = cast("NodeId", getattr(messages[0], "source"))  # noqa: B009
         self.host.on_replication(source, encode_batch(1, messages))
         self.host.flush()
@@ -254,7 +254,7 @@ class Hosting:
     def append(
         self, epoch: int, prev: LogPosition, *names: str, committed: int = 0, source: NodeId = PEER
     ) -> None:
-        """Let a primary append registrations behind `prev`; "" is the start of its epoch."""
+        """Deliver registrations to append after `prev`; "" stands for an epoch start."""
         entries = [
             ShardEntry(epoch, prev.revision + number, body_of(name))
             for number, name in enumerate(names, 1)
@@ -268,7 +268,7 @@ class Hosting:
         source: NodeId = PEER,
         replaces: LogPosition | None = None,
     ) -> None:
-        """Let a primary send the whole shard."""
+        """Deliver a snapshot of the shard from a primary."""
         captured = capture(state)
         for piece in encode_snapshot_pieces(
             state.shard, epoch, captured.position, replaces, encode_chunks(captured), transfer=1
@@ -277,12 +277,12 @@ class Hosting:
         self.host.flush()
 
     def held(self, revision: int, *, epoch: int = 1, shard: ShardId = SHARD) -> None:
-        """Let the peer say up to where it holds a shard's log."""
+        """Deliver the peer's acknowledgement of a shard's log up to `revision`."""
         version = self.metadata.state.rows[shard].version
         self.tell(Appended(shard, PEER, 1, epoch, revision, version))
 
     def said(self, kind: type[M], target: NodeId = PEER) -> list[M]:
-        """Return the messages of a kind that a node was sent, and forget all that it was sent."""
+        """Return the messages of one kind sent to a node, and clear all sent to it."""
         found: list[M] = []
         for node, type_, body in self.links.sent:
             if node == target and type_ == MessageType.REPLICATION:
@@ -297,7 +297,7 @@ class Hosting:
         return asked
 
     def received(self) -> list[InstallSnapshot]:
-        """Put the snapshots together that were sent."""
+        """Reassemble the snapshots that were sent."""
         pieces = [piece for _, row in self.links.paced for piece in row]
         return [found for piece in pieces if (found := self._assembler.add(piece)) is not None]
 
@@ -322,19 +322,19 @@ def row(
     in_sync: Sequence[int] | None = None,
     successor: int = 0,
 ) -> PlacementRow:
-    """Return a row: all who hold the shard are in sync unless it is said who is."""
+    """Return a placement row; by default all holders are in sync."""
     ids = tuple(NodeId(number) for number in holders)
     synced = ids if in_sync is None else tuple(NodeId(number) for number in in_sync)
     return PlacementRow(epoch, version, NodeId(primary), ids, synced, successor=NodeId(successor))
 
 
 def body_of(name: str) -> bytes:
-    """Return the body of a registration, of the start of an epoch if there is no name."""
+    """Return an encoded registration, or an epoch start if the name is empty."""
     return encode_record(registered("s", name) if name else epoch_started(2))
 
 
 def state_with(revision: int, *, epoch: int = 1, shard: ShardId = SHARD) -> ShardState:
-    """Return a state with as many entries: the start of an epoch, then registrations."""
+    """Return a state with `revision` entries: an epoch start, then registrations."""
     state = ShardState(shard)
     state.apply(epoch, 1, epoch_started(2))
     for number in range(2, revision + 1):
@@ -343,7 +343,7 @@ def state_with(revision: int, *, epoch: int = 1, shard: ShardId = SHARD) -> Shar
 
 
 async def settle() -> None:
-    """Let all that needs no other node be done."""
+    """Wait for all local work to finish."""
     await asyncio.sleep(0.05)
 
 
@@ -360,7 +360,7 @@ async def lead(node: Hosting) -> None:
 async def hosting(
     logs: Sequence[ShardLog] | None = None, promises: dict[int, int] | None = None
 ) -> AsyncIterator[Hosting]:
-    """Run the host and its log; what ends one of them fails the test."""
+    """Run the host and its log; an exception in either fails the test."""
     node = Hosting(logs, promises or {})
     loop = asyncio.get_running_loop()
     tasks = [loop.create_task(node.host.run_log()), loop.create_task(node.host.run())]

@@ -1,4 +1,4 @@
-"""The directories of a node that does not run, on a machine that may crash at any step."""
+"""The directories of a stopped node, on a machine that can crash at any step."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ OTHER = ShardId(9)
 
 
 class CrashError(Exception):
-    """The machine is gone."""
+    """A simulated machine crash."""
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Return what a coroutine returns that waits for nothing but turns of a loop."""
+    """Run a coroutine that never blocks, without an event loop, and return its result."""
     while True:
         try:
             coroutine.send(None)
@@ -42,7 +42,7 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 class StoppedMachine:
-    """Disks by path; and the runtime of a command that works on them."""
+    """Simulated disks by path, and the runtime for a command that uses them."""
 
     def __init__(self) -> None:
         self.images: dict[str, DiskImage] = {}
@@ -71,7 +71,7 @@ class StoppedMachine:
         return self._bytes.randbytes(count)
 
     def failpoint(self, name: str) -> None:
-        """It crashes at steps of its disks."""
+        """Do nothing: crashes are injected at disk operations instead."""
 
     # --- for tests -------------------------------------------------------------------------
 
@@ -83,7 +83,7 @@ class StoppedMachine:
             image.cut_power(rng, mode)
 
     def content(self) -> dict[str, dict[str, bytes]]:
-        """Return all bytes of all directories, without zeros that were only reserved."""
+        """Return the content of all directories, without preallocated zeros."""
         return {
             path: {name: image.read(name).rstrip(b"\0") for name in image.names()}
             for path, image in self.images.items()
@@ -95,9 +95,9 @@ def crash_everywhere(
     work: Callable[[StoppedMachine], Coroutine[Any, Any, Any]],
     check: Callable[[StoppedMachine], None],
 ) -> int:
-    """Crash `work` at each of its steps, the power is cut, and check what is left.
+    """Cut the power at each step of `work` in turn, and check the result.
 
-    Returns how many steps there are.
+    Returns the number of steps.
     """
     whole = prepared()
     before = whole.steps
@@ -156,7 +156,7 @@ async def make_node(
         segment_bytes=segment_bytes,
     )
     for record in records:
-        # One by one: each proves that those before it were durable.
+        # Append separately: each record proves that the previous ones were durable.
         await wal.append([record])
     await wal.mark()
     await wal.sync()
@@ -164,7 +164,7 @@ async def make_node(
 
 
 async def recovered(machine: StoppedMachine, path: str = DATA) -> RecoveredShards:
-    """Return what a single node finds in the directory when it starts."""
+    """Return the shards that a standalone node recovers from the directory."""
     identity = identities.read(machine.open_disk(path))
     return await recover(
         machine.open_disk(f"{path}/wal"),
@@ -181,7 +181,7 @@ def instances_of(state: ShardState) -> list[str]:
 
 
 def digests(states: list[ShardState]) -> dict[int, list[bytes]]:
-    """Return what each shard holds, whatever its history."""
+    """Return a digest of each non-empty shard, ignoring its epoch history."""
     return {
         state.shard: digest_chunks(without_history(state)) for state in states if state.instances
     }

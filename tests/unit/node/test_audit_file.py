@@ -1,4 +1,4 @@
-"""The audit on disk: its files, its end of space, and its lives."""
+"""The audit log on disk: rotation, a full disk, and restarts."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def at_once(_operation: str) -> None:
 
 
 class Life:
-    """One life of a node, as far as its audit goes."""
+    """The audit log of one run of a node."""
 
     def __init__(self, image: DiskImage, file_bytes: int = limits.AUDIT_FILE_BYTES) -> None:
         self.now_ms = 1_000
@@ -35,7 +35,7 @@ class Life:
         self.log.open(SimDisk(image, at_once), 1)
 
     def note(self, *targets: str) -> None:
-        """Note changes, each written by itself."""
+        """Record changes, flushing after each."""
         for target in targets:
             self.audit.note(ANN, "10.0.0.1", "http", "put", target)
             asyncio.run(self.log.flush())
@@ -46,7 +46,7 @@ class Life:
 
 
 def written(image: DiskImage, name: str = FILE) -> list[str]:
-    """What whoever reads the file finds in it, line by line."""
+    """Return the target of each valid line in the file."""
     found = []
     for line in image.read(name).splitlines():
         try:
@@ -56,8 +56,8 @@ def written(image: DiskImage, name: str = FILE) -> list[str]:
     return found
 
 
-def test_what_was_noted_is_there_in_the_next_life() -> None:
-    """With its number, from which it goes on."""
+def test_entries_survive_a_restart() -> None:
+    """Audit entries survive a restart, and numbering continues from the last one."""
     image = DiskImage()
     Life(image).note("a", "b")
     second = Life(image)
@@ -66,8 +66,8 @@ def test_what_was_noted_is_there_in_the_next_life() -> None:
     assert written(image) == ["a", "b", "c"]
 
 
-def test_a_file_that_is_full_makes_room_for_the_next() -> None:
-    """So many are kept, the newest, one after the other, and no entry is in two."""
+def test_full_files_are_rotated() -> None:
+    """Rotation keeps a fixed number of the newest files, in order and without duplicates."""
     image = DiskImage()
     life = Life(image, file_bytes=1)
     targets = [f"t{number}" for number in range(limits.AUDIT_FILES_KEPT + 5)]
@@ -78,8 +78,8 @@ def test_a_file_that_is_full_makes_room_for_the_next() -> None:
     assert kept == targets[-limits.AUDIT_FILES_KEPT :]
 
 
-def test_numbers_go_on_behind_a_file_that_was_just_begun() -> None:
-    """Also if the node ended before anything was in it: what was told of keeps its number."""
+def test_numbering_continues_after_rotation() -> None:
+    """Numbering continues even if the node stopped right after a rotation."""
     image = DiskImage()
     Life(image).note("a", "b")
     image.rename(FILE, "audit.1.jsonl")
@@ -88,8 +88,8 @@ def test_numbers_go_on_behind_a_file_that_was_just_begun() -> None:
     assert second.seen() == [(1, "a"), (2, "b"), (3, "c")]
 
 
-def test_a_full_disk_costs_what_did_not_fit_and_no_more(caplog: pytest.LogCaptureFixture) -> None:
-    """What is not on disk is counted, said and still shown; with room again all is written."""
+def test_a_full_disk_loses_only_unwritten_entries(caplog: pytest.LogCaptureFixture) -> None:
+    """Entries lost to a full disk are counted, logged and still listed; later ones are saved."""
     image = DiskImage()
     life = Life(image)
     life.note("a")
@@ -107,7 +107,7 @@ def test_a_full_disk_costs_what_did_not_fit_and_no_more(caplog: pytest.LogCaptur
 
 
 def test_a_torn_line_costs_no_other() -> None:
-    """A life that ended within a line is followed by one that begins a new line."""
+    """After a restart, a torn last line does not corrupt the next entry."""
     image = DiskImage()
     Life(image).note("a", "b")
     image.truncate(FILE, image.size(FILE) - 5)
@@ -118,16 +118,16 @@ def test_a_torn_line_costs_no_other() -> None:
     assert written(image) == ["a", "c"]
 
 
-def test_more_than_may_wait_is_counted() -> None:
-    """A disk that stands still does not let the audit take all memory."""
+def test_queue_overflow_is_counted() -> None:
+    """Entries beyond the limit of the write queue are counted as lost."""
     life = Life(DiskImage())
     for number in range(limits.AUDIT_WAITING_MAX + 3):
         life.audit.note(ANN, "10.0.0.1", "http", "put", f"t{number}")
     assert life.audit.lost == 3
 
 
-def test_what_was_noted_before_the_file_is_open_is_written_once_it_is() -> None:
-    """Not only with the next entry, which may never come."""
+def test_early_entries_are_written_on_open() -> None:
+    """Entries recorded before the file is open are written as soon as it opens."""
 
     async def program() -> None:
         image = DiskImage()
@@ -144,8 +144,8 @@ def test_what_was_noted_before_the_file_is_open_is_written_once_it_is() -> None:
     asyncio.run(program())
 
 
-def test_strangers_push_out_no_entry_of_a_known_person() -> None:
-    """However long they try: failed requests of nobody known have files and room of their own."""
+def test_anonymous_failures_evict_no_other_entries() -> None:
+    """Failed anonymous requests never evict the entries of authenticated users."""
     image = DiskImage()
     life = Life(image, file_bytes=1)
     life.note("a")

@@ -1,4 +1,4 @@
-"""Changing who votes, against a log whose learner catches up when the test says so."""
+"""Changing the voters, with a fake log that controls when a learner catches up."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ME, NEW = NodeId(1), NodeId(4)
 
 
 class FakeLog:
-    """Takes a new voter only as a learner, and that one only after some refusals."""
+    """Promotes only learners to voters, and only after a given number of rejections."""
 
     def __init__(self, refusals: int) -> None:
         self.candidates: tuple[NodeId, ...] = (ME, NodeId(2), NodeId(3))
@@ -39,7 +39,7 @@ class FakeLog:
 
 
 def change(log: FakeLog, wanted: AddCandidate | RemoveCandidate) -> tuple[str, list[list[int]]]:
-    """Return the sentence, and what was told meanwhile. Raises what the change raised."""
+    """Run the change; return its message and the announced member lists, or raise its error."""
     state = ClusterState(4)
     state.nodes[NEW] = NodeRow(NEW, "n4", "d:1", "", b"d", b"boot", 1)
     told: list[list[int]] = []
@@ -62,8 +62,8 @@ def change(log: FakeLog, wanted: AddCandidate | RemoveCandidate) -> tuple[str, l
     return outcome[0], told
 
 
-def test_who_asks_waits_until_the_node_has_caught_up() -> None:
-    """It is told to take part, listens, and votes as soon as it can."""
+def test_adding_a_candidate_waits_for_catch_up() -> None:
+    """A new candidate joins as a learner and becomes a voter once it has caught up."""
     log = FakeLog(refusals=5)
     sentence, told = change(log, AddCandidate(NEW))
     assert sentence == "Node 4 is a candidate now."
@@ -72,8 +72,8 @@ def test_who_asks_waits_until_the_node_has_caught_up() -> None:
     assert log.learners == ()
 
 
-def test_who_does_not_catch_up_in_time_is_no_candidate() -> None:
-    """The members are what they were, and the error says so."""
+def test_adding_a_candidate_times_out() -> None:
+    """If a learner does not catch up in time, the command fails and membership is unchanged."""
     log = FakeLog(refusals=1_000_000)
     with pytest.raises(InvalidArgumentError, match="did not catch up"):
         change(log, AddCandidate(NEW))
@@ -82,15 +82,15 @@ def test_who_does_not_catch_up_in_time_is_no_candidate() -> None:
 
 
 def test_a_command_that_was_cut_short_is_repeated() -> None:
-    """The node is a learner already: that is not an error."""
+    """Adding a candidate succeeds if an interrupted attempt already made it a learner."""
     log = FakeLog(refusals=0)
     log.learners = (NEW,)
     change(log, AddCandidate(NEW))
     assert log.candidates == (1, 2, 3, 4)
 
 
-def test_who_cannot_be_dismissed_yet_does_not_keep_all_others_waiting() -> None:
-    """Changes are made one at a time, and the next one may be what helps."""
+def test_removing_a_candidate_times_out() -> None:
+    """A removal that cannot proceed times out, so it does not block later changes."""
 
     class Busy(FakeLog):
         async def change_members(
@@ -103,13 +103,13 @@ def test_who_cannot_be_dismissed_yet_does_not_keep_all_others_waiting() -> None:
 
 
 def test_the_controller_does_not_vote_itself_out() -> None:
-    """It says what to do first."""
+    """The controller refuses to remove itself and suggests a transfer first."""
     with pytest.raises(InvalidArgumentError, match="transfer --controller"):
         change(FakeLog(0), RemoveCandidate(ME))
 
 
-def test_one_that_does_not_vote_is_said_to_be_no_candidate() -> None:
-    """Who asks again, because the answer went with the controller, was not refused anything."""
+def test_removing_a_non_candidate_succeeds() -> None:
+    """Removing a non-candidate succeeds, so retries are safe; an unknown node is an error."""
     assert change(FakeLog(0), RemoveCandidate(NEW))[0] == "Node 4 is no candidate."
     with pytest.raises(NotFoundError, match="no node 9"):
         change(FakeLog(0), RemoveCandidate(NodeId(9)))

@@ -1,4 +1,4 @@
-"""Which cluster secrets a node accepts: strong ones, and those of a file as it changes."""
+"""Cluster secrets: strength checks, and reloading the secret file."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def of_file(file: Path, text: str) -> ClusterSecrets:
 
 
 def after(secrets: ClusterSecrets, text: str | bytes) -> tuple[str, ...]:
-    """Change the file; return what is accepted after two looks."""
+    """Change the file and return the accepted secrets after two polls."""
     file = Path(secrets.file)
     file.write_bytes(text if isinstance(text, bytes) else text.encode())
     before = secrets.accepted
@@ -38,7 +38,7 @@ def after(secrets: ClusterSecrets, text: str | bytes) -> tuple[str, ...]:
 
 
 def test_a_secret_is_changed_without_a_restart(tmp_path: Path) -> None:
-    """The second line is accepted as well, then alone; whoever needs to know is told."""
+    """Secrets added to or removed from the file take effect, and the listener is notified."""
     secrets = of_file(tmp_path / "secret", OLD + "\n")
     told: list[tuple[bytes, ...]] = []
     secrets.on_change = told.append
@@ -54,7 +54,7 @@ def test_a_secret_is_changed_without_a_restart(tmp_path: Path) -> None:
     ("text", "why"),
     [
         (NEW, "no secret in common"),
-        # The old one had no end of line.
+        # The old secret had no trailing newline.
         (f"{OLD}{NEW}", "no secret in common"),
         (f"{OLD}\n{NEW}\n{OTHER}", "must contain"),
         ("", "must contain"),
@@ -65,7 +65,7 @@ def test_a_secret_is_changed_without_a_restart(tmp_path: Path) -> None:
 def test_a_file_that_would_cut_the_node_off_changes_nothing(
     text: str | bytes, why: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """It is said once in the log, and to who asks; with the file put right it is over."""
+    """An invalid secret file is ignored, logged once, and reported as a fault until fixed."""
     secrets = of_file(tmp_path / "secret", OLD)
     with caplog.at_level(logging.INFO, "ssgovern.node"):
         assert after(secrets, text) == (OLD,)
@@ -79,7 +79,7 @@ def test_a_file_that_would_cut_the_node_off_changes_nothing(
 
 
 def test_a_file_that_is_gone_changes_nothing(tmp_path: Path) -> None:
-    """Whoever replaces it may delete it first."""
+    """A missing secret file is reported as a fault, and the current secret stays valid."""
     secrets = of_file(tmp_path / "secret", OLD)
     (tmp_path / "secret").unlink()
     for _ in range(2):
@@ -89,7 +89,7 @@ def test_a_file_that_is_gone_changes_nothing(tmp_path: Path) -> None:
 
 
 def test_two_secrets_in_a_configuration() -> None:
-    """Without a file both are written into one value, the old one first."""
+    """`cluster.secret` accepts two secrets separated by a space, but not three."""
     config = load_config(None, {"SS_GOVERN_CLUSTER_SECRET": f"{OLD} {NEW}"}, {})
     assert config.cluster_secrets == (OLD.encode(), NEW.encode())
     with pytest.raises(ConfigError):
@@ -101,7 +101,7 @@ def test_two_secrets_in_a_configuration() -> None:
 
 @pytest.mark.parametrize("secret", ["0123456789abcdef", "a" * 40, "changeme" * 4, "secret12" * 3])
 def test_a_weak_secret_founds_no_cluster(secret: str, caplog: pytest.LogCaptureFixture) -> None:
-    """A cluster that has one goes on, with a warning."""
+    """A weak secret is an error for a new cluster and a warning for an existing one."""
     config = config_of(secret)
     with pytest.raises(ConfigError, match=r"cluster\.secret is easily guessed"):
         check_strength(config, founds=True)
@@ -110,8 +110,8 @@ def test_a_weak_secret_founds_no_cluster(secret: str, caplog: pytest.LogCaptureF
     assert secret not in caplog.text
 
 
-def test_what_is_made_at_random_is_strong(caplog: pytest.LogCaptureFixture) -> None:
-    """Ours, and 16 random bytes in hex."""
+def test_random_secrets_are_strong(caplog: pytest.LogCaptureFixture) -> None:
+    """Generated secrets and 16 random bytes in hex pass the strength check."""
     assert not is_weak(b"9f86d081884c7d659a2feaa0c55ad015")
     for _ in range(100):
         check_strength(config_of(new_secret()), founds=True)

@@ -1,4 +1,4 @@
-"""What operators may want, as the message says it."""
+"""Decoding operator commands from their wire messages."""
 
 from __future__ import annotations
 
@@ -47,12 +47,12 @@ COMMANDS: list[tuple[ClusterCommandRequest, Command]] = [
 
 @pytest.mark.parametrize(("said", "meant"), COMMANDS)
 def test_each_command(said: ClusterCommandRequest, meant: Command) -> None:
-    """It means what it says; what is not set is not wanted."""
+    """Each message decodes to the matching command, and unset fields stay unset."""
     assert command_of(said) == meant
 
 
 def test_every_command_is_known() -> None:
-    """A new one in the protocol needs a meaning."""
+    """The test cases cover every command in the protocol."""
     known = {said.WhichOneof("command") for said, _ in COMMANDS}
     fields = ClusterCommandRequest.DESCRIPTOR.oneofs_by_name["command"].fields
     assert {field.name for field in fields} == known
@@ -66,7 +66,7 @@ def test_every_command_is_known() -> None:
         ClusterCommandRequest(candidates=CandidateChange(add=1, remove=2)),
     ],
 )
-def test_what_says_nothing_is_refused(said: ClusterCommandRequest) -> None:
-    """An empty command, or one that wants two things, is the documented error."""
+def test_empty_or_ambiguous_commands_are_rejected(said: ClusterCommandRequest) -> None:
+    """An empty or ambiguous command raises `InvalidArgumentError`."""
     with pytest.raises(InvalidArgumentError):
         command_of(said)

@@ -1,4 +1,4 @@
-"""Configuration: what wins, and that every fault is told, with its place, at once."""
+"""Configuration: precedence of sources, and reporting all faults with their locations."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def faults_of(
 
 
 def test_a_node_needs_no_configuration() -> None:
-    """Without file, environment and flags: loopback, port 7420, synced writes."""
+    """By default a node listens on loopback port 7420 and syncs every write."""
     config = load_config(None, {}, {})
     assert (config.listen.host, config.listen.port) == ("127.0.0.1", 7420)
     assert config.durability == "sync"
@@ -43,7 +43,7 @@ def test_a_node_needs_no_configuration() -> None:
 
 
 def test_flags_win_over_environment_over_file_over_defaults(tmp_path: Path) -> None:
-    """Each source is seen where no stronger one speaks."""
+    """Each source applies unless one with higher precedence sets the same key."""
     file = written(tmp_path, "[session]\nttl_ms = 2001\nclose_grace_ms = 2\n[listen]\nport = 1\n")
     environ = {"SS_GOVERN_LISTEN_PORT": "2", "SS_GOVERN_SESSION_CLOSE_GRACE_MS": "3"}
     config = load_config(file, environ, {"listen.port": "3", "data_dir": None})
@@ -55,7 +55,7 @@ def test_flags_win_over_environment_over_file_over_defaults(tmp_path: Path) -> N
 
 @pytest.mark.parametrize("key", config_keys(), ids=lambda key: key.name)
 def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path) -> None:
-    """A value said in the file, the environment or by a flag arrives under the key's name."""
+    """Every key can be set in the file, in the environment or by a flag."""
     special = {
         "durability": "interval(250ms)",
         "log.style": "json",
@@ -164,7 +164,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
 def test_a_fault_names_file_line_key_value_and_what_is_allowed(
     text: str, fault: str, tmp_path: Path
 ) -> None:
-    """Each kind of fault is told once, where it is and what would be right."""
+    """Each fault is reported once, with its location and the allowed values."""
     (found,) = faults_of(tmp_path, text)
     assert found.startswith(f"ss-govern.toml:{fault}")
 
@@ -189,13 +189,13 @@ def test_a_fault_names_file_line_key_value_and_what_is_allowed(
 def test_a_fault_in_the_environment_names_the_variable(
     environ: dict[str, str], fault: str, tmp_path: Path
 ) -> None:
-    """Variables are held to the same rules, misspelt ones are not passed over."""
+    """Invalid and misspelt environment variables are reported by name."""
     (found,) = faults_of(tmp_path, environ=environ)
     assert found.startswith(fault)
 
 
-def test_variables_of_others_are_left_alone() -> None:
-    """What the command line, the SDK or Kubernetes put there is no fault, nor is an empty one."""
+def test_unrelated_variables_are_ignored() -> None:
+    """Empty variables and those of the CLI, the SDK or Kubernetes are ignored."""
     environ = {
         "SS_GOVERN_SERVER": "10.0.0.1:7420",
         "SS_GOVERN_TOKEN": "ssg_1_2",
@@ -212,8 +212,8 @@ def test_variables_of_others_are_left_alone() -> None:
     assert load_config(None, environ, {}) == load_config(None, {}, {})
 
 
-def test_every_fault_of_every_source_is_told_at_once(tmp_path: Path) -> None:
-    """One run shows all there is to mend."""
+def test_all_faults_are_reported_together(tmp_path: Path) -> None:
+    """One load reports every fault in the file, the environment and the flags."""
     text = 'port = 1\n[listen]\nprot = 2\n[session]\nttl_ms = 3\n[log]\nlevel = "x"\n'
     environ = {"SS_GOVERN_NODE_ID": "no", "SS_GOVERN_LOG_STILE": "json"}
     flags: dict[str, str | bool | None] = {"durability": "never", "listen.port": "99999"}
@@ -238,7 +238,7 @@ def test_broken_toml_does_not_hide_the_other_sources(tmp_path: Path) -> None:
 
 
 def test_the_message_is_a_config_error_for_people(tmp_path: Path) -> None:
-    """The message counts and lists the faults; it carries the stable code of the family."""
+    """Faults raise a `ConfigError` whose message counts and lists them."""
     with pytest.raises(ConfigError, match=r"(?s)^2 faults in the configuration:\n  .*\n  ") as e:
         load_config(written(tmp_path, "a = 1\nb = 2\n"), {}, {})
     assert e.value.fields == {"faults": "2"}
@@ -246,7 +246,7 @@ def test_the_message_is_a_config_error_for_people(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", [b"\xff", None])
 def test_a_file_that_cannot_be_read_is_a_fault(content: bytes | None, tmp_path: Path) -> None:
-    """Missing files and files of other bytes are told like any fault."""
+    """A missing or non-UTF-8 file is reported as a configuration fault."""
     file = tmp_path / "other.toml"
     if content is not None:
         file.write_bytes(content)
@@ -255,13 +255,13 @@ def test_a_file_that_cannot_be_read_is_a_fault(content: bytes | None, tmp_path: 
 
 
 def test_http_keeps_to_a_port_of_its_own() -> None:
-    """One port cannot be both."""
+    """`http.port` must differ from `listen.port`."""
     with pytest.raises(ConfigError, match=r"http\.port = 7420: listen\.port is 7420 as well"):
         load_config(None, {}, {"http.port": "7420"})
 
 
-def test_http_is_on_where_its_usual_port_is_nobody_elses() -> None:
-    """Beside the usual native port; another native port may have a node on the next one."""
+def test_http_defaults_to_on_only_with_the_default_port() -> None:
+    """HTTP is on by default only if the native port is 7420, to avoid port clashes."""
     assert load_config(None, {}, {}).http.port == 7421
     assert load_config(None, {}, {"listen.port": "7420"}).http.port == 7421
     assert load_config(None, {}, {"listen.port": "7430"}).http.port == 0
@@ -270,14 +270,14 @@ def test_http_is_on_where_its_usual_port_is_nobody_elses() -> None:
 
 
 def test_an_admin_is_known_by_a_hash() -> None:
-    """Ids and hashes are read, several with commas."""
+    """`access.admin_token_hash` is a comma-separated list of ids and hashes."""
     text = f"a1:{'00' * 32},b2:{'ff' * 32}"
     config = load_config(None, {}, {"access.admin_token_hash": text})
     assert config.admin_tokens == {"a1": bytes(32), "b2": b"\xff" * 32}
 
 
-def test_http_that_is_off_is_wrong_nowhere() -> None:
-    """Without a port there is no address to be reached at."""
+def test_any_http_host_is_valid_when_http_is_off() -> None:
+    """A public `http.host` is not a fault when HTTP is disabled."""
     off: dict[str, str | bool | None] = {"http.host": "0.0.0.0", "http.port": "0"}
     assert load_config(None, {}, off).http.port == 0
 
@@ -296,7 +296,7 @@ def test_http_that_is_off_is_wrong_nowhere() -> None:
     ],
 )
 def test_loopback(host: str, loopback: bool) -> None:
-    """Only addresses that no other machine can reach count."""
+    """Only addresses that no other machine can reach count as loopback."""
     assert is_loopback(host) is loopback
 
 
@@ -307,7 +307,7 @@ def test_durability_interval() -> None:
 
 
 def test_the_example_shows_every_key_with_its_default() -> None:
-    """Taking away every `#` of the example gives the defaults, and no key is missing."""
+    """Uncommenting the example file yields every key with its default value."""
     text = EXAMPLE.read_text(encoding="utf-8")
     tables = tomllib.loads(re.sub(r"(?m)^#(?=[a-z_]+ = )", "", text))
     shown = {
@@ -331,8 +331,8 @@ def clustered(**said: str) -> dict[str, str | bool | None]:
     return {"node.id": "1", **{name.replace("__", "."): value for name, value in said.items()}}
 
 
-def test_a_node_stands_alone_unless_told_otherwise() -> None:
-    """Nothing of a cluster is on by default."""
+def test_a_node_is_standalone_by_default() -> None:
+    """Clustering is off by default."""
     config = load_config(None, {}, {})
     assert not config.is_clustered
     assert not config.is_candidate
@@ -340,7 +340,7 @@ def test_a_node_stands_alone_unless_told_otherwise() -> None:
 
 
 def test_a_candidate_knows_itself_and_the_others() -> None:
-    """Its own entry is where others reach it; the other entries are where it looks for them."""
+    """A candidate advertises its own entry in the list and uses the others as seeds."""
     config = load_config(None, {}, clustered(cluster__candidates=THREE, node__id="2"))
     assert config.is_clustered
     assert config.is_candidate
@@ -353,8 +353,8 @@ def test_a_candidate_knows_itself_and_the_others() -> None:
     assert config.advertised(1) == "127.0.0.1:7430"
 
 
-def test_a_node_that_joins_is_reached_where_it_listens_or_says() -> None:
-    """`listen.advertise` wins over the address it listens on."""
+def test_a_joining_node_advertises_its_address() -> None:
+    """A joining node advertises `listen.advertise` if set, or else its listen address."""
     joins = clustered(cluster__join="127.0.0.1:7420, 127.0.0.1:7430", node__id="4")
     config = load_config(None, {}, joins)
     assert config.is_clustered
@@ -366,7 +366,7 @@ def test_a_node_that_joins_is_reached_where_it_listens_or_says() -> None:
 
 
 def test_a_node_that_is_not_in_the_list_looks_for_its_cluster_there() -> None:
-    """The same list may be given to every node; those that are not in it do not vote."""
+    """A node that is not in the candidate list uses the list as its seeds."""
     config = load_config(None, {}, clustered(cluster__candidates=THREE, node__id="4"))
     assert not config.is_candidate
     assert len(config.seeds) == 3
@@ -382,19 +382,19 @@ def test_a_node_that_is_not_in_the_list_looks_for_its_cluster_there() -> None:
     ],
 )
 def test_copies_follow_the_candidates(said: dict[str, str], copies: int, least: int) -> None:
-    """Three copies, two of them needed, as soon as three candidates are there."""
+    """The defaults for `copies` and `min_in_sync` depend on the number of candidates."""
     config = load_config(None, {}, clustered(**said))
     assert (config.copies_at_founding, config.min_in_sync_at_founding) == (copies, least)
 
 
 @pytest.mark.parametrize(("word", "acks"), [("all", 0), ("primary", 1), ("2", 2)])
 def test_acks(word: str, acks: int) -> None:
-    """Words for people, a number for the log."""
+    """Each spelling of `cluster.acks` maps to its numeric value."""
     assert load_config(None, {}, clustered(cluster__acks=word)).acks == acks
 
 
 def test_a_secret_is_never_shown(tmp_path: Path) -> None:
-    """Neither a dump nor a repr nor a fault has it, not even under a misspelt key."""
+    """A secret appears in no dump, repr or fault, even under a misspelt key."""
     config = load_config(None, {}, {"cluster.secret": SECRET})
     assert config.cluster_secrets == (SECRET.encode(),)
     assert SECRET not in f"{config!r} {config.model_dump()} {config.model_dump_json()}"
@@ -406,7 +406,7 @@ def test_a_secret_is_never_shown(tmp_path: Path) -> None:
 
 
 def test_the_secret_may_be_in_a_file(tmp_path: Path) -> None:
-    """White space around it does not count."""
+    """The secret can be read from a file, without its trailing newline."""
     file = tmp_path / "secret"
     file.write_text(f"{SECRET}\n", encoding="utf-8")
     assert load_config(None, {}, {"cluster.secret_file": str(file)}).cluster_secrets == (
@@ -416,7 +416,7 @@ def test_the_secret_may_be_in_a_file(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", [None, b"", b"short", b"\xff" * 20, b"two words of a secret"])
 def test_a_file_without_a_secret_is_a_fault(content: bytes | None, tmp_path: Path) -> None:
-    """A file that is missing, empty or holds other things does not mean: no secret."""
+    """A missing, empty or invalid secret file is a fault."""
     file = tmp_path / "secret"
     if content is not None:
         file.write_bytes(content)
@@ -425,7 +425,7 @@ def test_a_file_without_a_secret_is_a_fault(content: bytes | None, tmp_path: Pat
 
 
 def test_two_secrets_are_one_too_many(tmp_path: Path) -> None:
-    """Which of them counts is not guessed."""
+    """Setting both `cluster.secret` and `cluster.secret_file` is a fault."""
     (fault,) = faults_of(
         tmp_path, '[cluster]\nsecret_file = "f"\n', {"SS_GOVERN_CLUSTER_SECRET": SECRET}
     )
@@ -484,12 +484,12 @@ def test_two_secrets_are_one_too_many(tmp_path: Path) -> None:
 def test_a_fault_of_a_cluster_says_what_to_do(
     said: dict[str, str], fault: str, tmp_path: Path
 ) -> None:
-    """Each is told once, before anything is started."""
+    """Each invalid cluster setting yields exactly one fault, with an explanation."""
     (found,) = faults_of(tmp_path, flags=clustered(**said))
     assert fault in found
 
 
-def test_a_node_of_a_cluster_says_its_id(tmp_path: Path) -> None:
-    """The default would be the id of every node that forgot to say one."""
+def test_a_cluster_node_needs_an_explicit_id(tmp_path: Path) -> None:
+    """A cluster node must set `node.id`, because default ids would collide."""
     (fault,) = faults_of(tmp_path, flags={"cluster.join": "127.0.0.1:7421"})
     assert fault.startswith("default: node.id = 1: every node of a cluster needs an id of its own")

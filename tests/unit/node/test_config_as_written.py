@@ -1,4 +1,4 @@
-"""Configuration as people, editors and platforms write it: understood, or refused by its name."""
+"""Configuration as people, editors and platforms write it: accepted, or clearly rejected."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def read(directory: Path, content: str | bytes) -> ServerConfig:
     ids=["utf-8", "utf-16", "utf-16-be", "crlf"],
 )
 def test_an_editors_byte_order_mark_is_no_text(raw: bytes, tmp_path: Path) -> None:
-    """Files say in what they are encoded, and the secret's file is read like the other one."""
+    """Byte order marks and CRLF are handled in both the configuration and the secret file."""
     assert read(tmp_path, raw).listen.port == 7433
     secret = tmp_path / "secret"
     secret.write_bytes((SECRET + "\r\n").encode("utf-16"))
@@ -59,7 +59,7 @@ def test_an_editors_byte_order_mark_is_no_text(raw: bytes, tmp_path: Path) -> No
     ],
 )
 def test_a_value_may_be_spelled_as_people_do(line: str, found: object, tmp_path: Path) -> None:
-    """Letter case, short forms, quotes around numbers, and lists say the same thing."""
+    """Values may differ in case, or use short forms, quoted numbers or lists."""
     value: object = read(tmp_path, line)
     for part in line.partition(" = ")[0].split("."):
         value = getattr(value, part)
@@ -84,7 +84,7 @@ def test_a_value_may_be_spelled_as_people_do(line: str, found: object, tmp_path:
     ],
 )
 def test_a_usual_mistake_is_called_by_its_name(text: str, cause: str, tmp_path: Path) -> None:
-    """Who reads the fault knows what to write instead."""
+    """The fault for a common mistake explains that specific mistake."""
     with pytest.raises(ConfigFaultsError) as caught:
         read(tmp_path, text)
     (fault,) = caught.value.faults
@@ -92,7 +92,7 @@ def test_a_usual_mistake_is_called_by_its_name(text: str, cause: str, tmp_path: 
 
 
 def test_hosts_have_one_name_in_any_spelling() -> None:
-    """Neither letter case nor a trailing dot makes another machine."""
+    """Host names are compared ignoring case and a trailing dot."""
     flags: dict[str, str | bool | None] = {
         "node.id": "1",
         "cluster.secret": SECRET,
@@ -108,7 +108,7 @@ def test_hosts_have_one_name_in_any_spelling() -> None:
 @pytest.mark.parametrize("service", ["SS_GOVERN", "SS_GOVERN_HTTP", "SS_GOVERN_LISTEN"])
 @pytest.mark.parametrize("address", ["10.0.0.1", "[fd00::1]"])
 def test_links_to_services_of_kubernetes_are_no_configuration(service: str, address: str) -> None:
-    """A Service may have the name of the product or of a section: its variables are not ours."""
+    """Kubernetes service link variables are ignored, even if they look like settings."""
     link = f"tcp://{address}:7421"
     environ = {
         f"{service}_SERVICE_HOST": address.strip("[]"),
@@ -124,21 +124,21 @@ def test_links_to_services_of_kubernetes_are_no_configuration(service: str, addr
 
 
 def test_variables_may_keep_the_quotes_of_their_file() -> None:
-    """`docker --env-file` hands them on, where a shell would not."""
+    """Quotes around a variable's value, which `docker --env-file` keeps, are stripped."""
     environ = {"SS_GOVERN_LISTEN_PORT": '"7433"', "SS_GOVERN_LISTEN_HOST": "'::1'"}
     listen = load_config(None, environ, {}).listen
     assert (listen.host, listen.port) == ("::1", 7433)
 
 
-def test_variables_may_end_as_the_file_they_were_made_from() -> None:
-    """Secrets and config maps of Kubernetes keep its last newline."""
+def test_variables_may_end_with_a_newline() -> None:
+    """A trailing newline in a variable, as Kubernetes secrets often have, is stripped."""
     environ = {"SS_GOVERN_CLUSTER_SECRET": f"{SECRET}\n", "SS_GOVERN_NODE_ZONE": "east\r\n"}
     config = load_config(None, environ, {})
     assert (config.cluster_secrets, config.node.zone) == ((SECRET.encode(),), "east")
 
 
 def test_nodes_on_one_machine_have_names_of_their_own() -> None:
-    """Unless one was said; who has the machine to itself goes by the machine's name."""
+    """The default node name is the host name, plus the node id if nodes share a machine."""
     near: dict[str, str | bool | None] = {
         "cluster.candidates": "1@127.0.0.1:7420,2@127.0.0.1:7430,3@127.0.0.1:7440"
     }

@@ -1,4 +1,4 @@
-"""Several items published as one: the SDK, a node, and programs that use some of them."""
+"""Releases: publishing several items atomically, tested through the SDK and a node."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def numbered(number: int) -> dict[str, str | bytes | None]:
 
 
 def test_programs_see_all_of_a_release_or_none() -> None:
-    """Each change that a program hears has all items at the same number."""
+    """Every change that a subscriber sees has all items from the same release."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -66,7 +66,7 @@ def merged(values: Any) -> dict[str, int]:
 
 
 def test_one_condition_that_does_not_hold_refuses_all() -> None:
-    """And leaves nothing behind: the items and the name can be used at once."""
+    """One failed condition rejects the whole release and leaves no item or name locked."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -89,7 +89,7 @@ def test_one_condition_that_does_not_hold_refuses_all() -> None:
 
 
 def test_a_release_is_rolled_back_as_one() -> None:
-    """What it made is deleted, what it deleted is there again; not over later changes."""
+    """A rollback undoes all changes of a release, but fails if the items changed since."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -115,7 +115,7 @@ def test_a_release_is_rolled_back_as_one() -> None:
 
 
 def test_a_program_that_begins_later_misses_nothing() -> None:
-    """Of items that were deleted no node tells who follows a prefix: it asks."""
+    """A subscriber that starts after a release which deleted an item gets the current values."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -156,7 +156,7 @@ async def half_release(registry: ssgovern.Registry, dies_before: str) -> None:
 
 
 def test_a_publisher_that_dies_before_the_decision_leaves_nothing() -> None:
-    """Items take no other version for a while, and then they do."""
+    """An abandoned, undecided release blocks its items until it expires, and changes nothing."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -182,7 +182,7 @@ def test_a_publisher_that_dies_before_the_decision_leaves_nothing() -> None:
 
 
 def test_a_publisher_that_dies_after_the_decision_has_published() -> None:
-    """Nodes let the items know within seconds."""
+    """Nodes complete a decided release whose publisher died."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -200,8 +200,8 @@ def test_a_publisher_that_dies_after_the_decision_has_published() -> None:
     run_world(0, life)
 
 
-def test_it_survives_restarts() -> None:
-    """What is prepared and what was decided are in the log and in snapshots."""
+def test_a_decided_release_survives_a_restart() -> None:
+    """A release that was decided but not settled is completed after a restart."""
 
     async def first(runtime: SimRuntime) -> None:
         async with (
@@ -222,7 +222,7 @@ def test_it_survives_restarts() -> None:
     run_world(0, first, again)
 
 
-def test_what_cannot_be_released_is_said() -> None:
+def test_invalid_releases_are_rejected() -> None:
     async def life(runtime: SimRuntime) -> None:
         async with (
             serving(config_of(), runtime) as stage,

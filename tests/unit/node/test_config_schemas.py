@@ -1,4 +1,4 @@
-"""JSON Schemas of items: what does not fit is refused, and so is a schema that cannot be kept."""
+"""JSON Schemas for items: non-conforming items and invalid schemas are rejected."""
 
 from __future__ import annotations
 
@@ -71,13 +71,13 @@ def refusal(look: Validation) -> InvalidArgumentError:
         ("properties", "pool = 1\n", "pool: '1' is not of type 'object'"),
     ],
 )
-def test_what_does_not_fit_is_named_with_its_place(type_: str, text: str, wrong: str) -> None:
+def test_a_violation_is_reported_with_its_location(type_: str, text: str, wrong: str) -> None:
     error = refusal(Validation(Text("orders.yaml", type_, text.encode()), schema()))
     assert error.message.startswith(f"orders.yaml does not fit orders.yaml.schema.json: {wrong}")
 
 
-def test_what_fits_passes() -> None:
-    """Names and dates count as the texts that JSON would have."""
+def test_a_conforming_item_passes() -> None:
+    """YAML keys and dates are validated as the strings they would be in JSON."""
     text = b"pool: {size: 3}\nsince: 2024-05-01\nports: {80: web}\n"
     validate(Validation(Text("orders.yaml", "yaml", text), schema()))
 
@@ -103,7 +103,7 @@ def test_places_in_toml(path: tuple[str | int, ...], place: tuple[int, int]) -> 
     assert place_of(text, "toml", path) == place
 
 
-def test_the_place_of_what_is_merged_in_is_where_that_is_said() -> None:
+def test_a_merged_value_is_located_at_the_merge() -> None:
     text = "base: &base {size: 0}\npool: {<<: *base}\n"
     assert place_of(text, "yaml", ("pool", "size")) == (2, 1)
 
@@ -125,14 +125,14 @@ def test_a_schema_that_is_not_valid_is_refused(said: Any, wrong: str) -> None:
 
 
 def test_no_reference_is_fetched(tmp_path: Path) -> None:
-    """Not even from this machine, where it would be found."""
+    """An external `$ref` is rejected, even if it points to an existing local file."""
     (tmp_path / "a.json").write_text("{}")
     error = refusal(Validation(schema({"$ref": f"file://{tmp_path}/a.json"})))
     assert "external schemas are not fetched: copy that schema into $defs" in error.message
 
 
 def test_schemas_of_all_drafts_are_known() -> None:
-    """With what they call by an id inside of them."""
+    """Schemas of several drafts are accepted, including references to embedded ids."""
     for said in (
         True,
         {"$schema": "http://json-schema.org/draft-04/schema#", "id": "x", "properties": {"id": {}}},
@@ -147,7 +147,7 @@ def test_schemas_of_all_drafts_are_known() -> None:
 
 
 def test_a_schema_that_takes_too_long_ends(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A pattern that is tried in more ways than there is time for; the loop goes on meanwhile."""
+    """A pattern that backtracks excessively hits the CPU limit without blocking the loop."""
     monkeypatch.setattr(ssgovern.limits, "WORKER_CPU_S", 1)
     bad = schema({"items": {"pattern": "^(a+)+$"}})
     look = Validation(Text("orders.yaml", "yaml", b"[" + b"a" * 100 + b"b]"), bad)
@@ -166,7 +166,7 @@ def test_a_schema_that_takes_too_long_ends(monkeypatch: pytest.MonkeyPatch) -> N
     asyncio.run(main())
 
 
-def test_a_schema_lives_with_its_item() -> None:
+def test_a_schema_is_in_the_shard_of_its_item() -> None:
     def shard(name: str) -> int:
         return shard_of(*topic_of("config", ServiceKey("prod", "default", name)))
 
@@ -177,7 +177,7 @@ def test_a_schema_lives_with_its_item() -> None:
 
 
 def test_a_node_keeps_an_item_and_its_schema_together() -> None:
-    """Whichever of the two is published."""
+    """An item is validated against its schema when either of them is published."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -193,7 +193,7 @@ def test_a_node_keeps_an_item_and_its_schema_together() -> None:
                 await publish(f"{name}.schema.json", said)
             await publish(f"{name}.schema.json", said, force=True)
 
-            # What holds already may go on to; all else has to fit.
+            # The current version stays, but new versions must conform.
             with pytest.raises(InvalidArgumentError, match="does not fit"):
                 await publish(name, "pool: 4\n")
             await publish(name, "pool: {size: 4}\n", audience=ssgovern.Audience(percent=10))
@@ -209,7 +209,7 @@ def test_a_node_keeps_an_item_and_its_schema_together() -> None:
 
 
 def test_an_item_fits_its_schema_however_they_are_published_together() -> None:
-    """Each is compared with the other as it was; by the time it is published there is another."""
+    """An item always conforms to its schema, even if both are published concurrently."""
 
     async def life(runtime: SimRuntime) -> None:
         refused: list[SsGovernError] = []
@@ -248,8 +248,8 @@ def test_an_item_fits_its_schema_however_they_are_published_together() -> None:
     run_world(0, life)
 
 
-def test_what_would_be_refused_is_said_before() -> None:
-    """And nothing is published; a secret cannot be guessed by it."""
+def test_check_validates_without_publishing() -> None:
+    """`check` validates without publishing, and cannot be used to guess a secret."""
 
     async def life(runtime: SimRuntime) -> None:
         config = config_of(config=ConfigurationConfig(keys="0a" * 32))
@@ -273,7 +273,7 @@ def test_what_would_be_refused_is_said_before() -> None:
 
 
 def test_a_schema_of_a_group_holds_for_items_without_their_own() -> None:
-    """Where its node is, at once; texts and other schemas are not asked."""
+    """A group's schema applies to its structured items that have no schema of their own."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -293,7 +293,7 @@ def test_a_schema_of_a_group_holds_for_items_without_their_own() -> None:
 
 
 def test_a_schema_of_a_group_is_known_to_nodes_that_do_not_have_it() -> None:
-    """They ask, go by the answer for a moment, and by the last one while nobody answers."""
+    """Nodes fetch and briefly cache a remote group schema, and keep it if its shard is down."""
 
     async def body(lites: Lites) -> None:
         item, group = (

@@ -1,4 +1,4 @@
-"""Items are found by what is in them, page by page, however many there are."""
+"""Paginated search in the content of items."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from ssgovern.sim.world.runtime import SimRuntime
         ("", "a", None),
     ],
 )
-def test_the_first_place_is_shown(content: str, wanted: str, found: SearchMatch | None) -> None:
+def test_the_first_match_is_shown(content: str, wanted: str, found: SearchMatch | None) -> None:
     assert find(content.encode(), wanted) == found
 
 
@@ -34,7 +34,7 @@ def test_of_a_long_line_its_place_is_shown() -> None:
 
 
 def test_items_are_found_by_what_is_in_them(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In their present versions, over many pages; lists say which have one on trial."""
+    """Search covers current versions across pages, and results show any trial version."""
     monkeypatch.setattr(limits, "CONFIG_SEARCH_BYTES_MAX", 5_000)
 
     async def life(runtime: SimRuntime) -> None:

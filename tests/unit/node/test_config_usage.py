@@ -37,7 +37,7 @@ def with_clients(body: Callable[[Registry, Registry], Awaitable[None]]) -> None:
 @pytest.mark.parametrize("way", FOLLOW)
 @pytest.mark.parametrize("secret", [False, True], ids=["pushed", "fetched"])
 def test_a_rejected_version_fails_the_wait(way: str, secret: bool) -> None:
-    """Without waiting for the timeout, and without quoting a secret; a good version clears it."""
+    """A rejection fails the wait early and leaks no secret; a valid version clears it."""
 
     async def body(admin: Registry, program: Registry) -> None:
         configuration = admin.configuration
@@ -60,7 +60,7 @@ def test_a_rejected_version_fails_the_wait(way: str, secret: bool) -> None:
 
 
 def test_followers_of_a_trial_report_different_versions() -> None:
-    """Both are at the same revision."""
+    """Followers inside and outside a trial each report the version that they use."""
 
     async def body(admin: Registry, program: Registry) -> None:
         await admin.config(ITEM, Settings, key="old")
@@ -78,7 +78,7 @@ def test_followers_of_a_trial_report_different_versions() -> None:
 
 
 def test_an_earlier_rejection_does_not_fail_a_trial_elsewhere() -> None:
-    """It stays visible in the list of followers."""
+    """A rejection outside a trial's audience stays listed but does not fail the wait."""
 
     async def body(admin: Registry, program: Registry) -> None:
         await program.config(ITEM, Settings, key="old")
@@ -93,7 +93,7 @@ def test_an_earlier_rejection_does_not_fail_a_trial_elsewhere() -> None:
 
 
 def test_a_rejection_ends_with_its_reader() -> None:
-    """While it lasts, another reader in the same program does not hide it."""
+    """A rejection lasts until its reader closes, even if another reader accepts the version."""
 
     async def body(admin: Registry, program: Registry) -> None:
         typed = await program.config(ITEM, Settings)

@@ -1,4 +1,4 @@
-"""Configuration from its publication to the program that runs with it: the SDK and a node."""
+"""Configuration items from publisher to subscriber, through the SDK and a node."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def connect(runtime: SimRuntime, port: int, **options: str) -> ssgovern.Registry
 
 
 def test_a_program_runs_with_what_is_published() -> None:
-    """Typed, as one object; what does not fit changes nothing; the history says it all."""
+    """A subscriber gets typed values and ignores invalid ones; history lists every version."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -95,8 +95,8 @@ def test_a_program_runs_with_what_is_published() -> None:
     run_world(0, life)
 
 
-def test_it_is_known_which_programs_have_it() -> None:
-    """By version, also while one of them reads nothing."""
+def test_delivery_to_subscribers_is_tracked() -> None:
+    """The node reports an item's subscribers and whether they applied the latest version."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -120,7 +120,7 @@ def test_it_is_known_which_programs_have_it() -> None:
 
 
 def test_some_programs_try_a_version_first() -> None:
-    """Those that are meant; promoted it holds for all and changes nothing for them."""
+    """A trial reaches only its audience; promotion reaches the rest without notifying twice."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -155,8 +155,8 @@ def test_some_programs_try_a_version_first() -> None:
     run_world(0, life)
 
 
-def test_later_items_lie_over_earlier_ones() -> None:
-    """Name by name, and it can be said which one a value is from."""
+def test_later_layers_override_earlier_ones() -> None:
+    """Layers are merged key by key, and `explain` names the source of a value."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -181,7 +181,7 @@ def test_later_items_lie_over_earlier_ones() -> None:
 
 
 def test_all_items_of_a_prefix_are_one_mapping() -> None:
-    """What comes, changes and goes is told by names; one that does not fit keeps its last value."""
+    """A prefix reports added, changed and removed items; an invalid one keeps its last value."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -226,8 +226,8 @@ def test_all_items_of_a_prefix_are_one_mapping() -> None:
     run_world(0, life)
 
 
-def test_a_share_grows_and_keeps_who_is_in_it() -> None:
-    """And other items have other programs in it."""
+def test_a_growing_percentage_keeps_its_members() -> None:
+    """A larger percentage includes the smaller one's programs, and the choice varies by item."""
     programs = [AudienceIdentity(f"shop-{number}", (), "", {}) for number in range(1000)]
 
     def chosen(percent: int, item: str = "a") -> set[str]:
@@ -240,8 +240,8 @@ def test_a_share_grows_and_keeps_who_is_in_it() -> None:
     assert chosen(10) != chosen(10, "b")
 
 
-def test_long_texts_are_read_by_who_follows_them() -> None:
-    """Up to the limit, beyond which a publish is refused in words."""
+def test_subscribers_receive_large_items() -> None:
+    """Subscribers receive items up to the size limit, and larger items are rejected."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -261,10 +261,10 @@ def test_long_texts_are_read_by_who_follows_them() -> None:
     run_world(0, life)
 
 
-def test_long_texts_are_sent_to_some_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """So that who reads nothing costs others a moment, and the node no more than its limit."""
+def test_concurrent_large_reads_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Large reads beyond the concurrency limit are rejected until a slot is free."""
     monkeypatch.setattr(limits, "LONG_READERS_MAX", 1)
-    # Of the system: else these take all of it.
+    # Shrink the socket buffers, or they would absorb the whole reply.
     monkeypatch.setattr(streams, "SEND_BUFFER_BYTES", 1 << 16)
     monkeypatch.setattr(streams, "RECEIVE_BUFFER_BYTES", 1 << 16)
 
@@ -290,8 +290,8 @@ def test_long_texts_are_sent_to_some_at_a_time(monkeypatch: pytest.MonkeyPatch) 
     run_world(0, life)
 
 
-def test_it_is_there_without_servers() -> None:
-    """From the disk of the program, also a long text; and from the node's after a restart."""
+def test_items_persist_on_client_and_node() -> None:
+    """Items load from the client's cache when no node is up, and survive a node restart."""
     texts = {"a.txt": "short", "b.txt": "x" * 100_000}
     port = 0
 
@@ -327,8 +327,8 @@ def test_it_is_there_without_servers() -> None:
     run_world(0, first, alone, again)
 
 
-def test_what_is_not_of_its_type_is_refused_by_the_node() -> None:
-    """Whoever publishes it, with the place; a long text beside the loop, and answered once."""
+def test_the_node_rejects_malformed_content() -> None:
+    """The node rejects malformed content of any length, with the location of the error."""
 
     async def life(runtime: SimRuntime) -> None:
         async with (
@@ -354,7 +354,7 @@ def test_what_is_not_of_its_type_is_refused_by_the_node() -> None:
 
 
 def test_a_node_stops_while_it_reads_a_text() -> None:
-    """Who published it hears so, or finds another node."""
+    """A publish fails with an error if the node stops while validating it."""
 
     async def life(runtime: SimRuntime) -> None:
         async with serving(config_of(), runtime) as stage:

@@ -1,4 +1,4 @@
-"""Who stops while it decides for the cluster lets another candidate decide first."""
+"""A stopping controller first transfers leadership to another candidate."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ ME = NodeId(1)
 
 
 class FakeLog:
-    """Leads until somebody takes over."""
+    """A metadata log that is the leader until a transfer succeeds."""
 
     term = 1
     confirmed_at = 0.0
@@ -89,11 +89,11 @@ def play(
     *changes: Change,
     refused: tuple[int, ...] = (),
 ) -> None:
-    """Act upon a driver that knows three candidates, and what became of them."""
+    """Run `act` on a driver with three candidates, after applying `changes`."""
 
     async def main(runtime: SimRuntime) -> None:
         metadata = Metadata(4)
-        # Shards wait for more nodes than there are: nothing else is to be decided.
+        # Placement waits for a fourth node, so the controller has nothing else to decide.
         founded = Founded(b"a cluster's id..", ClusterSettings(nodes_initial=4))
         known = [NodeRegistered(replace(member(number), candidate=True)) for number in (1, 2, 3)]
         for index, change in enumerate([founded, *known, *changes], 1):
@@ -114,14 +114,14 @@ def handed_over(
 
 
 def test_the_next_candidate_takes_over() -> None:
-    """The first that is here is asked, and nobody after it took over."""
+    """Leadership goes to the first live candidate, and no other is asked."""
     log = FakeLog(1, 2, 3)
     handed_over(log)
     assert (log.asked, log.leader_id) == ([2], 2)
 
 
-def test_who_is_not_here_is_not_asked() -> None:
-    """One whose process is gone and one that is fenced would not take over in time."""
+def test_dead_candidates_are_skipped() -> None:
+    """The hand-over skips candidates that refuse connections or are fenced."""
     log = FakeLog(1, 2, 3)
     handed_over(log, refused=(2,))
     assert log.asked == [3]
@@ -130,24 +130,24 @@ def test_who_is_not_here_is_not_asked() -> None:
     assert log.asked == [3]
 
 
-def test_who_does_not_take_over_is_followed_by_another() -> None:
-    """And if nobody does, this node stays the controller, which the caller cannot change."""
+def test_a_failed_transfer_tries_the_next_candidate() -> None:
+    """Each candidate is tried in turn; if all fail, this node remains the controller."""
     log = FakeLog(1, 2, 3)
     log.takes = {2: OverloadedError("another transfer"), 3: False}
     handed_over(log)
     assert (log.asked, log.leader_id) == ([2, 3], ME)
 
 
-def test_who_does_not_decide_has_nothing_to_hand_over() -> None:
-    """A candidate among others just stops."""
+def test_a_follower_has_nothing_to_hand_over() -> None:
+    """A candidate that is not the controller attempts no transfer."""
     log = FakeLog(1, 2, 3)
     log.leader_id = NodeId(3)
     handed_over(log)
     assert log.asked == []
 
 
-def test_a_controller_that_leaves_hands_over_to_who_is_here() -> None:
-    """Not to a dead one, again and again: each time nothing would be decided for a second."""
+def test_a_leaving_controller_picks_a_live_candidate() -> None:
+    """A leaving controller hands over to a live candidate, never to a fenced one."""
     log = FakeLog(1, 2, 3)
 
     async def leave(driver: ControllerDriver) -> None:
@@ -160,8 +160,8 @@ def test_a_controller_that_leaves_hands_over_to_who_is_here() -> None:
     assert (log.asked, log.leader_id) == ([2], 2)
 
 
-def test_who_did_not_take_over_is_said_and_not_asked_again() -> None:
-    """An order that failed is no controller that was not found: whoever passes it on is done."""
+def test_a_failed_transfer_command_is_not_retried() -> None:
+    """A failed transfer command returns a non-retryable error after one attempt."""
     log = FakeLog(1, 2, 3)
     log.takes = {3: False}
 

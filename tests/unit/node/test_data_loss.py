@@ -1,4 +1,4 @@
-"""What was lost is remembered until the cluster knows, through any number of starts."""
+"""The data loss marker persists across restarts until the cluster has been informed."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from ssgovern.node.offline import markers
 from ssgovern.node.offline.markers import Damaged, read_damaged, write_damaged
 
 
-def test_each_part_goes_when_it_is_settled() -> None:
-    """Shards when the controller answered, votes when the others agreed; one not with the other."""
+def test_shards_and_votes_are_cleared_separately() -> None:
+    """Lost shards and lost votes are cleared separately, and then the marker is deleted."""
     machine = StoppedMachine()
     root = machine.open_disk(DATA)
     run(write_damaged(root, Damaged((SHARD, OTHER), votes=True)))
@@ -28,8 +28,8 @@ def test_each_part_goes_when_it_is_settled() -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"[]", b'{"shards": [256]}', b'{"votes": 1}'])
-def test_a_mark_that_makes_no_sense_is_not_ignored(content: bytes) -> None:
-    """The node does not start as if nothing had been lost."""
+def test_a_corrupt_marker_is_not_ignored(content: bytes) -> None:
+    """A corrupt data loss marker raises `CorruptionError`."""
     machine = StoppedMachine()
     machine.image(DATA).append(markers.DAMAGED, [content])
     with pytest.raises(CorruptionError):

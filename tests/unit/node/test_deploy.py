@@ -1,4 +1,4 @@
-"""What is shipped to run and to watch a node: it names what is there, and nothing else."""
+"""The shipped deployment and monitoring files refer only to things that exist."""
 
 from __future__ import annotations
 
@@ -54,20 +54,20 @@ def expressions() -> Iterator[str]:
 
 
 def test_there_is_something_to_check() -> None:
-    """Neither the search for names nor the one for expressions has lost its object."""
+    """The scans for metric names and for expressions both still find results."""
     assert len(exported()) > 50
     assert len(list(expressions())) > 40
 
 
 @pytest.mark.parametrize("expression", sorted(set(expressions())))
 def test_every_metric_that_is_asked_for_exists(expression: str) -> None:
-    """A name that was changed or misspelt would leave an alert silent for ever."""
+    """Every metric used by an alert or the dashboard is exported."""
     assert {*_ASKED.findall(expression)} <= exported()
     assert expression.count("(") == expression.count(")")
 
 
 def test_the_panels_of_the_dashboard_do_not_cover_each_other() -> None:
-    """Each has an id and a place of its own."""
+    """Dashboard panels have unique ids and do not overlap."""
     panels: list[dict[str, Any]] = json.loads(DASHBOARD.read_text("utf-8"))["panels"]
     assert len({panel["id"] for panel in panels}) == len(panels)
     taken: set[tuple[int, int]] = set()
@@ -84,8 +84,8 @@ def test_the_panels_of_the_dashboard_do_not_cover_each_other() -> None:
 
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")
-def test_promtool_takes_the_rules() -> None:
-    """Prometheus loads them."""
+def test_promtool_accepts_the_rules() -> None:
+    """The alert rules pass `promtool check rules`."""
     done = subprocess.run(
         ["promtool", "check", "rules", str(RULES)], capture_output=True, text=True, check=False
     )
@@ -93,13 +93,13 @@ def test_promtool_takes_the_rules() -> None:
 
 
 def unit_value(key: str) -> str:
-    """Return what the unit of systemd says for a key that it has once."""
+    """Return the value of a key that occurs once in the systemd unit."""
     (value,) = re.findall(rf"^{key}=(.*)$", UNIT.read_text("utf-8"), re.MULTILINE)
     return str(value)
 
 
 def test_the_unit_starts_a_node_that_may_have_all_its_clients() -> None:
-    """The command has these options, and there are more files than connections are taken."""
+    """The unit's command line parses, and its file limit exceeds the connection limit."""
     program, command, *arguments = shlex.split(unit_value("ExecStart"))
     assert (Path(program).name, command) == ("ss-govern", "server")
     assert server.make_context(command, arguments).params["config_file"]
@@ -107,8 +107,8 @@ def test_the_unit_starts_a_node_that_may_have_all_its_clients() -> None:
 
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
-def test_systemd_takes_the_unit(tmp_path: Path) -> None:
-    """It knows every key, and understands every value."""
+def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
+    """`systemd-analyze verify` reports no problem in the unit."""
     unit = tmp_path / UNIT.name
     program = shlex.split(unit_value("ExecStart"))[0]
     unit.write_text(UNIT.read_text("utf-8").replace(program, "/bin/true"), "utf-8")

@@ -1,4 +1,4 @@
-"""The examples are configurations that a node takes, and fit together."""
+"""The example configurations are valid and consistent with each other."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from ssgovern.node.config.load import load_config
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
 PACKAGE = "notes"
-"""No configuration: a capability of one's own."""
+"""An example of a custom capability, not a configuration."""
 FILES = sorted(path for path in EXAMPLES.rglob("*.toml") if path.parent.name != PACKAGE)
 DIRECTORIES = sorted(path for path in EXAMPLES.iterdir() if path.is_dir() and path.name != PACKAGE)
 
 
 def loaded(file: Path, directory: Path) -> ServerConfig:
-    """Load a file, with its secret where a test may put one."""
+    """Load a file, redirecting its secret file into the test's directory."""
     secret = directory / "secret"
     secret.write_text("0123456789abcdef", encoding="utf-8")
     text = file.read_text(encoding="utf-8").replace("/etc/ss-govern/cluster.secret", str(secret))
@@ -29,13 +29,13 @@ def loaded(file: Path, directory: Path) -> ServerConfig:
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: str(file.relative_to(EXAMPLES)))
 def test_an_example_is_a_valid_configuration(file: Path, tmp_path: Path) -> None:
-    """Nothing is wrong with any of them."""
+    """Every example configuration loads without faults."""
     loaded(file, tmp_path)
 
 
 @pytest.mark.parametrize("directory", DIRECTORIES, ids=lambda directory: directory.name)
 def test_the_nodes_of_an_example_are_one_cluster(directory: Path, tmp_path: Path) -> None:
-    """Ids, names and addresses differ, candidates agree, and who joins knows a candidate."""
+    """An example's nodes have unique ids, names and addresses, and agree on the candidates."""
     nodes = [loaded(file, tmp_path) for file in sorted(directory.glob("*.toml"))]
     count = {"two-nodes": 2, "three-nodes": 3, "six-nodes": 6}[directory.name]
     assert len(nodes) == count
@@ -56,7 +56,7 @@ def test_the_nodes_of_an_example_are_one_cluster(directory: Path, tmp_path: Path
 
 
 def test_every_example_is_named_in_the_readme() -> None:
-    """A reader finds all of them, and nothing that is not there."""
+    """The README links to exactly the examples that exist."""
     named = set(re.findall(r"\]\(([\w./-]+)\)", (EXAMPLES / "README.md").read_text("utf-8")))
     inside = {name.rstrip("/") for name in named if not name.startswith("..")}
     assert inside == {path.name for path in EXAMPLES.iterdir() if path.name != "README.md"}

@@ -1,4 +1,4 @@
-"""What a cluster begins with, however much its first node brings along."""
+"""The initial state of a cluster, including large state inherited from its first node."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ME = NodeId(1)
 
 
 class FakeLog:
-    """Agrees with itself, on entries that are not too long."""
+    """A single-voter log that enforces the entry size limit."""
 
     candidates = (ME,)
 
@@ -45,7 +45,7 @@ TOKENS = {
 
 
 def roles_of(count: int, name_chars: int) -> dict[str, Role]:
-    """Return roles with as many grants as may be, for services with names so long."""
+    """Return roles with the maximum number of grants, for names of the given length."""
     actions = ("read", "register", "write", "admin")
     return {
         f"r{number}": Role(
@@ -69,7 +69,7 @@ def roles_of(count: int, name_chars: int) -> dict[str, Role]:
     ids=["tokens", "many roles", "long roles"],
 )
 def test_all_access_comes_along_before_there_is_a_cluster(access: AccessState) -> None:
-    """As much as a node may have does not fit into one entry of the metadata log."""
+    """Access state too large for one entry is fully imported before the cluster is founded."""
     metadata = Metadata()
     known_when_founded: list[int] = []
 
@@ -100,8 +100,8 @@ def test_all_access_comes_along_before_there_is_a_cluster(access: AccessState) -
     assert metadata.state.access.roles == access.roles
 
 
-def test_a_new_cluster_uses_what_is_new_from_its_first_moment() -> None:
-    """Nobody who publishes configuration is told to upgrade nodes that there never were."""
+def test_a_new_cluster_starts_with_all_features() -> None:
+    """A new cluster starts with the latest rules and the `config` capability enabled."""
     settings = settings_at_founding(ServerConfig(), 3)
     assert settings.rules == RULES
     assert settings.capabilities == ("config",)

@@ -1,4 +1,4 @@
-"""Whose a data directory is."""
+"""The identity file, which ties a data directory to a node."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ DATA = "/data"
 
 
 def test_an_identity_is_made_once() -> None:
-    """The second start finds what the first one made, and nobody else makes the same."""
+    """An identity is reused after a restart and is unique to its directory."""
     made = []
 
     async def life(runtime: SimRuntime) -> None:
@@ -44,8 +44,8 @@ def test_an_identity_is_made_once() -> None:
     assert len(made[0].node_uuid) == 16
 
 
-def test_an_identity_that_was_believed_stays() -> None:
-    """A process is killed before the name is durable, the next one works, then the power fails."""
+def test_a_loaded_identity_is_durable() -> None:
+    """A loaded identity survives a power cut, even if its creator died before the fsync."""
     image = DiskImage()
 
     class KilledError(Exception):
@@ -81,8 +81,8 @@ def test_a_directory_of_another_node() -> None:
     run_world(0, one, two)
 
 
-def test_what_is_known_of_other_candidates_is_kept() -> None:
-    """Where they are, and by which directories they are known, is there at the next start."""
+def test_known_candidates_are_persisted() -> None:
+    """The addresses and directory ids of other candidates survive a restart."""
     peers = ((NodeId(2), "b:7420"), (NodeId(3), "c:7420"))
     directories = ((NodeId(2), b"2" * 16), (NodeId(3), b"3" * 16))
     found = []
@@ -104,8 +104,8 @@ def test_what_is_known_of_other_candidates_is_kept() -> None:
     assert found[0].refuses_older
 
 
-def test_what_is_noted_of_other_candidates() -> None:
-    """All of their directories; their addresses where the configuration says something else."""
+def test_known_candidates() -> None:
+    """Other candidates' directory ids are recorded, as are addresses not in the configuration."""
     nodes = [
         NodeRow(
             NodeId(number), f"n{number}", f"{at}:1", "", at.encode(), b"", 1, candidate=number < 4
@@ -138,8 +138,8 @@ GOOD = {"format": 1, "cluster_id": "00" * 16, "node_id": 1, "node_uuid": "11" * 
         (json.dumps(GOOD | {"format": 99}).encode(), ConfigError),
     ],
 )
-def test_a_file_that_makes_no_sense(content: bytes, error: type[Exception]) -> None:
-    """A damaged identity is never replaced by a new one, and a newer format is named."""
+def test_an_invalid_identity_file_is_rejected(content: bytes, error: type[Exception]) -> None:
+    """A corrupt or newer identity file raises an error and is never overwritten."""
 
     async def life(runtime: SimRuntime) -> None:
         disk = runtime.open_disk(DATA)

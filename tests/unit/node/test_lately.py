@@ -1,4 +1,4 @@
-"""What a node remembers of its last minutes."""
+"""A node's metrics for the last few minutes."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from ssgovern.node.metrics.recent import RecentMetrics
 PERIOD_S = limits.CHART_PERIOD_MS / 1000.0
 
 
-def test_a_node_remembers_what_happened_in_each_period_and_no_more_than_it_may() -> None:
-    """Each period has its own changes and pushes; only those asked for are told; old ones go."""
+def test_metrics_are_kept_per_period_and_bounded() -> None:
+    """Metrics are kept per period, queries return only their window, and old periods expire."""
     committed = 0
     delays = Histogram((0.001, 0.01))
     lately = RecentMetrics(lambda: committed, delays)
@@ -26,13 +26,13 @@ def test_a_node_remembers_what_happened_in_each_period_and_no_more_than_it_may()
     assert list(details.periods[-1].pushes) == [0, number, 0]
     assert details.periods[-1].ended_ms in (299, 300)
     assert details.periods[-1].took_ms == limits.CHART_PERIOD_MS
-    # That the loop came late before anything was remembered is none of it.
+    # The stall before the first period is not counted.
     assert details.loop_stall_ms == 30
     assert len(lately.tell(now_s, 1 << 31).periods) == limits.CHART_PERIODS_MAX
 
 
 def test_ticks_that_come_late_make_longer_periods() -> None:
-    """What happened while the loop stood still is not said to have happened in one period."""
+    """A period that includes a loop stall reports its actual duration."""
     committed = 0
     lately = RecentMetrics(lambda: committed, Histogram((0.001,)))
     lately.tick(10.0, 0.0)

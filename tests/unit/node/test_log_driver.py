@@ -1,4 +1,4 @@
-"""The task that owns the log: batches, order, a full disk, intervals, an end."""
+"""The task that owns the log: batching, ordering, a full disk, sync intervals, shutdown."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ SHARDS = 4
 
 
 class FakeWal:
-    """A log in memory that takes a while, and fails when told to."""
+    """An in-memory log with latency and injectable failures."""
 
     def __init__(self) -> None:
         self.batches: list[list[tuple[int, int]]] = []
@@ -73,7 +73,7 @@ class FakeWal:
 
 
 class Asker:
-    """Who proposed, with what became of it and of everything else, in order."""
+    """A proposer that appends its outcome to a shared event list."""
 
     story: list[str]
 
@@ -152,8 +152,8 @@ def simulated(body: Callable[[], Coroutine[Any, Any, None]]) -> World:
     return world
 
 
-def test_what_comes_during_a_sync_is_one_batch() -> None:
-    """While a batch is written the next one collects; each is answered after its own write."""
+def test_proposals_during_a_sync_form_one_batch() -> None:
+    """Proposals made during a write form the next batch, and are answered after it is written."""
 
     async def body() -> None:
         async with running() as rig:
@@ -171,7 +171,7 @@ def test_what_comes_during_a_sync_is_one_batch() -> None:
 
 
 def test_a_batch_is_bounded() -> None:
-    """However much is queued, one write takes no more than the limits say."""
+    """One write contains at most `BATCH_ENTRIES_MAX` entries."""
 
     async def body() -> None:
         async with running() as rig:
@@ -201,7 +201,7 @@ def test_commits_keep_the_order_of_each_shard() -> None:
 
 
 def test_a_full_disk_refuses_the_batch_and_all_behind_it() -> None:
-    """Nothing refused leaves a gap: the next that fits gets the revision of the first refused."""
+    """A full disk rejects the batch and the queue, and their revisions are reused."""
 
     async def body() -> None:
         async with running() as rig:
@@ -225,8 +225,8 @@ def test_a_full_disk_refuses_the_batch_and_all_behind_it() -> None:
     simulated(body)
 
 
-def test_a_disk_full_for_a_moment_refuses_what_waits_too() -> None:
-    """What was queued behind a refused batch stands on it, and must not be written without it."""
+def test_a_briefly_full_disk_rejects_queued_proposals() -> None:
+    """Proposals queued behind a rejected batch are rejected too, even if space is free again."""
 
     async def body() -> None:
         async with running() as rig:
@@ -245,8 +245,8 @@ def test_a_disk_full_for_a_moment_refuses_what_waits_too() -> None:
     simulated(body)
 
 
-def test_a_full_disk_gives_the_room_back() -> None:
-    """What was refused no longer counts as waiting."""
+def test_rejected_proposals_free_the_queue() -> None:
+    """Rejected proposals no longer count towards the queue limits."""
 
     async def body() -> None:
         async with running() as rig:
@@ -261,7 +261,7 @@ def test_a_full_disk_gives_the_room_back() -> None:
 
 
 def test_a_failed_disk_ends_the_driver_unanswered() -> None:
-    """After a failure of which nothing is known, nobody is told anything."""
+    """A storage failure stops the driver without a reply, because the outcome is unknown."""
 
     async def body() -> None:
         rig = Rig(None)
@@ -276,7 +276,7 @@ def test_a_failed_disk_ends_the_driver_unanswered() -> None:
 
 
 def test_the_queue_is_bounded_by_entries_and_by_bytes() -> None:
-    """Beyond either limit the answer is to try again, and nothing is queued."""
+    """Exceeding the queue's entry or byte limit raises `OverloadedError`."""
 
     async def body() -> None:
         async with running() as rig:
@@ -292,8 +292,8 @@ def test_the_queue_is_bounded_by_entries_and_by_bytes() -> None:
     simulated(body)
 
 
-def test_drain_finishes_what_was_taken_and_takes_no_more() -> None:
-    """All that was proposed is answered before `drain` returns; nothing new gets in."""
+def test_drain_finishes_pending_proposals() -> None:
+    """`drain` waits for all pending proposals, and new ones are rejected."""
 
     async def body() -> None:
         rig = Rig(None)
@@ -309,7 +309,7 @@ def test_drain_finishes_what_was_taken_and_takes_no_more() -> None:
 
 
 def test_an_interval_commits_at_once_and_syncs_later() -> None:
-    """With an interval nobody waits for the sync, which follows in time and at the end."""
+    """With a sync interval, commits do not wait; the log syncs periodically and on drain."""
 
     async def body() -> None:
         async with running(interval_s=0.5) as rig:
@@ -340,8 +340,8 @@ def test_an_interval_is_kept_under_load() -> None:
     simulated(body)
 
 
-def test_who_asks_for_a_sync_waits_for_the_one_under_way() -> None:
-    """A second caller of `sync` returns when what was written before is durable, not earlier."""
+def test_sync_waits_for_a_sync_in_progress() -> None:
+    """A second caller of `sync` returns only when earlier writes are durable."""
 
     async def body() -> None:
         async with running(interval_s=60.0) as rig:
@@ -358,7 +358,7 @@ def test_who_asks_for_a_sync_waits_for_the_one_under_way() -> None:
 
 
 def test_an_idle_driver_sleeps() -> None:
-    """Whatever is due later, the driver does not spin until then."""
+    """The driver does not spin while it waits for a timer."""
 
     async def body() -> None:
         async with running(interval_s=10.0) as rig:
@@ -373,7 +373,7 @@ def test_an_idle_driver_sleeps() -> None:
 
 
 def test_a_mark_follows_an_idle_second() -> None:
-    """When nothing more comes, it is written down that the last batch was durable; once."""
+    """An idle driver writes one marker to record that the last batch is durable."""
 
     async def body() -> None:
         async with running() as rig:
@@ -387,7 +387,7 @@ def test_a_mark_follows_an_idle_second() -> None:
 
 
 def test_an_epoch_is_proposed_like_anything() -> None:
-    """Records of every kind take the same way."""
+    """An epoch start is proposed and committed like any other record."""
 
     async def body() -> None:
         async with running() as rig:

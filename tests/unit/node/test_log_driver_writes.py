@@ -1,4 +1,4 @@
-"""The log of a node that has peers: one sync for all, in order, also when roles change."""
+"""The log driver in a cluster: primary and replica writes share syncs and stay in order."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ def logging(body: Callable[[Logging], Awaitable[None]]) -> None:
 
 
 def test_proposals_and_writes_share_a_sync() -> None:
-    """Proposals leave for replicas before the batch is written; nothing is done before it is."""
+    """Proposals are sent to replicas before the shared write, and complete only after it."""
 
     async def body(node: Logging) -> None:
         asked = node.propose()
@@ -109,8 +109,8 @@ def test_proposals_and_writes_share_a_sync() -> None:
     logging(body)
 
 
-def test_what_comes_during_a_write_is_in_the_next() -> None:
-    """In the order in which it was asked for."""
+def test_writes_during_a_sync_form_the_next_batch() -> None:
+    """Writes requested during a write go into the next batch, in order."""
 
     async def body(node: Logging) -> None:
         node.write("a", 1)
@@ -125,7 +125,7 @@ def test_what_comes_during_a_write_is_in_the_next() -> None:
 
 
 def test_a_batch_of_writes_has_a_size() -> None:
-    """What does not fit goes with the next, and still in its order."""
+    """Writes beyond the batch size limit go into the next batch, in order."""
 
     async def body(node: Logging) -> None:
         for number in range(1, 5):
@@ -137,8 +137,8 @@ def test_a_batch_of_writes_has_a_size() -> None:
     logging(body)
 
 
-def test_what_waits_for_all_is_called_behind_all() -> None:
-    """Behind what is being written and what is queued, not behind what is asked later."""
+def test_after_all_waits_for_earlier_writes_only() -> None:
+    """`after_all` runs after in-flight and queued writes, but before later ones."""
 
     async def body(node: Logging) -> None:
         node.driver.after_all(lambda: node.story.append("nothing to wait for"))
@@ -150,7 +150,7 @@ def test_what_waits_for_all_is_called_behind_all() -> None:
         node.propose()
         node.write("a", 1)
         node.driver.after_all(lambda: node.story.append("all"))
-        # A callback may ask for more, and for another.
+        # A callback may register another callback.
         node.driver.after_all(lambda: node.driver.after_all(lambda: node.story.append("and then")))
         await asyncio.sleep(0.0005)
         node.write("later", 2)
@@ -162,8 +162,8 @@ def test_what_waits_for_all_is_called_behind_all() -> None:
     logging(body)
 
 
-def test_a_disk_that_is_stuck_over_a_mark_is_stuck() -> None:
-    """Nobody waits for the mark, but whatever is written next does."""
+def test_a_hanging_marker_write_counts_as_stuck() -> None:
+    """A hanging marker write counts as a stuck disk, because it blocks the next write."""
 
     async def body(node: Logging) -> None:
         node.write("a", 1)
@@ -175,8 +175,8 @@ def test_a_disk_that_is_stuck_over_a_mark_is_stuck() -> None:
     logging(body)
 
 
-def test_a_full_disk_refuses_all_that_was_asked_for() -> None:
-    """What is queued rests on it; who waits for all is called then, and the next is tried anew."""
+def test_a_full_disk_rejects_all_queued_work() -> None:
+    """A full disk rejects all queued work, then runs `after_all`; later writes can succeed."""
 
     async def body(node: Logging) -> None:
         node.wal.full = True
@@ -201,8 +201,8 @@ def test_a_full_disk_refuses_all_that_was_asked_for() -> None:
     logging(body)
 
 
-def test_what_is_given_up_is_not_counted() -> None:
-    """Taken over or given up, an entry is counted once and let go of once."""
+def test_inherited_entries_are_counted_once() -> None:
+    """An inherited entry counts as uncommitted until it is committed or dropped."""
 
     async def body(node: Logging) -> None:
         primary = node.primaries[SHARD]

@@ -1,4 +1,4 @@
-"""The log: where records go, in which shape, and that files roll."""
+"""Logging: destinations, formats and file rotation."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_console_shows_one_line_with_its_fields() -> None:
 def test_colours_only_on_a_terminal_and_not_against_no_color(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Escape sequences go to terminals whose owner did not refuse them."""
+    """Colours are used on a terminal unless `NO_COLOR` is set."""
     monkeypatch.delenv("NO_COLOR", raising=False)
     monkeypatch.setenv("TERM", "xterm")
     out = Terminal()
@@ -61,7 +61,7 @@ def test_colours_only_on_a_terminal_and_not_against_no_color(
 
 
 def test_text_of_others_cannot_forge_lines() -> None:
-    """Line breaks and escape sequences inside a message are shown, not obeyed."""
+    """Line breaks and escape sequences in a message are escaped."""
     out = io.StringIO()
     with logging_to(out):
         log.info("client %s", "x\n12:00 ERROR forged \x1b[2J")
@@ -70,7 +70,7 @@ def test_text_of_others_cannot_forge_lines() -> None:
 
 
 def test_json_is_one_object_per_line_with_the_fields() -> None:
-    """Programs read time, level, logger, message, extra fields and the exception."""
+    """Each JSON line has the time, level, message, extra fields and any exception."""
     out = io.StringIO()
     with logging_to(out, style="json", level="debug"):
         log.debug("a\nb", extra={"shard": 7, "message_id": "x"})
@@ -97,7 +97,7 @@ def test_files_keep_errors_apart(tmp_path: Path) -> None:
 
 
 def test_files_roll_by_size_and_only_so_many_are_kept(tmp_path: Path) -> None:
-    """No file grows beyond its size and the oldest go; the newest record is in the current one."""
+    """Log files rotate at their size limit, and only `files_kept` old ones remain."""
     with logging_to(style="files", dir=str(tmp_path), file_bytes=64 << 10, files_kept=2):
         for number in range(400):
             log.info("%s %d", "x" * 1000, number)
@@ -108,14 +108,14 @@ def test_files_roll_by_size_and_only_so_many_are_kept(tmp_path: Path) -> None:
 
 
 def test_a_directory_that_cannot_be_used_is_a_config_error(tmp_path: Path) -> None:
-    """The operator is told which key to change."""
+    """An unusable log directory raises a `ConfigError` that names `log.dir`."""
     (tmp_path / "file").write_text("")
     with pytest.raises(ConfigError, match=r"log\.dir = .*name another directory"):
         set_up_logs(LogConfig(style="files", dir=str(tmp_path / "file" / "x")))
 
 
 def test_closing_leaves_logging_as_it_was() -> None:
-    """Nothing of ours stays behind on the root logger."""
+    """Closing the log setup restores the root logger's handlers and level."""
     root = logging.getLogger()
     before = (list(root.handlers), root.level)
     with logging_to(io.StringIO(), level="debug"):

@@ -1,4 +1,4 @@
-"""What a power cut took of a node that syncs at intervals comes back with its clients."""
+"""Clients restore the registrations that a node with a sync interval lost in a power cut."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ CONFIG = ServerConfig(
 )
 
 
-def test_a_client_registers_again_what_a_power_cut_took() -> None:
-    """That its session is still known does not mean that all it registered is."""
+def test_a_client_reregisters_after_a_power_cut() -> None:
+    """A client re-registers instances lost in a power cut, even if its session survived."""
     nodes: list[Node] = []
     clients: list[Registry] = []
     late = asyncio.Event()

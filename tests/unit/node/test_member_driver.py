@@ -1,4 +1,4 @@
-"""A node's side of its membership, against links that answer as each test wants."""
+"""The node's side of cluster membership, tested against scripted links."""
 
 from __future__ import annotations
 
@@ -47,13 +47,13 @@ def beaten(lease_ms: int = limits.NODE_LEASE_MS, index: int = 0) -> bytes:
 
 
 class Stage:
-    """A member in a simulated process; each seed answers by a function of the test."""
+    """A member in a simulated process; the test supplies a handler for each seed address."""
 
     def __init__(self, world: World) -> None:
         self.world = world
         self.answers: dict[str, Answer] = {}
         self.mute: tuple[str, ...] = ()
-        """Where connections are taken and nothing is said."""
+        """Addresses that accept connections but never respond."""
         self.asked: list[tuple[str, int]] = []
         self.beats: list[peer_pb2.NodeHeartbeatRequest] = []
         self.sessions: list[int] = []
@@ -89,7 +89,7 @@ class Stage:
         assert not self.world.errors
         assert not self.world.exits
 
-    # What it uses of the links.
+    # The part of the links interface that the driver uses.
 
     def is_open(self, node: NodeId) -> bool:
         return False
@@ -114,7 +114,7 @@ class Stage:
         return PeerHello(NodeId(0), "", b"", b"", (), b"", b""), answer(type_, body)
 
     def controller_is(self, address: str, *, session: int = 1) -> None:
-        """From now on, this one grants sessions and leases, and no other does."""
+        """Make `address` the only one that grants sessions and leases."""
 
         def answer(type_: int, body: bytes) -> bytes:
             return registered(session) if type_ == MessageType.NODE_REGISTER else beaten()
@@ -135,8 +135,8 @@ def raising(error: SsGovernError) -> Answer:
     return answer
 
 
-def test_it_registers_and_shows_that_it_lives(stage: Stage) -> None:
-    """With whoever of the seeds answers; then twice a second, each time for a longer lease."""
+def test_a_node_registers_and_sends_heartbeats(stage: Stage) -> None:
+    """A node registers with the seed that responds, then renews its lease twice a second."""
     stage.controller_is("b:1")
     stage.run(10.0)
     assert stage.sessions == [1]
@@ -149,8 +149,8 @@ def test_it_registers_and_shows_that_it_lives(stage: Stage) -> None:
     assert registrations[-1] == "b:1"
 
 
-def test_it_follows_who_says_where_the_controller_is(stage: Stage) -> None:
-    """One that is not the controller names it, and it is asked next."""
+def test_a_node_follows_a_controller_hint(stage: Stage) -> None:
+    """After a `NotControllerError`, the node tries the hinted address next."""
     stage.controller_is("c:1")
     hint = NotControllerError("not me", controller=3, address="c:1")
     stage.answers["a:1"] = raising(hint)
@@ -159,8 +159,8 @@ def test_it_follows_who_says_where_the_controller_is(stage: Stage) -> None:
     assert stage.sessions == [1]
 
 
-def test_a_controller_whose_address_is_hinted_at_later_is_asked(stage: Stage) -> None:
-    """Seed 602538: known by its number alone it counted as asked, and the hint was passed over."""
+def test_a_late_address_hint_is_followed(stage: Stage) -> None:
+    """A hinted address is tried even if the controller was already known by its id alone."""
     stage.controller_is("d:1")
     hint = NotControllerError("not me", controller=3, address="d:1")
     stage.answers["a:1"] = raising(hint)
@@ -169,8 +169,8 @@ def test_a_controller_whose_address_is_hinted_at_later_is_asked(stage: Stage) ->
     assert stage.sessions == [1]
 
 
-def test_it_finds_another_controller(stage: Stage) -> None:
-    """Within its lease, when the one that it knew is there no more."""
+def test_a_node_finds_a_new_controller(stage: Stage) -> None:
+    """When its controller disappears, a node finds the new one before its lease expires."""
     stage.controller_is("a:1")
     stage.run(5.0)
     stage.controller_is("c:1")
@@ -180,10 +180,10 @@ def test_it_finds_another_controller(stage: Stage) -> None:
     assert stage.sessions == [1]
 
 
-def test_a_refusal_is_said_once_and_asked_again(
+def test_a_rejected_registration_is_logged_once_and_retried(
     stage: Stage, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """An operator reads why; what changes is said anew, and being let in ends it."""
+    """A rejected registration is retried until accepted, and each reason is logged once."""
     stage.answers = {"a:1": raising(InvalidArgumentError("the name is taken"))}
     with caplog.at_level(logging.ERROR):
         stage.run(20.0)
@@ -201,17 +201,16 @@ def test_a_refusal_is_said_once_and_asked_again(
 
 
 @pytest.mark.parametrize("refusal", [PeerRefusedError, UnsupportedVersionError])
-def test_a_stranger_is_not_the_last_word(stage: Stage, refusal: type[SsGovernError]) -> None:
-    """Somebody of another cluster or version refuses the link; the others are asked all the
-    same."""
+def test_an_incompatible_seed_is_skipped(stage: Stage, refusal: type[SsGovernError]) -> None:
+    """If a seed of another cluster or version refuses the link, the other seeds are tried."""
     stage.controller_is("c:1")
     stage.answers["a:1"] = raising(refusal("we do not understand each other"))
     stage.run(2.0)
     assert stage.sessions == [1]
 
 
-def test_if_all_refuse_it_says_why(stage: Stage) -> None:
-    """Not that nobody was found."""
+def test_a_refusal_by_all_seeds_is_reported(stage: Stage) -> None:
+    """If every seed refuses the link, the node reports their reason."""
     stage.answers = {
         address: raising(PeerRefusedError("the secret is another one")) for address in SEEDS
     }
@@ -219,8 +218,8 @@ def test_if_all_refuse_it_says_why(stage: Stage) -> None:
     assert stage.member.refusal == "the secret is another one"
 
 
-def test_a_fenced_session_is_given_up_and_a_new_one_asked_for(stage: Stage) -> None:
-    """Whoever acts for this node is told in between."""
+def test_a_fenced_node_registers_again(stage: Stage) -> None:
+    """A fenced node reports the loss of its session, then registers for a new one."""
     stage.controller_is("a:1")
     stage.run(2.0)
 
@@ -238,8 +237,8 @@ def test_a_fenced_session_is_given_up_and_a_new_one_asked_for(stage: Stage) -> N
     assert stage.member.controller_heard
 
 
-def test_no_lease_is_no_lease(stage: Stage) -> None:
-    """A controller that is not sure of its office is heard, and extends nothing."""
+def test_a_zero_lease_extends_nothing(stage: Stage) -> None:
+    """A heartbeat response with `lease_ms=0` grants no lease."""
     stage.answers = {
         "a:1": lambda type_, _body: (
             registered() if type_ == MessageType.NODE_REGISTER else beaten(lease_ms=0)
@@ -255,8 +254,8 @@ def told(stage: Stage) -> list[list[int]]:
     return [[position.shard for position in beat.positions] for beat in stage.beats]
 
 
-def test_ends_of_logs_are_told_until_answered_and_then_only_if_changed(stage: Stage) -> None:
-    """A lost heartbeat loses none of them, and a new session is told them all."""
+def test_log_positions_are_sent_until_acknowledged(stage: Stage) -> None:
+    """Log positions are resent until acknowledged, and after that only when they change."""
     stage.positions = {ShardId(0): LogPosition(1, 5), ShardId(1): LogPosition(1, 7)}
     lost = UnavailableError("lost")
 
@@ -279,9 +278,11 @@ def test_ends_of_logs_are_told_until_answered_and_then_only_if_changed(stage: St
     assert [shards for shards in told(stage) if shards] == [[1]]
 
 
-def test_a_new_controller_is_told_the_ends_of_all_logs(stage: Stage) -> None:
-    """It knows none of them, and is to promote the longest: also of shards that are at rest,
-    as all are whose primary went with the old one."""
+def test_a_new_controller_receives_all_log_positions(stage: Stage) -> None:
+    """A new controller receives every log position, even of idle shards.
+
+    It needs them to promote the replica with the longest log.
+    """
     stage.positions = {ShardId(0): LogPosition(1, 5), ShardId(1): LogPosition(1, 7)}
     stage.controller_is("a:1")
     stage.run(3.0)
@@ -294,8 +295,8 @@ def test_a_new_controller_is_told_the_ends_of_all_logs(stage: Stage) -> None:
     assert told(stage)[-1] == []
 
 
-def test_it_asks_in_vain_until_the_deadline_and_no_longer(stage: Stage) -> None:
-    """Who asks the controller waits as long as it wants to, while there is none."""
+def test_a_request_is_retried_until_its_deadline(stage: Stage) -> None:
+    """Without a controller, a request is retried until its deadline and then fails."""
     stage.run(0.1)
     ended: list[float] = []
 
@@ -315,8 +316,8 @@ def test_it_asks_in_vain_until_the_deadline_and_no_longer(stage: Stage) -> None:
     assert 2.5 < ended[0] <= 3.1
 
 
-def test_who_says_nothing_is_not_what_others_are_blamed_for(stage: Stage) -> None:
-    """Whoever uses up the time of a question is asked last then, and not who came after it."""
+def test_unresponsive_seeds_do_not_hide_the_controller(stage: Stage) -> None:
+    """A node reaches the controller even if other seeds use up a request's whole timeout."""
     stage.controller_is("c:1")
     stage.mute = ("a:1", "b:1")
     stage.run(6.0)
@@ -328,10 +329,10 @@ def test_who_says_nothing_is_not_what_others_are_blamed_for(stage: Stage) -> Non
 
 
 @pytest.mark.parametrize(("leader", "fetches"), [(None, True), (0, True), (3, False)])
-def test_what_is_missing_is_fetched_unless_a_leader_brings_it(
+def test_missing_metadata_is_fetched_without_a_leader(
     stage: Stage, leader: int | None, fetches: bool
 ) -> None:
-    """A candidate that was dismissed hears of no leader, and is not left behind by that."""
+    """A node fetches missing metadata unless it has a Raft leader that replicates it."""
 
     def answer(type_: int, body: bytes) -> bytes:
         if type_ == MessageType.METADATA_FETCH:
@@ -348,8 +349,8 @@ def test_what_is_missing_is_fetched_unless_a_leader_brings_it(
     assert bool(asked) == fetches
 
 
-def test_who_leaves_asks_for_no_other_session(stage: Stage) -> None:
-    """A node that stops is not talked back into the cluster by the end of its session."""
+def test_a_stopping_node_does_not_register_again(stage: Stage) -> None:
+    """A stopping node sends no more heartbeats or registrations."""
     stage.controller_is("a:1")
     stage.run(2.0)
     stage.member.leave()
@@ -360,8 +361,8 @@ def test_who_leaves_asks_for_no_other_session(stage: Stage) -> None:
     assert stage.sessions == [1]
 
 
-def test_a_heartbeat_under_way_when_it_leaves_ends_nothing(stage: Stage) -> None:
-    """What its primaries hear of who follows them needs the session they were granted."""
+def test_a_stopping_node_ignores_a_fenced_heartbeat(stage: Stage) -> None:
+    """A stopping node keeps its session for the hand-over, even if a heartbeat is fenced."""
     stage.controller_is("a:1")
     stage.run(2.0)
 
@@ -375,10 +376,10 @@ def test_a_heartbeat_under_way_when_it_leaves_ends_nothing(stage: Stage) -> None
     assert stage.member.session == 1
 
 
-def test_metadata_that_cannot_be_fetched_is_complained_of_once(
+def test_a_metadata_fetch_failure_is_logged_once(
     stage: Stage, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Until it could be: an outage of the controller is no reason to fill the log."""
+    """Repeated failures to fetch metadata are logged only once."""
     stage.controller_is("a:1")
     stage.run(2.0)
     stage.member.on_metadata(NodeId(1), peer_pb2.Metadata(after=9, term=1).SerializeToString())
@@ -388,8 +389,8 @@ def test_metadata_that_cannot_be_fetched_is_complained_of_once(
     assert len(complaints) == 1
 
 
-def test_who_is_not_able_to_serve_shows_no_life(stage: Stage) -> None:
-    """Its disk is stuck: its lease ends, and others are asked to lead. Later it goes on."""
+def test_a_node_that_cannot_serve_sends_no_heartbeats(stage: Stage) -> None:
+    """A node that cannot serve lets its lease expire, and renews it after recovering."""
     stage.controller_is("a:1")
     stage.run(3.0)
     stage.is_able = False
@@ -405,8 +406,8 @@ def stand_back(stage: Stage) -> asyncio.Task[None]:
     return stage.process.loop.create_task(stage.member.stand_back("its disk is slow"))
 
 
-def test_who_stands_back_asks_for_no_session_until_it_is_back(stage: Stage) -> None:
-    """Others do its work meanwhile; it goes on to ask for the metadata, as nobody else tells it."""
+def test_a_withdrawn_node_only_fetches_metadata(stage: Stage) -> None:
+    """After `stand_back`, a node only fetches metadata; `come_back` starts a new session."""
     stage.controller_is("a:1")
     stage.run(2.0)
     asked = stand_back(stage)
@@ -425,8 +426,11 @@ def test_who_stands_back_asks_for_no_session_until_it_is_back(stage: Stage) -> N
     assert stage.member.controller_heard
 
 
-def test_who_cannot_be_spared_is_back_in_another_session(stage: Stage) -> None:
-    """Never in the same: what it asked for may be done late, while it has a lease again."""
+def test_a_rejected_withdrawal_starts_a_new_session(stage: Stage) -> None:
+    """After a rejected `stand_back`, the node continues in a new session.
+
+    The old session is unsafe, because a delayed request could still fence it.
+    """
     stage.controller_is("a:1")
     stage.run(2.0)
 
@@ -443,8 +447,8 @@ def test_who_cannot_be_spared_is_back_in_another_session(stage: Stage) -> None:
     assert stage.member.controller_heard
 
 
-def test_the_controller_hears_of_a_full_disk(stage: Stage) -> None:
-    """Who cannot write cannot lead."""
+def test_heartbeats_report_a_full_disk(stage: Stage) -> None:
+    """Heartbeats report a full disk, so the controller does not promote the node."""
     stage.controller_is("a:1")
     stage.run(2.0)
     assert not any(beat.disk_full for beat in stage.beats)
@@ -454,8 +458,8 @@ def test_the_controller_hears_of_a_full_disk(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("leaves", [False, True])
-def test_who_is_slow_and_stops_does_not_stand_back_as_well(stage: Stage, leaves: bool) -> None:
-    """It may have its lease until it ends, and others would be promoted without waiting for it."""
+def test_a_slow_node_does_not_withdraw_while_stopping(stage: Stage, leaves: bool) -> None:
+    """A slow node does not withdraw while it is stopping, since it may still use its lease."""
     stage.controller_is("a:1")
     stage.run(2.0)
     assert stage.process.loop is not None

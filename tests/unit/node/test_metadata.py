@@ -1,4 +1,4 @@
-"""What every node knows of its cluster: replayed in order, told on, and shown to clients."""
+"""Cluster metadata on each node: replay, distribution to peers, and the clients' shard map."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def told(history: tuple[bytes, ...] = HISTORY) -> Metadata:
 
 
 def test_entries_are_replayed_in_order_and_once() -> None:
-    """An old entry changes nothing, one that comes too early is refused until others came."""
+    """A duplicate entry is ignored, and an entry after a gap is rejected."""
     metadata = told(HISTORY[:4])
     assert metadata.apply(2, HISTORY[4])
     assert not metadata.apply(6, HISTORY[5])
@@ -95,7 +95,7 @@ def test_entries_are_replayed_in_order_and_once() -> None:
 
 
 class Links:
-    """Keeps what each node is sent."""
+    """Records the last message sent to each node."""
 
     def __init__(self) -> None:
         self.sent: dict[int, bytes] = {}
@@ -108,8 +108,8 @@ class Links:
         return False
 
 
-def test_a_node_that_stops_is_told_who_took_over() -> None:
-    """Clients of a fenced node hear from it where their instances are to be kept alive."""
+def test_a_fenced_node_receives_the_new_map() -> None:
+    """A fenced node receives the new shard map, so it can redirect its clients."""
 
     async def body() -> None:
         metadata, links = told(HISTORY[:5]), Links()
@@ -125,8 +125,8 @@ def test_a_node_that_stops_is_told_who_took_over() -> None:
     asyncio.run(body())
 
 
-def test_who_has_a_known_id_and_another_directory_is_refused() -> None:
-    """An empty disk under an old id is nobody, whoever dialled whom; unknown nodes may come."""
+def test_a_known_id_with_another_directory_is_rejected() -> None:
+    """A known node id with a different directory is rejected; unknown ids are accepted."""
     metadata = told()
     said = PeerHello(NodeId(1), "n1", b"later", b"", (), b"", b"directory")
     metadata.check_directory(said)
@@ -136,7 +136,7 @@ def test_who_has_a_known_id_and_another_directory_is_refused() -> None:
 
 
 def test_a_directory_is_remembered_before_anything_was_replayed() -> None:
-    """After a restart an empty disk under an old id is refused at once: it could vote again."""
+    """Even before replay, a known id with a new directory is rejected: it could vote twice."""
     metadata = Metadata(SHARDS)
     metadata.remembered_directories = {NodeId(2): b"two"}
     said = PeerHello(NodeId(2), "n2", b"boot", b"", (), b"", b"two")
@@ -145,8 +145,8 @@ def test_a_directory_is_remembered_before_anything_was_replayed() -> None:
         metadata.check_directory(said._replace(directory_id=b"empty"))
 
 
-def test_listeners_are_told_what_changed() -> None:
-    """After each entry with records, once it is replayed; the consensus' own change nothing."""
+def test_listeners_are_notified_of_changes() -> None:
+    """Listeners are notified after each entry with records, but not after empty Raft entries."""
     metadata = Metadata(SHARDS)
     changes: list[tuple[MetadataChange, int]] = []
     metadata.listeners.append(lambda change: changes.append((change, metadata.index)))
@@ -165,9 +165,8 @@ def test_listeners_are_told_what_changed() -> None:
     assert len(records) == 6
 
 
-def test_listeners_to_entries_are_told_when_each_was_decided() -> None:
-    """Once each, in order, with its index and the rows as they were before it; an entry that says
-    no time has 0."""
+def test_entry_listeners_receive_the_decision_time() -> None:
+    """Entry listeners get each entry once, with its index, time (or 0) and previous rows."""
     metadata = Metadata(SHARDS)
     told_of: list[tuple[int, int, int, dict[ShardId, PlacementRow]]] = []
     metadata.entry_listeners.append(
@@ -189,8 +188,8 @@ def test_listeners_to_entries_are_told_when_each_was_decided() -> None:
     ]
 
 
-def test_a_snapshot_is_the_state_and_tells_what_differs() -> None:
-    """Who restores it knows the same, and was told of those rows alone that are new to it."""
+def test_restoring_a_snapshot_reports_changed_rows() -> None:
+    """Restoring a snapshot reproduces the state and reports only the rows that changed."""
     metadata = told()
     behind = told(HISTORY[:5])
     changes: list[MetadataChange] = []
@@ -204,15 +203,15 @@ def test_a_snapshot_is_the_state_and_tells_what_differs() -> None:
 
 
 def test_a_snapshot_of_a_consensus_that_had_no_cluster_yet() -> None:
-    """A log may be compacted, and a candidate join, before anything was founded."""
+    """An empty snapshot from before the cluster was founded can be restored."""
     metadata = Metadata(SHARDS)
     metadata.on_restored(MetadataEntry(5, b""))
     assert metadata.apply(6, FOUNDED)
     assert metadata.state.cluster_id == CLUSTER
 
 
-def test_followers_are_told_the_rest() -> None:
-    """From any index, entries lead to the same state; the message names the controller."""
+def test_followers_catch_up_from_any_index() -> None:
+    """A follower at any index catches up from one message, which names the controller."""
     metadata = told()
     metadata.note_controller(NodeId(3), 9)
     for after in range(8):
@@ -222,8 +221,8 @@ def test_followers_are_told_the_rest() -> None:
         assert (follower.controller_id, follower.term) == (3, 9)
 
 
-def test_a_follower_with_a_gap_says_so() -> None:
-    """It takes nothing of what does not follow, and takes it once it has what is between."""
+def test_a_follower_detects_a_gap() -> None:
+    """A follower rejects a message that leaves a gap, and accepts one that overlaps."""
     metadata = told()
     follower = told(HISTORY[:2])
     assert not follower.take(metadata.message(4))
@@ -232,8 +231,8 @@ def test_a_follower_with_a_gap_says_so() -> None:
     assert follower.take(metadata.message(4)), "what it has already is no gap"
 
 
-def test_who_is_far_behind_gets_a_snapshot() -> None:
-    """Entries are kept up to a limit, and not those behind a snapshot that was taken over."""
+def test_a_follower_far_behind_gets_a_snapshot() -> None:
+    """A follower gets a snapshot if the entries it needs are no longer retained."""
     metadata = told()
     for index in range(8, limits.METADATA_PUSHED_ENTRIES_MAX + 8):
         metadata.apply(index, b"")
@@ -245,8 +244,8 @@ def test_who_is_far_behind_gets_a_snapshot() -> None:
     assert peer_pb2.Metadata.FromString(follower.message(3)).snapshot
 
 
-def test_who_is_far_behind_is_not_alone() -> None:
-    """All nodes ask at once after a power cut: with many tokens each copy would cost 50 ms."""
+def test_the_encoded_snapshot_is_cached() -> None:
+    """The snapshot is encoded once per index, since all nodes fetch it after a power cut."""
     metadata = told(HISTORY[:6])
     everything = metadata.snapshot()
     assert metadata.snapshot() is everything
@@ -273,8 +272,8 @@ def test_messages_are_bounded() -> None:
     assert messages > 1
 
 
-def test_who_is_controller_is_told_by_the_newer_term() -> None:
-    """Older news of a controller changes nothing."""
+def test_the_newest_term_determines_the_controller() -> None:
+    """A controller announcement from an older term is ignored."""
     metadata = Metadata(SHARDS)
     assert metadata.note_controller(NodeId(1), 3)
     assert not metadata.note_controller(NodeId(2), 2)
@@ -285,7 +284,7 @@ def test_who_is_controller_is_told_by_the_newer_term() -> None:
 
 
 def test_garbage_from_a_node_changes_nothing() -> None:
-    """What is no message is the documented error."""
+    """A malformed message raises `InvalidArgumentError` and changes nothing."""
     metadata = told()
     with pytest.raises(InvalidArgumentError):
         metadata.take(b"\xff")
@@ -293,7 +292,7 @@ def test_garbage_from_a_node_changes_nothing() -> None:
 
 
 class MapClient:
-    """What a client makes of updates: rows and nodes of the version it has."""
+    """A client's copy of the shard map, built from updates."""
 
     def __init__(self) -> None:
         self.version = 0
@@ -310,7 +309,7 @@ class MapClient:
 
 @pytest.mark.parametrize("pause", [1, 2, 3, 7])
 def test_clients_know_the_map_whenever_they_ask(pause: int) -> None:
-    """However rarely a client asks for what changed, it has the whole map then."""
+    """Incremental updates give a client the full map, however rarely it polls."""
     metadata = Metadata(SHARDS)
     client = MapClient()
     for index, body in enumerate(HISTORY, 1):
@@ -323,7 +322,7 @@ def test_clients_know_the_map_whenever_they_ask(pause: int) -> None:
 
 
 def test_map_updates_hold_no_more_than_what_changed() -> None:
-    """Rows that a client has are left out, and the nodes too if none of them changed since."""
+    """A map update omits the rows and the node list if the client's copies are current."""
     metadata = told()
     assert [row.shard for row in metadata.map_update(1).rows] == [0, 3]
     assert [node.node_id for node in metadata.map_update(1).nodes] == [1, 2]
@@ -333,22 +332,22 @@ def test_map_updates_hold_no_more_than_what_changed() -> None:
     assert len(metadata.map_update(0).rows) == SHARDS
 
 
-def test_a_client_that_is_ahead_is_told_how_far_this_node_is() -> None:
-    """Its map is newer: nothing of it is taken back."""
+def test_a_client_that_is_ahead_gets_an_empty_update() -> None:
+    """A client with a newer map gets this node's version and no rows."""
     update = told().map_update(99)
     assert (update.since, update.version) == (3, 3)
     assert not update.rows
     assert not update.nodes
 
 
-def test_the_address_of_who_answers_may_be_left_to_the_client() -> None:
-    """It came by an address that works for it."""
+def test_the_responding_node_may_omit_its_address() -> None:
+    """A node can omit its own address from the map, since the client has one that works."""
     addresses = [node.address for node in told().map_update(0, NodeId(2)).nodes]
     assert addresses == ["10.0.0.1:7420", ""]
 
 
 def test_the_status_counts_what_an_operator_looks_for() -> None:
-    """Nodes with what they hold, shards that lack copies or a primary, moves under way."""
+    """The status counts shards per node, unavailable and under-replicated shards, and moves."""
     metadata = told()
     moved = replace(row(1, 2, version=3), incoming=NodeId(2), in_sync=(NodeId(1),))
     nobody = replace(row(2, version=2), primary=NodeId(0), in_sync=(), eligible=(NodeId(2),))
@@ -365,8 +364,8 @@ def test_the_status_counts_what_an_operator_looks_for() -> None:
     assert not metadata.cluster_status(NodeId(1), shards=False, controller_heard=True).shards
 
 
-def test_shards_that_take_no_writes_are_counted_apart() -> None:
-    """One that is still read, with too few copies in sync, is not one without a primary."""
+def test_read_only_shards_are_counted_separately() -> None:
+    """Shards below `min_in_sync` are counted separately from shards without a primary."""
     metadata = told()
     settings = replace(metadata.state.settings, copies=2, min_in_sync=2)
     few = replace(row(1, 2, version=3), in_sync=(NodeId(1),), eligible=(NodeId(2),))

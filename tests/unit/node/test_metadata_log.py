@@ -1,4 +1,4 @@
-"""The owner of a candidate's Raft, alone on a simulated machine with hand-made peers."""
+"""The Raft driver of one candidate, on a simulated machine with scripted peers."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ THIRD = NodeId(3)
 
 
 class Stage:
-    """A driver, what it said, and what it told its owner."""
+    """A driver, with the messages it sent and the callbacks it made."""
 
     def __init__(self, runtime: SimRuntime, voters: tuple[NodeId, ...]) -> None:
         self.runtime = runtime
@@ -53,7 +53,7 @@ class Stage:
         self.said: list[Message] = []
         self.told: list[MetadataEntry | tuple[int, bool]] = []
         self.obedient = True
-        """Whether the peers vote for it and take what it appends."""
+        """Whether the peers grant its votes and accept its appends."""
         self.driver: RaftDriver
 
     async def open(self) -> None:
@@ -87,7 +87,7 @@ class Stage:
             for message in messages:
                 answer = obey(message)
                 if answer is not None:
-                    # Not at once: the far end is never within our call.
+                    # Reply later: a real peer never responds from within our send call.
                     asyncio.get_running_loop().call_later(0.001, self.hear, answer)
         return True
 
@@ -95,14 +95,14 @@ class Stage:
         self.driver.receive(messages[0].source, encode_messages(messages))
 
     async def lead(self) -> int:
-        """Wait until it is the controller; return where the log ends."""
+        """Wait until the driver is the leader, and return its applied index."""
         while not self.driver.is_leader:
             await asyncio.sleep(0.1)
         return self.driver.applied_index
 
 
 def obey(message: Message) -> Message | None:
-    """Return what a follower says that agrees to everything."""
+    """Return the reply of a follower that accepts everything."""
     ends = (message.cluster, message.target, message.source, message.term)
     match message:
         case PreVote():
@@ -122,7 +122,7 @@ Play = Callable[[Stage], Awaitable[None]]
 
 
 def act(play: Play, *voters: NodeId, seconds: float = 60.0) -> World:
-    """Run a play against a driver; what `run` raises is raised here."""
+    """Run a scenario against a driver, and re-raise any error from either."""
     raised: list[BaseException] = []
     done: list[bool] = []
 
@@ -154,8 +154,8 @@ def act(play: Play, *voters: NodeId, seconds: float = 60.0) -> World:
     return world
 
 
-def test_alone_it_leads_and_appends() -> None:
-    """A group of one agrees with itself, after its sync; the append returns once replayed."""
+def test_a_sole_voter_leads_and_appends() -> None:
+    """A sole voter elects itself, and an append returns once the entry is applied."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -167,8 +167,8 @@ def test_alone_it_leads_and_appends() -> None:
     act(play)
 
 
-def test_one_append_succeeds_behind_an_index() -> None:
-    """Also when both are asked for at once; who comes second appended nothing."""
+def test_only_one_append_succeeds_after_an_index() -> None:
+    """Of two concurrent appends after the same index, the second is fenced."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -184,8 +184,8 @@ def test_one_append_succeeds_behind_an_index() -> None:
     act(play)
 
 
-def test_entries_of_the_logs_own_are_nobodys_append() -> None:
-    """A change of members between two records is no reason to refuse the second."""
+def test_membership_entries_do_not_fence_an_append() -> None:
+    """A membership change between two records does not fence the second."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -197,7 +197,7 @@ def test_entries_of_the_logs_own_are_nobodys_append() -> None:
 
 
 def test_limits_and_refusals_are_errors() -> None:
-    """Each says what was wrong; nothing is appended."""
+    """Each invalid request raises a specific error and appends nothing."""
 
     async def play(stage: Stage) -> None:
         with pytest.raises(FencedError):
@@ -218,8 +218,8 @@ def test_limits_and_refusals_are_errors() -> None:
     act(play)
 
 
-def test_what_promises_nothing_leaves_during_a_sync() -> None:
-    """Heartbeats go out while the disk is busy; the entry is not promised meanwhile."""
+def test_heartbeats_are_sent_during_a_sync() -> None:
+    """Heartbeats continue during a slow fsync, while the append waits for it."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -229,7 +229,7 @@ def test_what_promises_nothing_leaves_during_a_sync() -> None:
         index = await stage.driver.append(b"one", after=after)
         beats = [each for each in stage.said[began:] if isinstance(each, Heartbeat)]
         took_s = asyncio.get_running_loop().time() - begun_at
-        # Two of three hold it long before our own disk does; applied is what is on it.
+        # A majority has the entry early, but it is applied only once it is on our own disk.
         assert took_s >= 2.9
         assert len(beats) >= 2 * 25
         assert stage.driver.read(after) == [MetadataEntry(index, b"one")]
@@ -237,8 +237,8 @@ def test_what_promises_nothing_leaves_during_a_sync() -> None:
     act(play, ME, PEER, THIRD)
 
 
-def test_a_vote_leaves_after_its_sync() -> None:
-    """The answer to a candidate waits for the disk."""
+def test_a_vote_is_sent_after_its_sync() -> None:
+    """A vote is sent only after it is on disk."""
 
     async def play(stage: Stage) -> None:
         stage.obedient = False
@@ -253,7 +253,7 @@ def test_a_vote_leaves_after_its_sync() -> None:
 
 
 def test_a_stalled_loop_ticks_once() -> None:
-    """Who stood still for a minute has waited for one tick longer, and stands for no election."""
+    """A one-minute stall counts as a single tick and triggers no election."""
 
     async def play(stage: Stage) -> None:
         stage.obedient = False
@@ -272,8 +272,8 @@ def test_a_stalled_loop_ticks_once() -> None:
     act(play, ME, PEER, THIRD, seconds=200.0)
 
 
-def test_an_append_of_a_fallen_leader_is_of_unknown_outcome() -> None:
-    """Without a majority it steps down, and says after a while that it does not know."""
+def test_an_append_without_a_quorum_has_unknown_outcome() -> None:
+    """A leader without a quorum steps down and reports its append's outcome as unknown."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -286,7 +286,7 @@ def test_an_append_of_a_fallen_leader_is_of_unknown_outcome() -> None:
 
 
 def test_an_append_that_was_replaced_is_fenced() -> None:
-    """The next leader's entry is at its index: this one will never be committed."""
+    """An append fails with `FencedError` if the next leader overwrites its entry."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -305,8 +305,8 @@ def test_an_append_that_was_replaced_is_fenced() -> None:
     act(play, ME, PEER, THIRD)
 
 
-def test_who_leads_again_appends_where_it_had_waited_before() -> None:
-    """An index at which an append of an earlier term was lost is free for the next."""
+def test_a_reelected_leader_reuses_lost_indexes() -> None:
+    """A re-elected leader can append at an index where its earlier append was lost."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -340,8 +340,8 @@ async def refused(append: Awaitable[int]) -> type[Exception]:
     raise AssertionError("it was appended")
 
 
-def test_a_snapshot_takes_the_place_of_the_log_and_comes_back() -> None:
-    """After so many entries the state is kept instead; a new life begins with it."""
+def test_a_restart_begins_from_the_snapshot() -> None:
+    """A long log is compacted into a snapshot, which is restored first after a restart."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -363,7 +363,7 @@ def test_a_snapshot_takes_the_place_of_the_log_and_comes_back() -> None:
 
 
 def test_an_installed_snapshot_is_handed_out() -> None:
-    """The owner hears of it in place of the entries; what follows follows it."""
+    """An installed snapshot is delivered to the owner before the entries that follow it."""
 
     async def play(stage: Stage) -> None:
         stage.obedient = False
@@ -380,8 +380,8 @@ def test_an_installed_snapshot_is_handed_out() -> None:
     act(play, ME, PEER, THIRD)
 
 
-def test_a_read_is_confirmed_by_a_majority_asked_after_it() -> None:
-    """Nobody answers: it is not confirmed; and it ends when the leader steps down."""
+def test_a_read_needs_a_fresh_quorum() -> None:
+    """A read is confirmed only by a fresh quorum, and fails when the leader steps down."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -396,7 +396,7 @@ def test_a_read_is_confirmed_by_a_majority_asked_after_it() -> None:
 
 
 def test_leadership_is_handed_over() -> None:
-    """The target is told to stand at once; whoever waits hears when it took over."""
+    """A transfer rejects appends and completes when the target becomes the leader."""
 
     async def play(stage: Stage) -> None:
         await stage.lead()
@@ -414,7 +414,7 @@ def test_leadership_is_handed_over() -> None:
 
 
 def test_a_leader_whose_disk_is_stuck_lets_another_lead() -> None:
-    """Also if it got stuck over what nobody waits for: what comes next waits behind that."""
+    """A leader with a stuck disk transfers leadership, even if a background write hung."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -430,8 +430,8 @@ def test_a_leader_whose_disk_is_stuck_lets_another_lead() -> None:
     act(play, ME, PEER, THIRD)
 
 
-def test_a_target_that_does_not_stand_leaves_the_leader_where_it_is() -> None:
-    """After its time is up the leader goes on."""
+def test_a_timed_out_transfer_keeps_the_leader() -> None:
+    """After a transfer times out, the leader accepts appends again."""
 
     async def play(stage: Stage) -> None:
         after = await stage.lead()
@@ -441,8 +441,8 @@ def test_a_target_that_does_not_stand_leaves_the_leader_where_it_is() -> None:
     act(play, ME, PEER, THIRD)
 
 
-def test_messages_of_somebody_else_are_refused() -> None:
-    """A link carries the words of the node at its end, and of nobody else."""
+def test_messages_with_a_wrong_source_are_rejected() -> None:
+    """A message that is malformed or not from the link's peer is a protocol error."""
 
     async def play(stage: Stage) -> None:
         beat = Heartbeat(CLUSTER, THIRD, ME, 1, 0, 0, 0)
@@ -455,8 +455,8 @@ def test_messages_of_somebody_else_are_refused() -> None:
     act(play, ME, PEER, THIRD)
 
 
-def test_what_the_protocol_rules_out_ends_the_candidate() -> None:
-    """A second leader in one term: the core is in doubt and neither hears nor says more."""
+def test_a_safety_violation_stops_the_driver() -> None:
+    """A second leader in one term stops the driver with `SafetyViolationError`."""
 
     async def play(stage: Stage) -> None:
         stage.hear(Heartbeat(CLUSTER, PEER, ME, 1, 0, 0, 0))
@@ -472,7 +472,7 @@ def test_what_the_protocol_rules_out_ends_the_candidate() -> None:
 
 
 def test_messages_are_sent_in_frames_of_bounded_size() -> None:
-    """What one turn has to say to a node is no reason to hold up a heartbeat for long."""
+    """Large batches are split into bounded frames, so heartbeats are not delayed for long."""
 
     async def play(stage: Stage) -> None:
         sizes: list[int] = []

@@ -1,4 +1,4 @@
-"""Metrics: what a node tells is true, can be read by Prometheus' own parser, and is bounded."""
+"""Metrics are accurate, bounded, and readable by the Prometheus parser."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ def samples_of(metrics: Metrics) -> dict[str, float]:
     return {sample.name: sample.value for sample in found if "le" not in sample.labels}
 
 
-def test_what_happens_is_counted() -> None:
-    """Registrations, heartbeats, pushes and their delay, commits and batches."""
+def test_activity_is_counted() -> None:
+    """Metrics count registrations, heartbeats, pushes, commits and WAL batches."""
 
     async def body(stage: Stage) -> None:
         before = samples_of(metrics_of(stage))
@@ -83,7 +83,7 @@ def test_what_happens_is_counted() -> None:
 
 
 def test_both_formats_can_be_read_and_say_the_same() -> None:
-    """By the parsers of Prometheus' own client, strict about names, types and suffixes."""
+    """The text and OpenMetrics formats both parse and have the same sample names."""
 
     async def body(stage: Stage) -> None:
         metrics = metrics_of(stage)
@@ -98,7 +98,7 @@ def test_both_formats_can_be_read_and_say_the_same() -> None:
 
 
 def test_names_follow_the_conventions_and_labels_are_few() -> None:
-    """A prefix, base units, `_total` for what only rises, and nothing named after a service."""
+    """Metrics have a prefix, base units, `_total` on counters only, and few samples each."""
 
     async def body(stage: Stage) -> None:
         for family in metrics_of(stage).collect():
@@ -113,7 +113,7 @@ def test_names_follow_the_conventions_and_labels_are_few() -> None:
 
 
 def test_each_shard_that_is_led_has_a_sample_and_no_other_has() -> None:
-    """256 of each kind at a node that stands alone, told by the number of the shard."""
+    """A standalone node exports each per-shard metric for all 256 shards."""
 
     async def body(stage: Stage) -> None:
         await (await stage.client("app")).register("a", "b")
@@ -132,8 +132,8 @@ def test_each_shard_that_is_led_has_a_sample_and_no_other_has() -> None:
     simulate(body)
 
 
-def test_a_node_that_recovers_says_little_and_is_not_ready() -> None:
-    """Before it listens there is nothing to read, and nothing fails."""
+def test_a_recovering_node_exports_only_readiness() -> None:
+    """Before it listens, a node exports only `ssgovern_ready`, with value 0."""
 
     async def body(stage: Stage) -> None:
         stage.node.listening = False
@@ -146,7 +146,7 @@ def test_a_node_that_recovers_says_little_and_is_not_ready() -> None:
 
 
 def test_a_node_alone_is_a_cluster_of_one() -> None:
-    """What is asked of clusters has an answer everywhere."""
+    """A standalone node reports the status of a one-node cluster."""
 
     async def body(stage: Stage) -> None:
         status = backend_of(stage).cluster_status(shards=True)
@@ -157,7 +157,7 @@ def test_a_node_alone_is_a_cluster_of_one() -> None:
 
 
 def test_a_node_without_http_does_not_even_load_it() -> None:
-    """Nothing but a configured port brings it, so simulation stays as it was."""
+    """Importing the node and the simulator loads no HTTP libraries."""
     assert config_of().http == HttpConfig(host="127.0.0.1", port=0)
     libraries = ("starlette", "uvicorn", "httptools", "prometheus_client", "ssgovern.api.http")
     script = (
@@ -171,7 +171,7 @@ def test_a_node_without_http_does_not_even_load_it() -> None:
 
 
 class Untouchable(dict[Any, Any]):
-    """A table that must not be walked."""
+    """A dict that fails the test when iterated."""
 
     def __iter__(self) -> NoReturn:
         raise AssertionError("walked")
@@ -180,7 +180,7 @@ class Untouchable(dict[Any, Any]):
 
 
 def test_a_scrape_walks_no_services_instances_or_sessions() -> None:
-    """It costs the same whatever a node holds: only sums are read."""
+    """A scrape reads only totals, so its cost does not grow with the registry."""
 
     async def body(stage: Stage) -> None:
         app = await stage.client("app")
@@ -197,7 +197,7 @@ def test_a_scrape_walks_no_services_instances_or_sessions() -> None:
 
 @pytest.mark.parametrize(("value", "first"), [(0.0, 0), (0.1, 0), (0.10001, 1), (1.0, 1), (1.5, 2)])
 def test_a_histogram_counts_up_to_its_bounds(value: float, first: int) -> None:
-    """A value at a bound is within it; what is beyond all is in the last."""
+    """Bucket bounds are inclusive, and larger values fall into `+Inf`."""
     histogram = Histogram((0.1, 1.0))
     histogram.observe(value, 3)
     counts = [count for _, count in histogram.buckets()]

@@ -1,4 +1,4 @@
-"""A whole node through its lives, on the simulated machine."""
+"""A complete node across restarts, on a simulated machine."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ from ssgovern.wire.frames import MessageType
 DATA = "/data"
 
 
-def test_what_was_acknowledged_is_there_after_a_clean_stop() -> None:
-    """A node that was stopped and started again holds what it acknowledged, and the session."""
+def test_acknowledged_writes_survive_a_clean_stop() -> None:
+    """Acknowledged writes and sessions survive a clean restart."""
 
     async def first(runtime: SimRuntime) -> None:
         async with serving(config_of(DATA), runtime) as stage:
@@ -32,7 +32,7 @@ def test_what_was_acknowledged_is_there_after_a_clean_stop() -> None:
 
     async def second(runtime: SimRuntime) -> None:
         async with serving(config_of(DATA), runtime) as stage:
-            # All that is left to replay is that empty shards began their epoch.
+            # Only the epoch starts of empty shards remain to be replayed.
             assert stage.ready.entries_replayed < SHARDS
             client = await stage.connect("a")
             assert (await client.hello()).resumed
@@ -43,8 +43,8 @@ def test_what_was_acknowledged_is_there_after_a_clean_stop() -> None:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_what_was_acknowledged_survives_a_power_cut(seed: int) -> None:
-    """Whatever a power cut leaves of unsynced writes, acknowledged ones are all there."""
+def test_acknowledged_writes_survive_a_power_cut(seed: int) -> None:
+    """Every acknowledged write survives a power cut."""
     acknowledged: list[str] = []
 
     async def load(runtime: SimRuntime) -> None:
@@ -74,7 +74,7 @@ def test_what_was_acknowledged_survives_a_power_cut(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(2))
 def test_an_epoch_is_never_used_twice(seed: int) -> None:
-    """Even where a power cut may lose answers, it never loses the epoch they were given in."""
+    """Epochs increase across power cuts, even with a sync interval that can lose writes."""
     epochs: list[int] = []
     config = config_of(DATA, durability="interval(60000ms)")
 
@@ -94,7 +94,7 @@ def test_an_epoch_is_never_used_twice(seed: int) -> None:
 
 
 def test_a_full_disk_does_not_keep_a_node_from_stopping() -> None:
-    """A node whose disk is full stops like any other: what it acknowledged is in its log."""
+    """A node with no space for snapshots stops cleanly and loses no acknowledged write."""
 
     async def first(runtime: SimRuntime) -> None:
         async with serving(config_of(DATA), runtime) as stage:
@@ -113,7 +113,7 @@ def test_a_full_disk_does_not_keep_a_node_from_stopping() -> None:
 
 @pytest.mark.parametrize("durability", ["sync", "interval(1000ms)"])
 def test_a_node_starts_on_a_full_disk(durability: str) -> None:
-    """It serves what it has, says why it takes no writes, and takes them when there is space."""
+    """A node started on a full disk serves reads, and rejects writes until space is freed."""
     config = config_of(DATA, durability=durability)
     epochs: list[int] = []
 
@@ -131,7 +131,7 @@ def test_a_node_starts_on_a_full_disk(durability: str) -> None:
         async with serving(config, runtime) as stage:
             client = await stage.client("a")
             assert await client.ids() == ["one"]
-            # Room for one write, and not for what has to come before it.
+            # Enough space for one write, but not for the records that must precede it.
             fill(runtime, 2000)
             await asyncio.sleep(1.0)
             for request in (client.register("two"), client.ask(MessageType.GOODBYE)):
@@ -156,8 +156,8 @@ def test_a_node_starts_on_a_full_disk(durability: str) -> None:
     assert epochs[0] < epochs[1]
 
 
-def test_the_log_does_not_fill_a_small_disk_with_what_nobody_needs() -> None:
-    """One instance that changes for ever fits on any disk, whatever size a log usually has."""
+def test_the_log_is_compacted_before_a_small_disk_fills() -> None:
+    """Repeated updates of one instance never fill a small disk."""
 
     async def life(runtime: SimRuntime) -> None:
         runtime.process.machine.disk(f"{DATA}/wal").capacity_bytes = 12 << 20
@@ -172,7 +172,7 @@ def test_the_log_does_not_fill_a_small_disk_with_what_nobody_needs() -> None:
 
 
 def test_a_node_may_be_stopped_while_it_removes_old_log() -> None:
-    """A stop that falls into the removal of a segment waits for it and goes on."""
+    """Stopping a node while it deletes a WAL segment loses no data."""
     config = config_of(
         DATA, storage={"segment_bytes": 1 << 20, "wal_bytes_before_snapshot": 1 << 20}
     )
@@ -195,7 +195,7 @@ def test_a_node_may_be_stopped_while_it_removes_old_log() -> None:
 
 
 def test_a_fault_while_a_node_stops_is_not_written_into_snapshots() -> None:
-    """Its memory is in doubt by then, and the log, which is right, would go for them."""
+    """An internal error during shutdown skips the snapshots, as memory may be inconsistent."""
 
     async def first(runtime: SimRuntime) -> None:
         loop = asyncio.get_running_loop()
@@ -218,8 +218,8 @@ def test_a_fault_while_a_node_stops_is_not_written_into_snapshots() -> None:
     run_world(0, first)
 
 
-def test_a_node_that_is_told_to_stop_while_it_reads_its_log_stops() -> None:
-    """With a large log it would take minutes, and be killed for that; nothing is lost by it."""
+def test_a_node_can_stop_during_recovery() -> None:
+    """A stop request interrupts recovery, and no data is lost."""
     read: list[StartProgress] = []
     ready: list[NodeReady] = []
 

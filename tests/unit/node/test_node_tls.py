@@ -1,4 +1,4 @@
-"""TLS of a node: what its files must be, and that they may be replaced as it runs."""
+"""A node's TLS files: validation, and reloading at run time."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def another() -> object:
     return issue(ca(), "renewed", HERE, now(), server=True, days=90)
 
 
-# --- the start -----------------------------------------------------------------------------
+# --- startup -------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -62,14 +62,14 @@ def another() -> object:
 def test_a_certificate_that_cannot_serve_is_refused(
     made, client_auth: str, words: str, papers: Papers
 ) -> None:
-    """The key of the configuration, the file and what is wrong are told."""
+    """An expired or client-only certificate is rejected with the reason."""
     papers.replace(made)
     with pytest.raises(ConfigError, match=words):
         opened(papers, client_auth)
 
 
 def test_a_certificate_of_the_future_is_refused(papers: Papers) -> None:
-    """A machine whose clock is wrong says so at once."""
+    """A certificate that is not valid yet is rejected with a hint about the clock."""
     clock = Clock()
     clock.ms -= 2 * DAY_MS
     with pytest.raises(ConfigError, match=r"is not valid before .* clock right"):
@@ -77,7 +77,7 @@ def test_a_certificate_of_the_future_is_refused(papers: Papers) -> None:
 
 
 def test_a_node_knows_itself_by_its_key_and_others_by_their_names(papers: Papers) -> None:
-    """Only where it listens itself does the name of the certificate not matter."""
+    """A node verifies host names except when it connects to its own listen address."""
     tls = opened(papers)
     tls.set_here(7420, ["0.0.0.0"])
     mine = tls.material.myself
@@ -93,15 +93,15 @@ def test_a_node_knows_itself_by_its_key_and_others_by_their_names(papers: Papers
 def test_nodes_show_certificates_where_clients_may(
     client_auth: str, shown: bool, papers: Papers
 ) -> None:
-    """`optional` is so for clients alone."""
+    """With `client_auth` set to `optional`, peers must still present certificates."""
     assert opened(papers, client_auth).listener.peers_show_certificates is shown
 
 
 # --- replaced files ------------------------------------------------------------------------
 
 
-def test_replaced_files_are_taken_up_when_they_are_the_same_twice(papers: Papers) -> None:
-    """Certificate and key are never replaced at once: a moment is waited before both are read."""
+def test_replaced_files_are_loaded_once_stable(papers: Papers) -> None:
+    """New files load only once two polls agree, as certificate and key change separately."""
     tls = opened(papers)
     first = tls.material
     made = another()
@@ -119,10 +119,10 @@ def test_replaced_files_are_taken_up_when_they_are_the_same_twice(papers: Papers
     assert tls.reloads == 1
 
 
-def test_files_that_cannot_be_used_change_nothing_and_are_told_of(
+def test_unusable_files_are_ignored_and_logged(
     papers: Papers, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A key that is missing keeps the old pair in use; the right one is taken up later."""
+    """A mismatched key is logged once, and the old pair stays in use until it is fixed."""
     tls = opened(papers)
     first = tls.material
     made = another()
@@ -140,10 +140,10 @@ def test_files_that_cannot_be_used_change_nothing_and_are_told_of(
     assert (tls.reloads, tls.reloads_failed) == (1, 1)
 
 
-def test_a_new_certificate_that_is_not_valid_yet_is_taken_up_when_it_is(
+def test_a_future_certificate_is_loaded_once_valid(
     papers: Papers, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Who makes certificates may have a clock that is ahead: nobody has to put it there twice."""
+    """A new certificate that is not valid yet is loaded automatically once it is."""
     clock = Clock()
     tls = opened(papers, clock=clock)
     later = now() + datetime.timedelta(hours=12)
@@ -158,10 +158,10 @@ def test_a_new_certificate_that_is_not_valid_yet_is_taken_up_when_it_is(
     assert "renewed" in tls.material.facts.subject
 
 
-def test_the_end_of_a_certificate_is_told_in_time_once_a_day(
+def test_certificate_expiry_is_logged_daily(
     papers: Papers, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Two weeks before, or the last quarter of what lives shorter; and what has ended."""
+    """Expiry is logged once a day, starting two weeks before the certificate expires."""
     papers.replace(issue(ca(), "long", HERE, now(), server=True, days=100))
     clock = Clock()
     tls = opened(papers, clock=clock)
@@ -174,8 +174,8 @@ def test_the_end_of_a_certificate_is_told_in_time_once_a_day(
     assert " ended at " in caplog.messages[2]
 
 
-def test_what_is_told_to_prometheus(papers: Papers) -> None:
-    """When the certificate ends, and how often files were taken up and refused."""
+def test_tls_metrics(papers: Papers) -> None:
+    """Metrics report the certificate's expiry time, reloads and failed handshakes."""
     tls = opened(papers)
     samples = {s.name: s.value for family in TlsMetrics(tls)() for s in family.samples}
     assert samples["ssgovern_tls_certificate_expiry_timestamp_seconds"] == pytest.approx(
@@ -188,15 +188,15 @@ def test_what_is_told_to_prometheus(papers: Papers) -> None:
 # --- certificates --------------------------------------------------------------------------
 
 
-def test_what_is_made_says_what_it_is_for() -> None:
-    """A node's certificate is for both directions and its hosts, a client's for one; days fit."""
+def test_issued_certificates_have_the_right_usages() -> None:
+    """A node certificate has its hosts and both usages; a client's has only client usage."""
     authority = make_ca("a CA", now(), days=10)
     node = issue(authority, "n", ["a.example", "10.0.0.1", "[::1]"], now(), server=True)
     (facts,) = parse_certificates(node.cert, "n")
     assert facts.names == ("a.example", "10.0.0.1", "::1")
     assert facts.usages == ("server", "client")
     assert (facts.subject, facts.issuer, facts.is_ca) == ("CN=n", "CN=a CA", False)
-    # No longer than who signed it.
+    # A certificate never outlives its CA.
     (signer,) = parse_certificates(authority.cert, "ca")
     assert signer.is_ca
     assert facts.not_after == signer.not_after
@@ -206,14 +206,14 @@ def test_what_is_made_says_what_it_is_for() -> None:
 
 
 @pytest.mark.parametrize("host", ["", "a b", "a..b", "é.example", "*", "x" * 64, "a/b"])
-def test_what_is_no_host_gets_no_certificate(host: str) -> None:
-    """Nothing is made that nobody could dial."""
+def test_an_invalid_host_gets_no_certificate(host: str) -> None:
+    """Issuing a certificate for an invalid host name fails."""
     with pytest.raises(InvalidArgumentError, match="expected the name or the address of a host"):
         issue(ca(), "n", [host], now(), server=True)
 
 
 def test_files_without_certificates_are_named(tmp_path: Path) -> None:
-    """Also where there is no file at all."""
+    """The error for a missing or invalid certificate file names the file."""
     file = tmp_path / "x.pem"
     with pytest.raises(InvalidArgumentError, match=r"x\.pem: cannot be read"):
         read_certificates(str(file))

@@ -1,4 +1,4 @@
-"""What primaries ask and send: each once at a time, the newest, and not more than fits."""
+"""A primary's snapshots, controller requests and messages: deduplicated and bounded."""
 
 from __future__ import annotations
 
@@ -40,18 +40,18 @@ async def primary(node: Hosting) -> None:
     await settle()
 
 
-# --- whole shards ----------------------------------------------------------------------------
+# --- snapshots -------------------------------------------------------------------------------
 
 
 def wants_snapshot(node: Hosting, epoch: int = 1) -> None:
-    """Let the peer's log begin and end before all that this node's log remembers."""
-    # A new life of the peer is asked for its log anew; the answer is about what was asked.
+    """Make the peer report a log that ends before this node's retained entries."""
+    # A reconnected peer is probed again, and its reply must refer to that probe.
     asked = node.said(AppendEntries)[-1].prev
     node.tell(Mismatch(SHARD, PEER, 1, epoch, asked, LogPosition(0, 0), LogPosition(0, 0)))
 
 
 async def forgetful(node: Hosting) -> None:
-    """Let this node be a primary that has released its log, and its replica lose the link."""
+    """Make this node a primary with a compacted log, then reconnect its replica."""
     await primary(node)
     node.propose("a")
     await settle()
@@ -63,14 +63,14 @@ async def forgetful(node: Hosting) -> None:
     node.host.on_link(PEER)
 
 
-def test_a_shard_goes_to_a_node_once_at_a_time() -> None:
-    """However long it takes: who does not answer meanwhile is not sent the same again."""
+def test_one_snapshot_per_replica_at_a_time() -> None:
+    """A replica is not sent a second snapshot while the first is still in transit."""
 
     async def body(node: Hosting) -> None:
         await forgetful(node)
         for _ in range(8):
             wants_snapshot(node)
-            # The primary takes it for lost, and asks the replica anew.
+            # The primary assumes that the snapshot was lost and probes the replica again.
             for _ in range(40):
                 await asyncio.sleep(0.5)
                 node.lease()
@@ -87,7 +87,7 @@ def test_a_shard_goes_to_a_node_once_at_a_time() -> None:
 
 
 def test_no_snapshot_of_an_older_epoch_is_sent() -> None:
-    """Who waited for its turn until it was deposed has nothing to say."""
+    """A queued snapshot is dropped if the primary is deposed before it is sent."""
 
     async def body(node: Hosting) -> None:
         await forgetful(node)
@@ -105,8 +105,8 @@ def test_no_snapshot_of_an_older_epoch_is_sent() -> None:
     simulate(body)
 
 
-def test_who_is_to_hold_a_shard_no_more_is_sent_no_more_of_it() -> None:
-    """However slow its link is: others wait for their turn. It keeps nothing of what it has."""
+def test_a_snapshot_to_a_removed_replica_is_aborted() -> None:
+    """A snapshot transfer to a removed replica is aborted, and the receiver discards it."""
 
     class SlowLinks(FakeLinks):
         async def send_paced(self, node: NodeId, type_: int, bodies: Iterable[bytes]) -> bool:
@@ -141,7 +141,7 @@ def test_who_is_to_hold_a_shard_no_more_is_sent_no_more_of_it() -> None:
     simulate(body)
 
 
-# --- questions -------------------------------------------------------------------------------
+# --- requests to the controller --------------------------------------------------------------
 
 
 def asking(body: Callable[[], Awaitable[None]]) -> None:
@@ -151,9 +151,8 @@ def asking(body: Callable[[], Awaitable[None]]) -> None:
     run_world(0, main)
 
 
-def test_the_newest_question_is_asked_when_its_turn_comes() -> None:
-    """At most so many at a time; those that wait give way to newer ones of their shard, and those
-    that are being asked are followed by them."""
+def test_the_newest_request_per_shard_is_sent() -> None:
+    """Concurrent requests are limited, and only a shard's newest queued request is sent."""
 
     async def body() -> None:
         gate = asyncio.Event()
@@ -179,8 +178,8 @@ def test_the_newest_question_is_asked_when_its_turn_comes() -> None:
     asking(body)
 
 
-def test_a_refusal_is_told_and_asked_again_later() -> None:
-    """What was refused is no longer under way, so that it may be asked anew."""
+def test_a_rejected_request_can_be_retried() -> None:
+    """A rejected request is reported to its caller and can be sent again."""
 
     async def body() -> None:
         refused: list[SsGovernError] = []
@@ -201,8 +200,8 @@ def _unexpected(error: SsGovernError) -> None:
     raise AssertionError(error)
 
 
-def test_a_replica_that_caught_up_is_asked_for() -> None:
-    """As soon as it holds the first entry of the epoch, in the name of this life and row."""
+def test_a_caught_up_replica_is_proposed_as_in_sync() -> None:
+    """The primary requests an in-sync change once a replica has the epoch's first entry."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -222,7 +221,7 @@ def test_a_replica_that_caught_up_is_asked_for() -> None:
 
 
 def test_messages_leave_in_their_order_in_frames_that_fit() -> None:
-    """What is too much for one frame is split, and none is left behind."""
+    """Messages too large for one frame are split over several, in order and without loss."""
     links = FakeLinks()
     outbox = Outbox(links, lambda: 7)
     big = b"x" * (limits.REPLICATION_BATCH_BYTES // 3)
@@ -241,8 +240,8 @@ def test_messages_leave_in_their_order_in_frames_that_fit() -> None:
     assert len(links.sent) == 4
 
 
-def test_what_cannot_leave_is_dropped_and_counted() -> None:
-    """The cores send again; nothing piles up for a node that is not there."""
+def test_unsendable_messages_are_dropped_and_counted() -> None:
+    """Messages for a disconnected node are dropped and counted, since the cores resend."""
     links = FakeLinks()
     links.open = False
     outbox = Outbox(links, lambda: 7)
@@ -253,8 +252,8 @@ def test_what_cannot_leave_is_dropped_and_counted() -> None:
     assert (outbox.dropped, links.sent) == (1, [])
 
 
-def test_what_waits_for_a_role_is_bounded() -> None:
-    """A node that knows no role for a shard yet keeps the newest messages, and few bytes."""
+def test_the_backlog_of_a_shard_without_a_role_is_bounded() -> None:
+    """A shard without a role keeps only the newest messages, limited by count and bytes."""
 
     async def body(node: Hosting) -> None:
         big = b"x" * (limits.REPLICATION_BACKLOG_BYTES_MAX // 3)
@@ -275,8 +274,8 @@ def test_what_waits_for_a_role_is_bounded() -> None:
     simulate(body)
 
 
-def test_messages_for_shards_that_are_not_here_end_nothing() -> None:
-    """Whatever a peer says to a node in no role, it is kept for a while or forgotten."""
+def test_messages_for_unhosted_shards_are_harmless() -> None:
+    """Messages for shards that the node does not host do not prevent a later promotion."""
 
     async def body(node: Hosting) -> None:
         node.found()

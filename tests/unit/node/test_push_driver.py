@@ -1,4 +1,4 @@
-"""The task that writes to subscribers gives the loop its turns, and forgets nobody."""
+"""The push driver yields to the event loop and reaches every subscriber."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from ssgovern.wire.pb import native_pb2
 
 
 class FakeServer:
-    """What the driver sees of a server."""
+    """The part of a server that the driver uses."""
 
     def __init__(self) -> None:
         self.lacking: dict[Follower, None] = {}
 
 
 class Turns:
-    """Counts, turn by turn of the loop, how much was pushed."""
+    """Tracks the most pushes made in one loop iteration."""
 
     def __init__(self, rig: Rig) -> None:
         self._rig = rig
@@ -63,8 +63,8 @@ def driven(body: Callable[[Rig, PushDriver, FakeServer, Turns], Coroutine[Any, A
     run_world(0, main)
 
 
-def test_catching_up_many_gives_the_loop_its_turns() -> None:
-    """However many subscribers lack however much, one turn tells a bounded number of services."""
+def test_catch_up_yields_to_the_loop() -> None:
+    """Catching up many subscribers makes a bounded number of pushes per loop iteration."""
 
     async def body(rig: Rig, driver: PushDriver, server: FakeServer, turns: Turns) -> None:
         known = {ServiceKey("prod", "default", f"s{n}"): LogPosition(1, 1) for n in range(100)}
@@ -83,8 +83,8 @@ def test_catching_up_many_gives_the_loop_its_turns() -> None:
     driven(body)
 
 
-def test_a_wide_audience_gives_the_loop_its_turns() -> None:
-    """A change for many is told in slices, and everybody is told."""
+def test_a_wide_fan_out_yields_to_the_loop() -> None:
+    """A change with many subscribers is pushed in slices and reaches all of them."""
 
     async def body(rig: Rig, driver: PushDriver, server: FakeServer, turns: Turns) -> None:
         followers = [Follower(rig) for _ in range(2 * limits.FAN_OUT_SLICE + 10)]
@@ -107,8 +107,8 @@ def test_a_wide_audience_gives_the_loop_its_turns() -> None:
     driven(body)
 
 
-def test_many_changes_for_few_give_the_loop_its_turns() -> None:
-    """However many services change with one batch, one turn tells a bounded number of them."""
+def test_pushing_many_changes_yields_to_the_loop() -> None:
+    """A batch that changes many services makes a bounded number of pushes per iteration."""
 
     async def body(rig: Rig, driver: PushDriver, server: FakeServer, turns: Turns) -> None:
         followers = [Follower(rig) for _ in range(10)]
@@ -129,10 +129,10 @@ def test_many_changes_for_few_give_the_loop_its_turns() -> None:
     driven(body)
 
 
-def test_who_waits_for_subscribers_is_answered_while_there_is_more_to_tell(
+def test_a_delivery_wait_times_out_under_load(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A wait ends at its deadline, also if changes come faster than they can be told."""
+    """A delivery wait ends at its deadline even if changes arrive faster than they are pushed."""
     monkeypatch.setattr(limits, "FAN_OUT_SLICE", 1)
 
     async def body(rig: Rig, driver: PushDriver, server: FakeServer, turns: Turns) -> None:
@@ -159,10 +159,10 @@ def test_who_waits_for_subscribers_is_answered_while_there_is_more_to_tell(
     driven(body)
 
 
-def test_many_who_wait_for_subscribers_are_seen_to_one_by_one(
+def test_delivery_waits_are_checked_one_at_a_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """A look at all subscribers is long: others are heard, and changes told, between any two."""
+    """Only one delivery wait is checked per loop iteration, since each scans all subscribers."""
 
     async def body(rig: Rig, driver: PushDriver, server: FakeServer, turns: Turns) -> None:
         applied, looked, turn = rig.push.applied, [], 0

@@ -1,4 +1,4 @@
-"""A candidate that decides alone begins a life that is newer than all that anybody knows."""
+"""Forced recovery of one candidate, into a state newer than any other node's."""
 
 from __future__ import annotations
 
@@ -86,8 +86,8 @@ async def recover(machine: StoppedMachine, *voters: NodeId) -> None:
     await recover_alone(machine.open_disk, DATA, machine, voters or (ONE,))
 
 
-def test_everything_that_rises_is_raised() -> None:
-    """Term, index, map version, epochs, versions and sessions are beyond what others can know."""
+def test_all_counters_jump() -> None:
+    """Recovery advances the term, index, versions, epochs and sessions by `EPOCH_JUMP`."""
     machine = candidate()
     run(recover(machine))
     _, found = run(open_storage(machine))
@@ -106,8 +106,8 @@ def test_everything_that_rises_is_raised() -> None:
     assert row.version == 20 + JUMP
 
 
-def test_the_cluster_goes_on_from_there() -> None:
-    """A node registers again, even in the same life of its process, and its shards are served."""
+def test_the_cluster_resumes_after_recovery() -> None:
+    """After recovery, a node can register without a restart and becomes primary again."""
     machine = candidate()
     run(recover(machine))
     _, found = run(open_storage(machine))
@@ -126,8 +126,8 @@ def test_the_cluster_goes_on_from_there() -> None:
     state.validate()
 
 
-def test_a_backup_has_who_may_do_what_as_the_furthest_candidate_knows_it() -> None:
-    """It is in the metadata log; reading it there changes nothing, and other nodes have none."""
+def test_a_backup_reads_access_from_the_newest_candidate() -> None:
+    """A backup reads access state from the newest metadata log, without modifying it."""
     machine = candidate()
     storage, _ = run(open_storage(machine))
     ann = AccessChange(users=(User("ann", "$argon2id$", ("admin",)),))
@@ -148,7 +148,7 @@ def test_a_backup_has_who_may_do_what_as_the_furthest_candidate_knows_it() -> No
 
 
 def test_a_crash_leaves_the_old_log_or_the_new_one() -> None:
-    """At any step: what was agreed is there, with the old candidates or the new ones."""
+    """A crash at any step of recovery leaves either the old or the new metadata log."""
 
     def check(machine: StoppedMachine) -> None:
         known = run(inspect_candidate(machine.open_disk, DATA))
@@ -166,8 +166,8 @@ def test_a_crash_leaves_the_old_log_or_the_new_one() -> None:
     assert crash_everywhere(candidate, recover, check) > 10
 
 
-def test_what_was_there_is_kept_aside() -> None:
-    """The log as it was is in a folder of its own."""
+def test_the_old_log_is_set_aside() -> None:
+    """Recovery keeps the old log in a separate directory."""
     machine = candidate()
     before = machine.image(f"{DATA}/metadata").read("wal-0000000000000001.log").rstrip(b"\0")
     run(recover(machine))
@@ -180,8 +180,8 @@ def test_what_was_there_is_kept_aside() -> None:
     ("voters", "why"),
     [((TWO,), "has to be a candidate"), ((ONE, NodeId(9)), "was no candidate")],
 )
-def test_strangers_cannot_be_candidates(voters: tuple[NodeId, ...], why: str) -> None:
-    """Only this node and others that were candidates; nothing is written else."""
+def test_only_former_candidates_can_be_voters(voters: tuple[NodeId, ...], why: str) -> None:
+    """The new voters must be former candidates and include this node."""
     machine = candidate()
     with pytest.raises(ConfigError, match=why):
         run(recover(machine, *voters))
@@ -189,16 +189,18 @@ def test_strangers_cannot_be_candidates(voters: tuple[NodeId, ...], why: str) ->
 
 
 def test_only_a_candidate_can_be_recovered() -> None:
-    """The directory of another node is refused."""
+    """Recovery rejects the data directory of a node that is not a candidate."""
     machine = StoppedMachine()
     run(make_node(machine, [start_of(SHARD)], clustered=True))
     with pytest.raises(ConfigError, match="not the data directory of a candidate"):
         run(recover(machine))
 
 
-def test_a_snapshot_that_knows_more_than_its_place_in_the_log_is_not_taken_back() -> None:
-    """A candidate that heard nobody lead was told what is agreed by others: that is in the state
-    it then kept, and older entries behind the snapshot must not be replayed over it."""
+def test_a_snapshot_ahead_of_its_index_is_not_rolled_back() -> None:
+    """Older entries are not replayed over a snapshot whose state is ahead of its Raft index.
+
+    A candidate without a leader gets such a state by fetching metadata from other nodes.
+    """
     machine = candidate()
     _, known = run(open_storage(machine))
     metadata = Metadata()

@@ -1,4 +1,4 @@
-"""What a candidate promised is on its disk: after every crash, and never taken for nothing."""
+"""Raft storage: terms, votes and entries survive crashes, and any loss is detected."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ async def at_once(operation: str) -> None:
 
 
 class Directories:
-    """The two directories of a candidate, through all its lives."""
+    """A candidate's log and snapshot directories, kept across restarts."""
 
     def __init__(self, storage: type[RaftStorage] = RaftStorage, *, segment_bytes: int = 300):
         self.log = DiskImage()
@@ -66,7 +66,7 @@ def entry(index: int, term: int, payload: bytes | RaftConfig | None = b"x") -> R
 
 
 def test_all_kinds_of_entries_come_back() -> None:
-    """Commands, members, and the nothing that a term begins with; also an empty-looking one."""
+    """Command, membership and no-op entries all survive a power cut."""
     members = RaftConfig((NodeId(1), NodeId(2)), (NodeId(1),), (NodeId(9),))
     entries = (entry(1, 1, None), entry(2, 1, b"\x00"), entry(3, 2, members), entry(4, 2))
     directories = Directories()
@@ -78,8 +78,8 @@ def test_all_kinds_of_entries_come_back() -> None:
     assert recovered == Recovered(HardState(2, NodeId(3)), FIRST, list(entries))
 
 
-def test_an_entry_at_an_index_that_is_there_replaces_it_and_all_that_follows() -> None:
-    """Also one of a lower term than what it replaces: positions are no order here."""
+def test_overwriting_an_index_truncates_the_log() -> None:
+    """Writing at an existing index replaces the log from there on, even with a lower term."""
     directories = Directories()
     storage, _ = directories.open()
     run(storage.write(batch(entry(1, 1), entry(2, 3), entry(3, 3), hard=HardState(3))))
@@ -89,7 +89,7 @@ def test_an_entry_at_an_index_that_is_there_replaces_it_and_all_that_follows() -
 
 
 def test_an_installed_snapshot_takes_the_place_of_the_log() -> None:
-    """Entries of before are gone, and the log goes on behind the snapshot."""
+    """An installed snapshot discards earlier entries, and the log continues after it."""
     installed = Snapshot(50, 4, RaftConfig((NodeId(7),)), bytes(1000))
     directories = Directories()
     storage, _ = directories.open()
@@ -101,7 +101,7 @@ def test_an_installed_snapshot_takes_the_place_of_the_log() -> None:
 
 
 def test_a_crash_between_an_installed_snapshot_and_its_record_is_healed() -> None:
-    """The stale log is dropped at recovery, and what follows the snapshot is no gap later."""
+    """If a crash follows a snapshot's installation, recovery drops the stale log."""
     installed = Snapshot(50, 4, FIRST.config, b"state")
     directories = Directories()
     storage, _ = directories.open()
@@ -115,7 +115,7 @@ def test_a_crash_between_an_installed_snapshot_and_its_record_is_healed() -> Non
 
 
 def compacted(directories: Directories) -> RaftStorage:
-    """A vote, many segments of entries after it, and a snapshot that makes most superfluous."""
+    """Write a vote and many segments of entries, then compact most of them."""
     storage, _ = directories.open()
     run(storage.write(batch(hard=HardState(3, NodeId(2)))))
     for index in range(1, 31):
@@ -124,8 +124,8 @@ def compacted(directories: Directories) -> RaftStorage:
     return storage
 
 
-def test_a_promise_outlives_the_segment_it_stood_in() -> None:
-    """Releasing the log must not release the vote: the node would give it once more."""
+def test_a_vote_survives_compaction() -> None:
+    """A vote survives the deletion of its segment, so the node cannot vote twice."""
     directories = Directories()
     compacted(directories)
     directories.cut_power(random.Random(0), PowerCut.ALL_LOST)
@@ -136,15 +136,15 @@ def test_a_promise_outlives_the_segment_it_stood_in() -> None:
 
 
 def test_a_promise_lost_at_release_is_noticed() -> None:
-    """The planted bug that does not repeat it is found by the next start."""
+    """Recovery detects the planted bug that drops the vote during compaction."""
     directories = Directories(MUTANTS["promise-lost-at-release"].storage)
     compacted(directories)
     with pytest.raises(CorruptionError, match="term 3 was seen"):
         directories.open()
 
 
-def test_a_directory_that_must_hold_something_is_not_begun_anew() -> None:
-    """Who voted before and finds nothing refuses, instead of voting again."""
+def test_an_unexpectedly_empty_directory_is_corruption() -> None:
+    """An existing candidate with empty storage refuses to start, rather than vote again."""
     with pytest.raises(CorruptionError, match="there is no snapshot"):
         Directories().open(first=None)
 
@@ -155,7 +155,7 @@ def remove(image: DiskImage) -> None:
 
 
 def test_a_log_without_its_snapshot_is_damage() -> None:
-    """A lost snapshot is never an empty state."""
+    """A missing snapshot is corruption, not an empty state."""
     directories = Directories()
     compacted(directories)
     remove(directories.snapshots)
@@ -164,7 +164,7 @@ def test_a_log_without_its_snapshot_is_damage() -> None:
 
 
 def test_a_snapshot_without_its_log_is_damage() -> None:
-    """A lost log is never a node that has promised nothing."""
+    """A missing log is corruption, not a node that never voted."""
     directories = Directories()
     compacted(directories)
     remove(directories.log)
@@ -172,8 +172,8 @@ def test_a_snapshot_without_its_log_is_damage() -> None:
         directories.open()
 
 
-def test_an_older_snapshot_than_the_log_leans_on_is_damage() -> None:
-    """A snapshot restored from a backup does not continue a log that begins behind it."""
+def test_a_snapshot_older_than_the_log_is_damage() -> None:
+    """A snapshot that ends before the log begins is corruption."""
     directories = Directories()
     directories.open()
     older = {name: directories.snapshots.read(name) for name in directories.snapshots.names()}
@@ -188,7 +188,7 @@ def test_an_older_snapshot_than_the_log_leans_on_is_damage() -> None:
 
 
 def test_damage_to_what_was_durable_is_refused_and_changes_nothing() -> None:
-    """Every proven byte counts: a flipped bit anywhere in it ends the start."""
+    """A flipped bit anywhere in durable data fails recovery and leaves the file unmodified."""
     directories = Directories(segment_bytes=1 << 20)
     storage, _ = directories.open()
     run(storage.write(batch(entry(1, 1), hard=HardState(1, NodeId(1)))))
@@ -205,7 +205,7 @@ def test_damage_to_what_was_durable_is_refused_and_changes_nothing() -> None:
 
 
 def test_the_directory_of_another_candidate_is_refused() -> None:
-    """Two candidates with one log would vote twice."""
+    """Storage written under another identity is rejected, to prevent double voting."""
     directories = Directories()
     directories.open()
     with pytest.raises(ConfigError):
@@ -213,7 +213,7 @@ def test_the_directory_of_another_candidate_is_refused() -> None:
 
 
 def test_a_full_disk_refuses_a_batch_which_can_be_written_again() -> None:
-    """Nothing of it is there before, all of it after there is space."""
+    """A batch rejected by a full disk leaves no trace and can be written later."""
     directories = Directories()
     storage, _ = directories.open()
     wanted = batch(entry(1, 1, bytes(100)), hard=HardState(1, NodeId(2)))
@@ -231,7 +231,7 @@ def test_a_full_disk_refuses_a_batch_which_can_be_written_again() -> None:
 
 
 def test_a_candidate_that_starts_on_a_full_disk_keeps_its_promises() -> None:
-    """Also when a snapshot was installed, and there was no space to write that down."""
+    """A start on a full disk recovers the vote and a snapshot whose log record did not fit."""
     directories = Directories()
     storage, _ = directories.open()
     run(storage.write(batch(entry(1, 1), hard=HardState(1, NodeId(2)))))
@@ -253,7 +253,7 @@ def test_a_candidate_that_starts_on_a_full_disk_keeps_its_promises() -> None:
 
 
 def test_no_space_for_a_snapshot_keeps_the_log() -> None:
-    """A snapshot that did not fit has changed nothing."""
+    """A compaction that fails on a full disk changes nothing."""
     directories = Directories()
     storage, _ = directories.open()
     run(storage.write(batch(entry(1, 1), entry(2, 1), hard=HardState(1))))
@@ -264,8 +264,8 @@ def test_no_space_for_a_snapshot_keeps_the_log() -> None:
     assert recovered == Recovered(HardState(1), FIRST, [entry(1, 1), entry(2, 1)])
 
 
-def test_a_failed_sync_ends_it() -> None:
-    """A second try would prove nothing."""
+def test_a_failed_sync_is_permanent() -> None:
+    """After a failed fsync, later writes fail too, because a retry would prove nothing."""
     directories = Directories()
     storage, _ = directories.open()
     directories.log.fail_syncs = 1
@@ -275,7 +275,7 @@ def test_a_failed_sync_ends_it() -> None:
 
 
 def test_bytes_on_disk() -> None:
-    """The layout of records is one that later programs have to read."""
+    """Records have the fixed byte layout that later versions must be able to read."""
     directories = Directories(segment_bytes=1 << 20)
     storage, _ = directories.open()
     entries = (entry(1, 2, None), entry(2, 2, b"cmd"), entry(3, 2, FIRST.config))
@@ -296,7 +296,7 @@ def test_bytes_on_disk() -> None:
 
 
 class Model:
-    """What the disk has to hold: the acknowledged state, and those it may have come to."""
+    """The states allowed on disk: the acknowledged one, and those of a partial write."""
 
     def __init__(self) -> None:
         self.hard = HardState()
@@ -310,7 +310,7 @@ class Model:
         return Recovered(self.hard, self.snapshot, kept)
 
     def begin(self, batch: Ready) -> None:
-        """The batch is on its way: a prefix of it may be what a crash leaves."""
+        """Start a batch; a crash may leave any prefix of it."""
         self.allowed = [self.state()]
         if batch.hard_state is not None:
             self.hard = batch.hard_state
@@ -332,7 +332,7 @@ class Model:
 
 
 def live(storage: RaftStorage, model: Model, rng: random.Random, steps: int) -> None:
-    """Write what a core could want: new terms, votes, conflicts, snapshots."""
+    """Write random terms, votes, conflicting entries and snapshots, as a core might."""
     for _ in range(steps):
         log = RaftLog(model.snapshot, model.entries)
         low = log.snapshot.index
@@ -372,7 +372,7 @@ def live(storage: RaftStorage, model: Model, rng: random.Random, steps: int) -> 
 
 
 def crashing_at(operation: int) -> Callable[[str], Awaitable[None]]:
-    """Return the latency of a disk that takes its process with it."""
+    """Return a disk latency hook that crashes at the given operation."""
     count = 0
 
     async def latency(_: str) -> None:
@@ -385,7 +385,7 @@ def crashing_at(operation: int) -> Callable[[str], Awaitable[None]]:
 
 
 def crash_at(operation: int, seed: int, mode: PowerCut | None) -> bool:
-    """Live until the disk was asked `operation` times, crash, and look. False: it came through."""
+    """Crash at the given disk operation and check recovery; return False if never reached."""
     rng = random.Random(seed)
     directories = Directories(segment_bytes=rng.choice((150, 400)))
     model = Model()
@@ -399,7 +399,7 @@ def crash_at(operation: int, seed: int, mode: PowerCut | None) -> bool:
     if mode is not None:
         directories.cut_power(random.Random(operation), mode)
     for _ in range(2):
-        # The second time: what the first recovery did is recovered as well.
+        # The second round also recovers the writes of the first recovery.
         storage, recovered = directories.open()
         log = RaftLog(recovered.snapshot, recovered.entries)
         log.validate()
@@ -415,15 +415,15 @@ def crash_at(operation: int, seed: int, mode: PowerCut | None) -> bool:
 def test_a_crash_at_any_operation_leaves_the_state_before_or_after(
     seed: int, mode: PowerCut | None
 ) -> None:
-    """Whatever the disk was doing: promises and entries are those of before, or a prefix on."""
+    """A crash at any disk operation leaves the previous state plus a prefix of the write."""
     operation = 1
     while crash_at(operation, seed, mode):
         operation += 1
     assert operation > 60, "too short a life"
 
 
-def test_a_crash_within_recovery_leaves_it_to_the_next() -> None:
-    """Recoveries that are cut off, one after the other, lose nothing."""
+def test_recovery_is_crash_safe() -> None:
+    """Repeated crashes during recovery lose nothing."""
     for operation in range(1, 40):
         rng = random.Random(operation)
         directories = Directories()

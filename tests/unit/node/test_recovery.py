@@ -1,4 +1,4 @@
-"""What is read back of a data directory: all of it, as it was left, or a refusal."""
+"""Recovery of a data directory: it restores the exact state or fails."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def entry(revision: int) -> LogEntry:
 
 
 def test_a_gap_between_entries_is_damage() -> None:
-    """A shard whose log jumps a revision lost an entry or its snapshot: the node stops."""
+    """A gap in a shard's revisions raises `CorruptionError`."""
 
     async def program() -> None:
         wal_disk = SimDisk(DiskImage(), at_once)
@@ -54,7 +54,7 @@ def test_a_gap_between_entries_is_damage() -> None:
 
 
 def test_an_entry_of_a_newer_version_is_refused() -> None:
-    """A record of an unknown kind is told as what it is, not skipped and not a crash."""
+    """A record of an unknown kind is reported as written by a newer version."""
 
     async def program() -> None:
         wal_disk = SimDisk(DiskImage(), at_once)
@@ -109,7 +109,7 @@ FIRST, SECOND = named(1, 1, "first"), named(1, 2, "second")
 
 
 def test_a_replica_gets_its_log_unapplied() -> None:
-    """States are as their snapshots are; what follows is handed over as the log, with its bytes."""
+    """Recovery applies the snapshot and returns later entries as an unapplied log."""
 
     async def program() -> None:
         third = named(2, 3, "third")
@@ -126,8 +126,8 @@ def test_a_replica_gets_its_log_unapplied() -> None:
     asyncio.run(program())
 
 
-def test_what_is_known_to_be_committed_is_applied() -> None:
-    """Before anybody waits for this node: it may be all of a long log. The rest may be cut yet."""
+def test_committed_entries_are_applied() -> None:
+    """Recovery applies entries up to the commit marker only, as the rest may be truncated."""
 
     async def program() -> None:
         records = [FIRST, SECOND, committed_record(SHARD, LogPosition(1, 2)), named(2, 3, "third")]
@@ -135,15 +135,15 @@ def test_what_is_known_to_be_committed_is_applied() -> None:
         state, log = found.states[SHARD], found.logs[SHARD]
         assert (state.position, instances_of(state)) == (LogPosition(1, 2), ["first", "second"])
         assert state.take_changes() == []
-        # Replicas that are behind may need them still.
+        # The entries stay in the log, because lagging replicas may need them.
         assert (log.base, log.tail) == (LogPosition(1, 1), LogPosition(2, 3))
         assert found.snapshotted == {SHARD: LogPosition(1, 1)}
 
     asyncio.run(program())
 
 
-def test_what_was_replaced_or_cut_does_not_come_back() -> None:
-    """A start finds the log as the last record left it, not all that was ever in it."""
+def test_replaced_or_truncated_entries_stay_gone() -> None:
+    """Recovery does not restore entries that were overwritten or truncated."""
 
     async def program() -> None:
         instead = named(2, 2, "instead")
@@ -156,8 +156,8 @@ def test_what_was_replaced_or_cut_does_not_come_back() -> None:
     asyncio.run(program())
 
 
-def test_a_snapshot_from_elsewhere_takes_the_place_of_the_log() -> None:
-    """With its cut on disk or not, nothing of the log that it replaced follows it."""
+def test_an_installed_snapshot_replaces_the_log() -> None:
+    """An installed snapshot replaces the old log, whether or not its cut record was written."""
 
     async def program() -> None:
         state = snapshot_of(FIRST, named(2, 2, "instead"))
@@ -171,8 +171,8 @@ def test_a_snapshot_from_elsewhere_takes_the_place_of_the_log() -> None:
     asyncio.run(program())
 
 
-def test_what_follows_a_snapshot_from_elsewhere_follows_no_hole() -> None:
-    """A start that finds the snapshot without its cut writes the cut before all that follows."""
+def test_an_installed_snapshot_leaves_no_gap() -> None:
+    """Recovery writes a snapshot's missing cut record, so later entries leave no gap."""
 
     async def program() -> None:
         state = snapshot_of(FIRST, SECOND, named(2, 3, "third"))
@@ -186,7 +186,7 @@ def test_what_follows_a_snapshot_from_elsewhere_follows_no_hole() -> None:
 
 
 def test_a_hole_behind_the_snapshot_is_damage() -> None:
-    """A log that does not reach back to its snapshot has lost entries: the node stops."""
+    """A gap between the snapshot and the log raises `CorruptionError`."""
 
     async def program() -> None:
         with pytest.raises(CorruptionError, match="its snapshot ends at 1/1") as caught:
@@ -207,7 +207,7 @@ def test_a_hole_behind_the_snapshot_is_damage() -> None:
 def test_a_single_node_does_not_misread_the_log_of_a_replica(
     more: list[LogEntry], names: list[str]
 ) -> None:
-    """What was replaced or cut is not applied, though a single node writes no such log."""
+    """Standalone recovery of a replica's log skips overwritten and truncated entries."""
 
     async def program() -> None:
         disks = await directory([FIRST, SECOND, *more], None)
@@ -219,7 +219,7 @@ def test_a_single_node_does_not_misread_the_log_of_a_replica(
 
 
 def test_snapshots_without_a_log_are_damage() -> None:
-    """A log that is gone is not taken for one that is empty: what it held would be lost unseen."""
+    """Snapshots without a WAL are corruption, because writes could be silently lost."""
 
     async def program() -> None:
         _, snapshot_disk = await directory([FIRST], snapshot_of(FIRST))
@@ -231,8 +231,8 @@ def test_snapshots_without_a_log_are_damage() -> None:
 
 
 @pytest.mark.parametrize("read", [recover_all, recover])
-def test_a_log_that_was_let_go_of_needs_its_snapshots(read: Callable[..., Any]) -> None:
-    """Without their directory the node would start empty: the rest of the log has no entries."""
+def test_a_compacted_log_needs_its_snapshots(read: Callable[..., Any]) -> None:
+    """A compacted WAL without snapshots is corruption, not an empty node."""
 
     async def program() -> None:
         wal_disk, snapshot_disk = SimDisk(DiskImage(), at_once), SimDisk(DiskImage(), at_once)

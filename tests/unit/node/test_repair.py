@@ -1,4 +1,4 @@
-"""A repaired directory is one that a node starts on; what it lost is said, and kept aside."""
+"""Repair makes a directory startable, reports the loss, and keeps the damaged files."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ from ssgovern.wire.pb import log_pb2
 
 
 def nobody(*_: object) -> None:
-    """Nobody wants to know."""
+    """Ignore progress reports."""
 
 
 def look(machine: StoppedMachine) -> Report:
@@ -61,7 +61,7 @@ async def mend(machine: StoppedMachine, *, accept_loss: bool = False) -> Repaire
 
 
 def node(*, clustered: bool) -> StoppedMachine:
-    """A node with two shards and a snapshot of one; the other's second entry is damaged."""
+    """Return an intact node with two shards, one of which has a snapshot."""
     machine = StoppedMachine()
     whole = [start_of(OTHER), *entries(OTHER, ["x", "y"]), epoch_promise(SHARD, 4)]
     log = [start_of(SHARD), *entries(SHARD, ["a", "b", "c"]), *whole]
@@ -87,8 +87,8 @@ def damaged(*, clustered: bool) -> StoppedMachine:
     return machine
 
 
-def test_a_whole_directory_is_not_touched() -> None:
-    """Nothing is damaged, nothing is changed by looking."""
+def test_an_intact_directory_is_not_touched() -> None:
+    """Checking an intact directory finds no damage and changes nothing."""
     machine = node(clustered=False)
     before = machine.content()
     report = look(machine)
@@ -100,22 +100,22 @@ def test_a_whole_directory_is_not_touched() -> None:
     }
 
 
-def test_damage_is_told_with_what_it_means() -> None:
-    """Where, which shards, and what to do: different for a node of a cluster and a single one."""
+def test_damage_is_reported_with_advice() -> None:
+    """The report names the affected shards, with advice for a cluster or a standalone node."""
     report = look(damaged(clustered=True))
     assert report.is_damaged
     assert "shard 7" in str(report.findings) or "shards" in str(report.findings)
     assert any("fetches these shards anew" in finding.todo for finding in report.findings)
     report = look(damaged(clustered=False))
     assert any("--accept-loss" in finding.todo for finding in report.findings)
-    # OTHER went on behind the damage, with what its snapshot has: it is whole.
+    # OTHER is intact: its entries after the damage continue from its snapshot.
     doubted = [shard.shard for shard in report.in_doubt]
     assert SHARD in doubted
     assert OTHER not in doubted
 
 
-def test_a_damaged_file_of_access_is_told() -> None:
-    """What keeps a node from starting is not called whole."""
+def test_a_damaged_access_file_is_reported() -> None:
+    """A corrupt access file is reported as damage that cannot be repaired."""
     machine = node(clustered=False)
     root = machine.open_disk(DATA)
     run(root.append(access_store.FILE, [b"ss-govern access 1\n00000000\nbody"], sync=True))
@@ -127,7 +127,7 @@ def test_a_damaged_file_of_access_is_told() -> None:
 
 
 def check_clustered(machine: StoppedMachine) -> None:
-    """Either the damage is still there and the node refuses, or the repair is whole."""
+    """Finish the repair if it was interrupted, then check that it is complete."""
     root = machine.open_disk(DATA)
     if markers.REPAIRING in root.names():
         with pytest.raises(ConfigError, match="repair of the data directory was not finished"):
@@ -144,7 +144,7 @@ def check_clustered(machine: StoppedMachine) -> None:
             nobody,
         )
     )
-    # If nobody else has the shard, an operator may go on with this.
+    # If no other node has the shard, an operator can continue from this prefix.
     assert found.logs[SHARD].tail == LogPosition(1, 2)
     assert found.promises[SHARD] == 4
     assert found.logs[OTHER].tail == LogPosition(1, 4)
@@ -165,13 +165,13 @@ def assert_kept_aside(machine: StoppedMachine) -> None:
     assert found.rstrip(b"\0")[-40:] == original.rstrip(b"\0")[-40:]
 
 
-def test_a_node_of_a_cluster_keeps_what_stands_before_the_damage() -> None:
-    """After a crash at any step: refused, or repaired, with every damaged byte kept aside."""
+def test_a_cluster_node_keeps_entries_before_the_damage() -> None:
+    """Repair keeps the intact prefix and the damaged file, despite a crash at any step."""
     assert crash_everywhere(lambda: damaged(clustered=True), mend, check_clustered) > 15
 
 
 def test_a_single_node_loses_nothing_without_being_asked() -> None:
-    """The loss is refused, and nothing was changed."""
+    """Without `--accept-loss`, a lossy repair of a standalone node fails and changes nothing."""
     machine = damaged(clustered=False)
     before = machine.content()
     with pytest.raises(ConfigError, match="--accept-loss"):
@@ -181,8 +181,8 @@ def test_a_single_node_loses_nothing_without_being_asked() -> None:
     }
 
 
-def test_a_single_node_goes_on_in_a_new_life() -> None:
-    """It keeps what stands before the damage; no epoch is used twice, and the cluster is new."""
+def test_a_repaired_single_node_gets_a_new_cluster_id() -> None:
+    """A repaired standalone node keeps the intact prefix, with new epochs and cluster id."""
 
     def check_single(machine: StoppedMachine) -> None:
         if look(machine).is_damaged:
@@ -202,10 +202,10 @@ def test_a_single_node_goes_on_in_a_new_life() -> None:
 
 
 def test_a_damaged_snapshot_empties_only_its_shard() -> None:
-    """All other shards stay as they are."""
+    """A corrupt snapshot marks only its own shard as damaged."""
     machine = node(clustered=True)
     image = machine.image(f"{DATA}/snapshots")
-    # The log of the shard does not reach back behind the snapshot.
+    # The shard's log no longer has the entries that the snapshot covers.
     wal = machine.image(f"{DATA}/wal")
     for name in wal.names():
         wal.remove(name)
@@ -219,8 +219,8 @@ def test_a_damaged_snapshot_empties_only_its_shard() -> None:
     assert machine.image(f"{DATA}/snapshots").names() == [LIST]
 
 
-def test_a_snapshot_that_is_gone_is_a_shard_that_lost_all() -> None:
-    """Also if nothing in the log speaks of the shard any more."""
+def test_a_missing_snapshot_marks_its_shard_damaged() -> None:
+    """A missing snapshot marks its shard as damaged, even if the log never mentions it."""
     machine = node(clustered=True)
     wal, image = machine.image(f"{DATA}/wal"), machine.image(f"{DATA}/snapshots")
     for name in wal.names():
@@ -268,7 +268,7 @@ def candidate() -> StoppedMachine:
 
 
 def test_a_candidate_that_forgot_its_votes_votes_no_more() -> None:
-    """Damaged metadata is set aside; the node is an ordinary one until it was removed and added."""
+    """Repair sets damaged Raft metadata aside and makes the node a non-candidate."""
     machine = candidate()
     assert not look(machine).is_damaged
     image = machine.image(f"{DATA}/metadata")
@@ -295,7 +295,7 @@ def test_a_candidate_that_forgot_its_votes_votes_no_more() -> None:
 
 
 def test_a_candidate_can_be_made_an_ordinary_node() -> None:
-    """After a crash at any step it is the one or the other, or the repair has to be finished."""
+    """Demoting a candidate is atomic or resumable after a crash at any step."""
 
     def check_votes(machine: StoppedMachine) -> None:
         root = machine.open_disk(DATA)
@@ -322,9 +322,11 @@ def test_a_candidate_can_be_made_an_ordinary_node() -> None:
         run(work(node(clustered=True)))
 
 
-def test_a_member_whose_log_is_gone_does_not_take_nothing_for_everything() -> None:
-    """Its disk may not be mounted. It refuses to start, and a repair has all shards fetched anew:
-    asked to lead with an empty log, it would undo what the others still have."""
+def test_a_member_without_its_log_refuses_to_start() -> None:
+    """A member whose log is missing refuses to start, and repair marks all shards damaged.
+
+    Its disk may be unmounted. As primary with an empty log, it would erase the other copies.
+    """
     machine = StoppedMachine()
     run(make_node(machine, [start_of(SHARD)], clustered=True))
     machine.image(f"{DATA}/wal").remove("wal-0000000000000001.log")

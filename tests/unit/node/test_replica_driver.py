@@ -1,4 +1,4 @@
-"""What a replica does rests on its disk, also when that is full and when a snapshot comes."""
+"""A replica acts only on durable state, even with a full disk or an incoming snapshot."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ async def replica(node: Hosting) -> None:
     await settle()
 
 
-def test_what_is_acknowledged_is_on_disk() -> None:
-    """A reply leaves after the promise and the entries it rests on were written, in that order."""
+def test_acknowledged_entries_are_on_disk() -> None:
+    """A replica acknowledges only after writing the epoch promise and then the entries."""
 
     async def body(node: Hosting) -> None:
         await replica(node)
@@ -37,7 +37,7 @@ def test_what_is_acknowledged_is_on_disk() -> None:
 
 
 def test_a_full_disk_leaves_no_gap() -> None:
-    """Entries that the disk refused were never there: sent again, all is taken and applied."""
+    """Entries rejected by a full disk are rolled back, and are applied when resent."""
 
     async def body(node: Hosting) -> None:
         await replica(node)
@@ -59,14 +59,14 @@ def test_a_full_disk_leaves_no_gap() -> None:
     simulate(body)
 
 
-def test_what_needs_no_disk_is_done_when_the_disk_refuses_others() -> None:
-    """A commit position that waited in turn is not lost with another shard's entries."""
+def test_a_commit_survives_another_shards_failed_write() -> None:
+    """A queued commit position is applied even if the disk rejects another shard's entries."""
 
     async def body(node: Hosting) -> None:
         await replica(node)
         node.append(1, ORIGIN, "")
         await asyncio.sleep(0.0005)
-        # The first entry is being written; that it is committed waits behind it.
+        # The first entry is being written, and its commit is queued behind it.
         node.append(1, LogPosition(1, 1), committed=1)
         node.tell(AppendEntries(OTHER, PEER, 1, ORIGIN, [ShardEntry(1, 1, body_of(""))], 0))
         await asyncio.sleep(0.001)
@@ -84,7 +84,7 @@ def test_what_needs_no_disk_is_done_when_the_disk_refuses_others() -> None:
 
 
 def test_a_snapshot_survives_a_disk_that_is_full_for_a_while() -> None:
-    """Refused before it could begin, it is put in place as soon as there is space."""
+    """A snapshot that arrives while the disk is full is installed once there is space."""
 
     async def body(node: Hosting) -> None:
         await replica(node)
@@ -93,7 +93,7 @@ def test_a_snapshot_survives_a_disk_that_is_full_for_a_while() -> None:
         node.wal.full = True
         node.snapshot(3, state_with(6, epoch=3))
         await settle()
-        # Nothing can be fed to it meanwhile: its log is that of the snapshot already.
+        # The core accepts no input meanwhile: its log already starts at the snapshot.
         node.append(3, LogPosition(3, 6), "x", committed=7)
         await settle()
         assert node.states[SHARD].position.revision == 1
@@ -109,9 +109,8 @@ def test_a_snapshot_survives_a_disk_that_is_full_for_a_while() -> None:
     simulate(body)
 
 
-def test_nothing_is_fed_to_a_core_whose_snapshot_is_on_its_way() -> None:
-    """Entries behind a snapshot are taken when it is in place, not before: the cut would undo
-    them on disk."""
+def test_appends_are_ignored_during_an_installation() -> None:
+    """Appends are ignored while a snapshot is installed, since its cut would erase them."""
 
     async def body(node: Hosting) -> None:
         await replica(node)
@@ -129,8 +128,8 @@ def test_nothing_is_fed_to_a_core_whose_snapshot_is_on_its_way() -> None:
     simulate(body)
 
 
-def test_no_space_for_a_snapshot_is_asked_for_again() -> None:
-    """Until the snapshot is kept, state and log are those before it."""
+def test_saving_a_snapshot_is_retried() -> None:
+    """Saving a snapshot is retried on a full disk, and the state is unchanged until then."""
 
     async def body(node: Hosting) -> None:
         await replica(node)
@@ -148,8 +147,8 @@ def test_no_space_for_a_snapshot_is_asked_for_again() -> None:
     simulate(body)
 
 
-def test_a_row_that_changes_during_an_installation_counts_when_it_is_done() -> None:
-    """A promotion waits for the snapshot, and leads on top of it."""
+def test_a_promotion_waits_for_an_installation() -> None:
+    """A promotion during a snapshot installation takes effect after it."""
 
     async def body(node: Hosting) -> None:
         await replica(node)
@@ -170,7 +169,7 @@ def test_a_row_that_changes_during_an_installation_counts_when_it_is_done() -> N
 
 
 def test_a_disk_that_hangs_for_long_does_not_cost_all_memory() -> None:
-    """What a primary repeats meanwhile is not kept each time; all goes on when the disk does."""
+    """Resent appends queue only up to a limit while the disk hangs; replication then resumes."""
 
     async def body(node: Hosting) -> None:
         await replica(node)

@@ -1,4 +1,4 @@
-"""What leaves a node for another one: few frames, none that the other would refuse."""
+"""Outgoing replication messages are batched into frames within the receiver's limits."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SHARD = ShardId(7)
 
 
 def sent(*messages: Message) -> list[list[Message]]:
-    """Let messages leave for a peer in one turn; return what it gets, frame by frame."""
+    """Send messages to a peer in one flush, and return the decoded frames."""
     links = FakeLinks()
     outbox = Outbox(links, lambda: 9)
     for message in messages:
@@ -28,7 +28,7 @@ def sent(*messages: Message) -> list[list[Message]]:
 
 
 def test_no_frame_holds_more_messages_than_are_accepted() -> None:
-    """Short messages must not fill a frame by their number before they fill it by their bytes."""
+    """Many short messages are split so that no frame exceeds the message count limit."""
     count = limits.REPLICATION_BATCH_MESSAGES_MAX + 1
     frames = sent(*(Appended(SHARD, ME, 9, 1, held) for held in range(count)))
     assert sum(map(len, frames)) == count
@@ -36,7 +36,7 @@ def test_no_frame_holds_more_messages_than_are_accepted() -> None:
 
 
 def test_frames_end_at_their_size_and_keep_the_order() -> None:
-    """Whatever is collected leaves, in its order, a single long message too."""
+    """Frames are split by size and keep the order; an oversized message gets its own frame."""
     long = b"x" * (limits.REPLICATION_BATCH_BYTES // 3)
     appends = [
         AppendEntries(SHARD, ME, 1, LogPosition(1, n), [ShardEntry(1, n + 1, long)], 0)
@@ -50,8 +50,8 @@ def test_frames_end_at_their_size_and_keep_the_order() -> None:
     assert [m.prev.revision for m in decoded if isinstance(m, AppendEntries)] == [1, 2, 3, 4, 5, 6]
 
 
-def test_all_who_are_sent_one_append_get_its_bytes() -> None:
-    """What is encoded once arrives everywhere as it was meant."""
+def test_all_replicas_get_the_same_bytes() -> None:
+    """An append sent to several replicas has the same bytes for each."""
     links = FakeLinks()
     outbox = Outbox(links, lambda: 9)
     append = AppendEntries(SHARD, ME, 1, LogPosition(1, 1), [ShardEntry(1, 2, b"body")], 1)
@@ -63,8 +63,8 @@ def test_all_who_are_sent_one_append_get_its_bytes() -> None:
     assert to_peer == to_third
 
 
-def test_what_is_newer_is_asked_as_soon_as_the_older_question_is_answered() -> None:
-    """That one is refused for what is newer; the same question is asked once at a time."""
+def test_a_newer_request_follows_the_one_in_flight() -> None:
+    """A newer request is sent after the one in flight, and a duplicate is not sent."""
     asked: list[bytes] = []
     refused: list[SsGovernError] = []
 

@@ -1,4 +1,4 @@
-"""What was backed up is what a restored node has, and nothing of its old life counts any more."""
+"""A restored node has the backup's data, under a new cluster id and new epochs."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ ACCESS = AccessState(
 
 
 def nobody(*_: object) -> None:
-    """Nobody wants to know."""
+    """Ignore progress reports."""
 
 
 async def read(machine: StoppedMachine, *paths: str) -> Longest:
@@ -92,7 +92,7 @@ def backed_up() -> StoppedMachine:
 
 
 def test_a_backup_of_a_directory_changes_nothing_in_it() -> None:
-    """Not a byte of the directory is different afterwards."""
+    """Taking a backup does not modify the data directory."""
     machine = node()
     before = {path: files for path, files in machine.content().items() if files}
     manifest = run(back_up(machine, DATA))
@@ -103,8 +103,8 @@ def test_a_backup_of_a_directory_changes_nothing_in_it() -> None:
     assert (manifest.instances, manifest.epoch_max) == (3, 5)
 
 
-def test_what_was_backed_up_is_there_in_a_new_life() -> None:
-    """All instances and sessions; a new cluster id; epochs above all that the old life can give."""
+def test_a_restore_keeps_the_data_under_new_epochs() -> None:
+    """A restore keeps all instances and sessions, with a new cluster id and higher epochs."""
     machine = backed_up()
     old = run(recovered(machine))
     run(restore(machine))
@@ -124,15 +124,15 @@ def access_at(machine: StoppedMachine, path: str) -> AccessChange:
     return access_store.load(machine.open_disk(path)).whole()
 
 
-def test_who_may_do_what_is_restored() -> None:
-    """Users, tokens and roles are what they were, so that no program needs a new token."""
+def test_access_state_is_restored() -> None:
+    """Users, tokens and roles are restored unchanged."""
     machine = backed_up()
     run(restore(machine))
     assert access_at(machine, NEW) == ACCESS.whole()
 
 
 def test_a_damaged_file_of_access_does_not_keep_the_instances_out_of_a_backup() -> None:
-    """The backup is taken, and says what it lacks; restored, nobody is set up."""
+    """A backup succeeds without a corrupt access file, and its manifest records why."""
     machine = node()
     machine.image(DATA).flip_bit(access_store.FILE, 40, 1)
     manifest = run(back_up(machine, DATA))
@@ -142,8 +142,8 @@ def test_a_damaged_file_of_access_does_not_keep_the_instances_out_of_a_backup() 
     assert access_store.FILE not in machine.open_disk(NEW).names()
 
 
-def test_nobody_of_a_restore_that_was_cut_short_is_let_in_by_the_next() -> None:
-    """Another backup may be taken for the second attempt; only who is in that one may come."""
+def test_access_state_of_an_interrupted_restore_is_removed() -> None:
+    """A new restore removes the access file left by an interrupted one."""
     machine = backed_up()
     image = machine.image(BACKUPS)
     image.append("old.ssgb", [bytes.fromhex((GOLDEN / "backup_v1.hex").read_text())])
@@ -154,8 +154,8 @@ def test_nobody_of_a_restore_that_was_cut_short_is_let_in_by_the_next() -> None:
     assert access_store.FILE not in machine.open_disk(NEW).names()
 
 
-def test_positions_of_the_old_life_are_not_trusted() -> None:
-    """Who knows a service at any position of the old life, or of what it became, gets it whole."""
+def test_positions_from_before_a_restore_are_not_trusted() -> None:
+    """A subscriber with a position from before the restore gets a full snapshot."""
     machine = backed_up()
     run(restore(machine))
     state = run(recovered(machine, NEW)).states[SHARD]
@@ -165,8 +165,8 @@ def test_positions_of_the_old_life_are_not_trusted() -> None:
             assert state.catch_up(key, LogPosition(epoch, revision)).kind == "snapshot"
 
 
-def test_a_crash_in_a_restore_leaves_nobody_s_directory_or_the_new_one() -> None:
-    """After a crash at any step the node refuses to start or has everything; again works."""
+def test_a_restore_is_crash_safe() -> None:
+    """After a crash at any step, a restore is either complete or can be run again."""
 
     def check(machine: StoppedMachine) -> None:
         root = machine.open_disk(NEW)
@@ -185,7 +185,7 @@ def test_a_crash_in_a_restore_leaves_nobody_s_directory_or_the_new_one() -> None
 
 
 def test_a_restore_replaces_nothing() -> None:
-    """A directory with anything in it is refused, and so is one that was restored."""
+    """Restoring into a non-empty directory is rejected."""
     machine = backed_up()
     run(restore(machine))
     before = machine.content()
@@ -199,7 +199,7 @@ def test_a_restore_replaces_nothing() -> None:
 
 
 def test_a_damaged_backup_begins_nothing() -> None:
-    """A backup is looked at as a whole before anything is written."""
+    """A corrupt backup is rejected before anything is written."""
     machine = backed_up()
     machine.image(BACKUPS).flip_bit(NAME, 60, 1)
     with pytest.raises(CorruptionError):
@@ -207,8 +207,8 @@ def test_a_damaged_backup_begins_nothing() -> None:
     assert not machine.image(NEW).names()
 
 
-def test_of_several_directories_the_longest_logs_are_taken() -> None:
-    """What any of the nodes of a cluster has of a shard is in the backup; strangers are refused."""
+def test_a_backup_uses_the_longest_logs() -> None:
+    """A backup uses each shard's longest log, and rejects directories of different clusters."""
     machine = StoppedMachine()
     short = [start_of(SHARD), *entries(SHARD, ["a"]), start_of(OTHER), *entries(OTHER, ["x", "y"])]
     long = [start_of(SHARD), *entries(SHARD, ["a", "b"]), start_of(OTHER)]
@@ -224,7 +224,7 @@ def test_of_several_directories_the_longest_logs_are_taken() -> None:
 
 
 def test_a_torn_end_is_no_damage() -> None:
-    """The directory of a node that lost power is backed up with all that it had acknowledged."""
+    """A directory whose WAL has a torn tail is backed up with all acknowledged writes."""
     machine = node()
     image = machine.image(f"{DATA}/wal")
     image.append(image.names()[-1], [b"torn"])

@@ -1,4 +1,4 @@
-"""When a node may act for the shards it hosts: its session, its lease, what it has applied."""
+"""When a node may serve its shards, depending on its session, lease and applied state."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ from ssgovern.replication.shard_log import ShardLog
 from ssgovern.wire.frames import MessageType
 
 
-def test_a_new_session_without_a_restart_keeps_what_is_here() -> None:
-    """The replica goes on under its new name; it is not the shard again before it is in sync."""
+def test_a_new_session_keeps_local_data() -> None:
+    """A replica keeps its data in a new session, but serves only once it is in sync again."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -59,8 +59,8 @@ def test_a_new_session_without_a_restart_keeps_what_is_here() -> None:
     simulate(body)
 
 
-def test_a_row_of_an_earlier_life_promotes_nobody() -> None:
-    """Until the metadata knows of this session, what it says of this node is of the last one."""
+def test_a_row_of_an_earlier_session_promotes_nobody() -> None:
+    """A node ignores promotions until the metadata includes its current session."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -78,7 +78,7 @@ def test_a_row_of_an_earlier_life_promotes_nobody() -> None:
 
 
 def test_no_lease_no_reads_and_no_writes() -> None:
-    """Counted in this node's own time; a heartbeat's answer gives them back."""
+    """A primary with an expired lease rejects reads and writes until it is renewed."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -96,7 +96,7 @@ def test_no_lease_no_reads_and_no_writes() -> None:
 
 
 def test_the_end_of_the_session_ends_its_lease() -> None:
-    """Who fenced this node need not wait any longer."""
+    """Losing the session revokes the lease immediately."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -109,9 +109,11 @@ def test_the_end_of_the_session_ends_its_lease() -> None:
     simulate(body)
 
 
-def test_a_lease_is_of_no_use_to_who_led_in_an_earlier_session() -> None:
-    """This node was cut off and is back: its first heartbeat is answered before it hears who was
-    promoted meanwhile. What it has may be old, and is not to be read as the primary's."""
+def test_a_new_lease_does_not_revive_an_old_primary() -> None:
+    """A lease in a new session does not let the primary of an earlier session serve.
+
+    The lease can arrive before the metadata that shows another node's promotion.
+    """
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -133,8 +135,8 @@ def test_a_lease_is_of_no_use_to_who_led_in_an_earlier_session() -> None:
     simulate(body)
 
 
-def test_who_is_no_primary_says_who_is() -> None:
-    """Clients are sent to whom the map names; to nobody if that is this node or no one."""
+def test_a_replica_redirects_to_the_primary() -> None:
+    """A replica redirects writes to the primary, or reports unavailable if there is none."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -153,7 +155,7 @@ def test_who_is_no_primary_says_who_is() -> None:
 
 
 def test_a_primary_stops_for_its_successor_when_all_is_committed() -> None:
-    """It takes no more writes once one is named, and says so when none is under way."""
+    """Once a successor is named, a primary rejects writes and resigns when all are committed."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -168,7 +170,7 @@ def test_a_primary_stops_for_its_successor_when_all_is_committed() -> None:
         node.held(2)
         await settle()
         assert [type_ for type_, _ in node.asked] == [MessageType.SHARD_RESIGNED]
-        # From now on another may have written, whatever this node's lease says.
+        # The successor may be writing from now on, regardless of this node's lease.
         with pytest.raises(ShardUnavailableError):
             node.placement.check_read(SHARD, replica_too=False)
         node.agree(s0=row(1, 2, version=3))
@@ -180,9 +182,11 @@ def test_a_primary_stops_for_its_successor_when_all_is_committed() -> None:
 # --- settings of the cluster -----------------------------------------------------------------
 
 
-def test_a_minimum_that_was_raised_holds_for_who_leads_already() -> None:
-    """From then on the controller takes it that nothing is committed below it, and may promote
-    who left: what a primary committed alone would be lost."""
+def test_a_raised_minimum_applies_to_current_primaries() -> None:
+    """Raising `min_in_sync` applies to existing primaries immediately.
+
+    The controller may promote a dropped replica, so a commit below the minimum could be lost.
+    """
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -203,8 +207,8 @@ def test_a_minimum_that_was_raised_holds_for_who_leads_already() -> None:
     simulate(body)
 
 
-def test_a_minimum_that_was_lowered_lets_go_what_waits() -> None:
-    """Also where the row stays as it is, and nobody says anything more."""
+def test_a_lowered_minimum_commits_pending_writes() -> None:
+    """Lowering `min_in_sync` commits pending writes without any further event."""
 
     async def body(node: Hosting) -> None:
         node.found(min_in_sync=2)
@@ -223,18 +227,18 @@ def test_a_minimum_that_was_lowered_lets_go_what_waits() -> None:
     simulate(body)
 
 
-# --- what may be told to subscribers ---------------------------------------------------------
+# --- when subscribers may be served ----------------------------------------------------------
 
 
 def recovered() -> list[ShardLog]:
-    """The logs of a node that comes back without a snapshot: all is in them, nothing applied."""
+    """Return the unapplied logs of a node that restarted without a snapshot."""
     names = ("", "a", "b")
     entries = [ShardEntry(1, number, body_of(name)) for number, name in enumerate(names, 1)]
     return [ShardLog(ShardId(n), ORIGIN, entries if n == SHARD else ()) for n in range(SHARDS)]
 
 
-def test_a_primary_is_the_shard_when_it_has_applied_what_was_committed() -> None:
-    """After a restart of all nodes its state is empty until its epoch has begun."""
+def test_a_primary_serves_after_applying_its_epoch_start() -> None:
+    """A restarted primary serves no reads until the start of its epoch is committed."""
 
     async def body(node: Hosting) -> None:
         node.found(min_in_sync=2)
@@ -254,8 +258,8 @@ def test_a_primary_is_the_shard_when_it_has_applied_what_was_committed() -> None
     simulate(body, logs=recovered, promises={SHARD: 1})
 
 
-def test_a_replica_is_the_shard_when_it_has_applied_an_entry_of_its_epoch() -> None:
-    """It may be in sync before it hears how far that is committed: its state is empty then."""
+def test_a_replica_serves_after_applying_its_epoch_start() -> None:
+    """An in-sync replica serves only after applying an entry of the current epoch."""
 
     async def body(node: Hosting) -> None:
         node.found(min_in_sync=2)
@@ -278,7 +282,7 @@ def test_a_replica_is_the_shard_when_it_has_applied_an_entry_of_its_epoch() -> N
 def test_many_sessions_are_taken_over_a_few_shards_at_a_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The loop has turns between; what is not taken over yet is not read as the primary's."""
+    """Sessions are claimed over several loop iterations; a shard is readable once claimed."""
     monkeypatch.setattr(limits, "SESSION_CLAIM_BATCH_MAX", 1)
 
     async def body(node: Hosting) -> None:

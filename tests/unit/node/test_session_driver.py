@@ -1,4 +1,4 @@
-"""Who lets sessions expire, and when it must not. In virtual time."""
+"""When the session driver expires sessions and when it must not, in virtual time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _NEVER = ProtectionPolicy(share=1.0, sessions_min=1_000, hold_ms=1_000, window_m
 
 
 class FakeRegistry:
-    """Sessions, and what of them has ended."""
+    """A session table that records when each session ended."""
 
     def __init__(self) -> None:
         timing = SessionTiming(ttl_ms=TTL_MS, close_grace_ms=300.0, tick_ms=TICK_MS)
@@ -43,7 +43,7 @@ class FakeConnection:
 
 
 def _play(has_lease: tuple[tuple[float, float], ...], until_s: float) -> dict[SessionId, float]:
-    """Return when sessions ended; `has_lease`: from when to when there is none."""
+    """Return each session's end time; `has_lease` lists the intervals without a lease."""
     registry = FakeRegistry()
 
     async def program(runtime: SimRuntime) -> None:
@@ -82,14 +82,14 @@ def _play(has_lease: tuple[tuple[float, float], ...], until_s: float) -> dict[Se
 
 
 def test_with_a_lease_sessions_end_by_silence_and_by_a_lost_connection() -> None:
-    """Nothing is held back while the node may act."""
+    """While the node has a lease, sessions expire after their TTL or close grace period."""
     ended = _play((), until_s=6.0)
     assert 2.0 <= ended[SessionId(b"s" * 16)] < 2.6
     assert 3.4 <= ended[SessionId(b"c" * 16)] < 4.0
 
 
-def test_without_a_lease_nobody_expires_and_afterwards_all_have_their_full_time() -> None:
-    """Clients that a node sent elsewhere are not dead, however they were lost (cluster 100158)."""
+def test_sessions_do_not_expire_without_a_lease() -> None:
+    """No session expires while the node has no lease, and each gets a full TTL afterwards."""
     assert not _play(((1.5, 60.0),), until_s=20.0)
     ended = _play(((1.5, 9.0),), until_s=14.0)
     assert sorted(ended) == [b"c" * 16, b"s" * 16]

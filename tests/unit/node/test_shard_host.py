@@ -1,4 +1,4 @@
-"""What a node makes of its rows: roles that follow each other, however they meet."""
+"""Role changes of hosted shards, including changes that overlap."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ from ssgovern.wire.frames import MessageType
 
 
 def test_an_epoch_older_than_what_is_promised_is_not_led() -> None:
-    """A row that comes late names an epoch that others have left behind, as this node knows."""
+    """A node ignores a late promotion to an epoch below the one it has promised."""
 
     async def body(node: Hosting) -> None:
         node.found()
         node.agree(s0=row(1, 2, 3, primary=3))
         await settle()
-        # Epoch 2 was to be this node's, but it did not hear of it before epoch 3 began.
+        # Epoch 2 was assigned to this node, but the row arrives after epoch 3 has begun.
         node.append(3, ORIGIN, "", "a")
         await settle()
         node.agree(s0=row(1, 2, 3, primary=1, epoch=2, version=2))
@@ -51,8 +51,8 @@ def test_an_epoch_older_than_what_is_promised_is_not_led() -> None:
     simulate(body)
 
 
-def test_an_epoch_is_led_once_in_a_life() -> None:
-    """Who stepped down says so until the row names another epoch, and never leads it again."""
+def test_an_epoch_is_led_only_once() -> None:
+    """A primary that stepped down resigns, and leads again only in a new epoch."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -71,7 +71,7 @@ def test_an_epoch_is_led_once_in_a_life() -> None:
 
 
 def test_a_promise_outlives_the_shard() -> None:
-    """A shard that left and comes back finds the node obeying what it obeyed before."""
+    """A promised epoch still fences after the shard moves away and back."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -93,7 +93,7 @@ def test_a_promise_outlives_the_shard() -> None:
 
 
 def test_a_shard_that_left_while_the_node_was_away_is_not_kept() -> None:
-    """The answer with its new session comes before the metadata that shows it."""
+    """A shard that moved away is dropped once the metadata includes the node's new session."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -113,11 +113,11 @@ def test_a_shard_that_left_while_the_node_was_away_is_not_kept() -> None:
     simulate(body)
 
 
-# --- what is kept ----------------------------------------------------------------------------
+# --- retention -------------------------------------------------------------------------------
 
 
-def test_who_was_answered_is_not_kept_with_the_log() -> None:
-    """Entries stay for replicas that are behind, of an idle shard for ever. Connections do not."""
+def test_the_log_keeps_no_answered_waiters() -> None:
+    """Retained log entries keep no reference to waiters that were answered."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -135,8 +135,8 @@ def test_who_was_answered_is_not_kept_with_the_log() -> None:
     simulate(body)
 
 
-def test_the_log_says_how_far_it_is_committed() -> None:
-    """Once after it moved: an idle node writes nothing. In either role."""
+def test_the_commit_position_is_logged() -> None:
+    """Primaries and replicas write a commit marker only when the commit position has moved."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -160,11 +160,11 @@ def test_the_log_says_how_far_it_is_committed() -> None:
     simulate(body)
 
 
-# --- who ends sessions -----------------------------------------------------------------------
+# --- session ownership -----------------------------------------------------------------------
 
 
-def test_sessions_of_a_shard_are_left_to_others_even_if_it_never_served() -> None:
-    """They may have registered since the promotion, and are not this node's to end."""
+def test_a_deposed_primary_releases_its_sessions() -> None:
+    """A deposed primary releases the shard's sessions even if its epoch never committed."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -179,11 +179,11 @@ def test_sessions_of_a_shard_are_left_to_others_even_if_it_never_served() -> Non
     simulate(body)
 
 
-# --- the end ---------------------------------------------------------------------------------
+# --- shutdown --------------------------------------------------------------------------------
 
 
-def test_who_gave_up_its_lease_answers_no_reads() -> None:
-    """Others may be promoted at once, so not even a heartbeat's late answer lets it go on."""
+def test_a_surrendered_lease_cannot_be_renewed() -> None:
+    """After surrendering its lease, a node serves only replica reads, despite a late renewal."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -199,8 +199,8 @@ def test_who_gave_up_its_lease_answers_no_reads() -> None:
     simulate(body)
 
 
-def test_who_stops_does_not_wait_for_what_cannot_be_committed() -> None:
-    """All its shards would wait with it for a node that may be away for long."""
+def test_shutdown_ignores_entries_that_cannot_commit() -> None:
+    """Shutdown does not wait for entries of a shard that is below `min_in_sync`."""
 
     async def body(node: Hosting) -> None:
         node.found(min_in_sync=2)
@@ -218,8 +218,8 @@ def test_who_stops_does_not_wait_for_what_cannot_be_committed() -> None:
     simulate(body)
 
 
-def test_the_log_ends_although_peers_go_on() -> None:
-    """Those who were not told yet send to the last moment; their entries are not waited for."""
+def test_the_log_drains_while_peers_keep_sending() -> None:
+    """The log drains at shutdown even while peers keep sending entries."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -247,7 +247,7 @@ def test_the_log_ends_although_peers_go_on() -> None:
 
 
 def test_an_epoch_that_found_no_space_begins_when_there_is_some() -> None:
-    """Its first record comes before all that clients write, which wait for it."""
+    """An epoch start is retried on a full disk, and writes are rejected until it is written."""
 
     async def body(node: Hosting) -> None:
         node.found(1)
@@ -270,8 +270,8 @@ def test_an_epoch_that_found_no_space_begins_when_there_is_some() -> None:
     simulate(body)
 
 
-def test_what_nobody_else_may_have_is_refused_and_nothing_more() -> None:
-    """A primary alone with a full disk says so, stays primary, and takes the next write."""
+def test_a_sole_primary_survives_a_full_disk() -> None:
+    """A primary without replicas rejects writes on a full disk but remains primary."""
 
     async def body(node: Hosting) -> None:
         node.found(1)
@@ -291,8 +291,8 @@ def test_what_nobody_else_may_have_is_refused_and_nothing_more() -> None:
     simulate(body)
 
 
-def test_what_replicas_may_have_is_of_unknown_outcome() -> None:
-    """A primary whose disk refuses what it has sent stops leading, and never says "not done"."""
+def test_a_replicated_write_on_a_full_disk_has_unknown_outcome() -> None:
+    """A primary that cannot persist an entry it sent steps down with an unknown outcome."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -304,7 +304,7 @@ def test_what_replicas_may_have_is_of_unknown_outcome() -> None:
         assert node[SHARD].log.tail == LogPosition(1, 1)
         await asyncio.sleep(1)
         assert MessageType.SHARD_RESIGNED in [type_ for type_, _ in node.asked]
-        # The next primary has it, and sends it back when there is space.
+        # Once there is space, the node follows the next primary.
         node.wal.full = False
         node.agree(s0=row(1, 2, primary=2, epoch=2, version=2))
         node.append(2, LogPosition(1, 1), "", "b", committed=3)
@@ -315,11 +315,11 @@ def test_what_replicas_may_have_is_of_unknown_outcome() -> None:
     simulate(body)
 
 
-# --- roles that meet each other --------------------------------------------------------------
+# --- overlapping role changes ----------------------------------------------------------------
 
 
-def test_a_deposed_primary_writes_what_it_took_before_it_obeys_another() -> None:
-    """Nothing is fed to a core meanwhile; what came waits, and is taken by the new role."""
+def test_a_deposed_primary_finishes_its_writes_first() -> None:
+    """A deposed primary queues the new primary's messages until its own writes finish."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -332,7 +332,7 @@ def test_a_deposed_primary_writes_what_it_took_before_it_obeys_another() -> None
         assert node[SHARD].switching
         assert len(node[SHARD].backlog) == 1
         await asyncio.sleep(0.2)
-        # Its own entry reached the disk, and was cut there.
+        # Its own entry was written and then truncated.
         assert node.wal.of(SHARD)[1:] == [
             (ENTRY, 1, 2),
             (EPOCH, 2, 0),
@@ -346,8 +346,8 @@ def test_a_deposed_primary_writes_what_it_took_before_it_obeys_another() -> None
     simulate(body)
 
 
-def test_what_the_next_primary_says_is_taken_though_the_map_is_late() -> None:
-    """Nothing has to be sent again: the writes that came with it would wait for that."""
+def test_a_new_primarys_append_is_accepted_before_the_map() -> None:
+    """An append from a newer epoch deposes the primary and is accepted before the map arrives."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
@@ -359,8 +359,8 @@ def test_what_the_next_primary_says_is_taken_though_the_map_is_late() -> None:
     simulate(body)
 
 
-def test_what_a_primary_may_not_have_heard_is_said_again_over_a_new_link() -> None:
-    """It waits for that, and would ask again only when it misses it."""
+def test_an_acknowledgement_is_resent_on_a_new_link() -> None:
+    """A replica repeats its last acknowledgement when the link to the primary reconnects."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -377,8 +377,8 @@ def test_what_a_primary_may_not_have_heard_is_said_again_over_a_new_link() -> No
     simulate(body)
 
 
-def test_a_promotion_that_is_taken_back_in_time_does_not_happen() -> None:
-    """The row of the moment decides when the disk is done, not the one that began it."""
+def test_a_revoked_promotion_has_no_effect() -> None:
+    """A promotion that is revoked while it waits for the disk never takes effect."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -401,7 +401,7 @@ def test_a_promotion_that_is_taken_back_in_time_does_not_happen() -> None:
 
 
 def test_a_promoted_replica_commits_what_it_inherits() -> None:
-    """What an earlier primary left is counted, committed with the new epoch, and applied."""
+    """A promoted replica commits inherited entries with its epoch start, then serves reads."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -427,7 +427,7 @@ def test_a_promoted_replica_commits_what_it_inherits() -> None:
 
 
 def test_inherited_entries_are_forgotten_when_deposed() -> None:
-    """Counted once when taken over and once when given up, whoever commits them in the end."""
+    """Inherited entries stop counting as uncommitted when the primary is deposed."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -447,8 +447,8 @@ def test_inherited_entries_are_forgotten_when_deposed() -> None:
     simulate(body)
 
 
-def test_a_shard_that_leaves_during_an_installation_is_dropped_behind_it() -> None:
-    """And comes back from nothing: its log on disk begins anew before anything follows."""
+def test_a_drop_waits_for_an_installation() -> None:
+    """A shard removed during an installation is dropped afterwards, and can return empty."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -474,8 +474,8 @@ def test_a_shard_that_leaves_during_an_installation_is_dropped_behind_it() -> No
     simulate(body)
 
 
-def test_a_shard_that_cannot_be_dropped_yet_stays_in_the_way() -> None:
-    """Without space to write that it begins anew, nothing of it is removed or taken."""
+def test_dropping_a_shard_waits_for_disk_space() -> None:
+    """A shard is neither dropped nor appended to until its cut record can be written."""
 
     async def body(node: Hosting) -> None:
         node.found()

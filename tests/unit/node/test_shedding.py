@@ -1,4 +1,4 @@
-"""When a node sends its clients to others."""
+"""When a node redirects its subscribers to other nodes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CUT_OFF_S = limits.NODE_CUT_OFF_AFTER_MS / 1000.0
 
 
 class Stage:
-    """A node as far as its lease goes, and what its clients were told."""
+    """A node's lease state, and the errors sent to its subscribers."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -51,8 +51,8 @@ def stage() -> Iterator[Stage]:
         yield Stage(world)
 
 
-def test_who_is_cut_off_sends_them_away_once(stage: Stage) -> None:
-    """Who comes back then found no other node, and is served; after the next lease it may again."""
+def test_an_isolated_node_sheds_subscribers_once(stage: Stage) -> None:
+    """An isolated node sheds subscribers once per lost lease, so returning ones are served."""
     stage.run(0.1)
     stage.lease(1.0)
     stage.run(1.0 + CUT_OFF_S - 0.6)
@@ -65,8 +65,8 @@ def test_who_is_cut_off_sends_them_away_once(stage: Stage) -> None:
     assert len(stage.told) == 2
 
 
-def test_who_stands_back_sends_them_away_once(stage: Stage) -> None:
-    """Its disk is slow, and it hears of each change when that has taken it."""
+def test_a_slow_node_sheds_subscribers_once(stage: Stage) -> None:
+    """A node that withdraws because it is slow sheds its subscribers once."""
     stage.lease(60.0)
     stage.run(1.0)
     stage.lease_until_ms, stage.stands_back = 0.0, True
@@ -74,15 +74,15 @@ def test_who_stands_back_sends_them_away_once(stage: Stage) -> None:
     assert stage.told == ["this node is slow: ask another"]
 
 
-def test_who_has_yet_to_join_keeps_them(stage: Stage) -> None:
-    """There is nothing yet that others know better."""
+def test_a_joining_node_keeps_its_subscribers(stage: Stage) -> None:
+    """A node that has not joined yet sheds no subscribers."""
     stage.has_joined = False
     stage.run(20.0)
     assert not stage.told
 
 
-def test_whom_the_cluster_does_not_take_sends_them_away_again_and_again(stage: Stage) -> None:
-    """Until it is taken: there is nothing that it could tell."""
+def test_a_rejected_node_sheds_subscribers_repeatedly(stage: Stage) -> None:
+    """A node whose registration is rejected keeps shedding subscribers until it is accepted."""
     stage.refusal = "node id 2 left the cluster for good"
     stage.run(3.2)
     assert len(stage.told) == 6

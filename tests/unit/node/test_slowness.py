@@ -1,4 +1,4 @@
-"""When a node is taken to be slow, and when it is trusted again."""
+"""When a node is considered slow, and when it is considered recovered."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _TRUSTED_AFTER_S = 30.0
 
 
 def looks(writes: Iterable[tuple[float, float]], until_s: float) -> list[bool]:
-    """Look at a disk that was at writes from one second to another; return whether it is slow."""
+    """Return `is_slow` at each check, for writes given as (start, end) in seconds."""
     detector, busy, found = SlownessDetector(), list(writes), []
     for number in range(1, int(until_s / CHECK_INTERVAL_S) + 1):
         now = number * CHECK_INTERVAL_S
@@ -24,24 +24,24 @@ def back_to_back(write_s: float, until_s: float) -> list[tuple[float, float]]:
 
 
 def test_one_write_that_takes_seconds_is_enough() -> None:
-    """Whoever waits for it does not wait for the next as well."""
+    """A single write that takes several seconds marks the node as slow."""
     found = looks([(0.1, 6.0)], 6.0)
     assert found.index(True) * CHECK_INTERVAL_S <= 4.5
     assert found[-1]
 
 
 def test_many_writes_that_take_long_are_as_bad_as_one() -> None:
-    """None of them alone would be."""
+    """Consecutive two-second writes mark the node as slow."""
     assert looks(back_to_back(2.0, 20.0), 20.0)[-1]
 
 
 def test_a_disk_that_is_busy_all_the_time_is_not_slow() -> None:
-    """Writes of half a second are what a loaded disk does."""
+    """Consecutive half-second writes do not mark the node as slow."""
     assert not any(looks(back_to_back(0.55, 60.0), 60.0))
 
 
-def test_it_is_trusted_when_it_kept_up_for_a_while() -> None:
-    """Between two slow writes it does nothing, and that proves nothing."""
+def test_a_slow_node_recovers_after_a_quiet_period() -> None:
+    """A slow node recovers only after 30 s without a slow write."""
     found = looks([(0.1, 6.0), (20.0, 26.0)], 26.0 + _TRUSTED_AFTER_S + 1.0)
     assert all(
         found[int(6.0 / CHECK_INTERVAL_S) : int((25.0 + _TRUSTED_AFTER_S) / CHECK_INTERVAL_S)]
@@ -49,16 +49,16 @@ def test_it_is_trusted_when_it_kept_up_for_a_while() -> None:
     assert not found[-1]
 
 
-def test_to_stand_still_once_is_no_reason() -> None:
-    """Somebody paused the process for a minute, in the middle of a write."""
+def test_a_single_stall_is_not_slowness() -> None:
+    """One long process pause during a write does not mark the node as slow."""
     detector = SlownessDetector()
     for busy_since, missed in ((None, 0), (1.0, 0), (1.0, 120), (None, 0), (60.0, 0), (60.0, 0)):
         detector.check(busy_since, missed)
         assert not detector.is_slow
 
 
-def test_to_stand_still_again_and_again_is() -> None:
-    """The machine swaps: it runs for a second and a half, and stands still for four."""
+def test_repeated_stalls_are_slowness() -> None:
+    """Repeated stalls, as on a swapping machine, mark the node as slow."""
     detector = SlownessDetector()
     for _ in range(5):
         detector.check(None, missed=9)

@@ -1,4 +1,4 @@
-"""Which snapshots a node keeps, and which it lets go of."""
+"""Which snapshots a node keeps and which it deletes."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ IDENTITY = b"\1" * 16
 
 
 class FakeLog:
-    """A log that lets go of everything."""
+    """A log that accepts every release."""
 
     wal_size = (0, 1)
 
     async def sync(self) -> None:
-        """All is on disk."""
+        """Do nothing: everything is already durable."""
 
     async def release(self, snapshotted: Mapping[int, LogPosition]) -> int:
         return 0
 
 
 def test_a_shard_that_came_from_elsewhere_and_left_leaves_nothing_behind() -> None:
-    """Its snapshot goes although it never stood for a part of this node's log."""
+    """An installed snapshot is deleted when its shard leaves the node."""
     machine = StoppedMachine()
     disk = machine.open_disk(DATA)
     log = cast("LogDriver", FakeLog())
@@ -64,7 +64,7 @@ def test_a_shard_that_came_from_elsewhere_and_left_leaves_nothing_behind() -> No
 
 
 def test_a_shard_that_comes_does_not_wait_for_the_snapshots_of_all_others() -> None:
-    """On a slow disk these take long, and so long it would be in sync nowhere."""
+    """Saving an incoming snapshot does not wait for a full snapshot pass."""
 
     async def slowly(_operation: str) -> None:
         await asyncio.sleep(0)
@@ -86,7 +86,7 @@ def test_a_shard_that_comes_does_not_wait_for_the_snapshots_of_all_others() -> N
                 came.apply(1, revision, epoch_started(1))
             await driver.keep(came.shard, came.position, list(encode_chunks(capture(came))))
             assert driver.taken < 3
-        # Until it takes the place of what is here, there are two; the newer one counts.
+        # Both snapshots exist until the installation completes; the newer one wins.
         assert driver.taken == 8
         found = await load_snapshots(disk, IDENTITY)
         assert [each.position.revision for each in found] == [1] * 7 + [2]
@@ -94,8 +94,8 @@ def test_a_shard_that_comes_does_not_wait_for_the_snapshots_of_all_others() -> N
     asyncio.run(come_meanwhile())
 
 
-def test_what_an_unclean_promotion_gave_up_does_not_come_back_with_a_restart() -> None:
-    """A snapshot that lies lower than the one on disk takes its place, once the log says so."""
+def test_entries_lost_by_an_unclean_promotion_stay_gone() -> None:
+    """After an unclean promotion, a snapshot at a lower position replaces the one on disk."""
 
     async def body(node: Hosting) -> None:
         disk = StoppedMachine().open_disk(DATA)
@@ -109,7 +109,7 @@ def test_what_an_unclean_promotion_gave_up_does_not_come_back_with_a_restart() -
         await settle()
         await driver.snapshot_all(empty_too=False)
 
-        # Node 3 had four of these, and cannot commit anything before another is in sync.
+        # Node 3 has four of these entries, and cannot commit until another node is in sync.
         node.agree(s0=row(1, 2, 3, primary=3, epoch=2, version=2, in_sync=[3]))
         node.snapshot(2, state_with(4), THIRD, replaces=LogPosition(1, 6))
         await settle()
@@ -130,7 +130,7 @@ def test_what_an_unclean_promotion_gave_up_does_not_come_back_with_a_restart() -
 
 
 def test_a_shard_that_cannot_commit_does_not_keep_the_log_of_all_others() -> None:
-    """What it has in addition is there after each restart, and old segments go all the same."""
+    """A stuck shard's uncommitted entries survive a restart without pinning old segments."""
     machine = StoppedMachine()
     log_disk, disk = machine.open_disk("wal"), machine.open_disk("snapshots")
     states = [ShardState(ShardId(shard)) for shard in range(SHARDS)]
@@ -165,8 +165,8 @@ def test_a_shard_that_cannot_commit_does_not_keep_the_log_of_all_others() -> Non
     assert found.states[OTHER].position == LogPosition(1, 200)
 
 
-def test_what_is_written_again_is_what_the_disk_has() -> None:
-    """Not what is on its way there, and nothing that is committed."""
+def test_only_durable_uncommitted_entries_are_rewritten() -> None:
+    """Only entries that are on disk and uncommitted are selected for rewriting."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -186,7 +186,7 @@ def test_what_is_written_again_is_what_the_disk_has() -> None:
 
 
 def test_a_shard_that_does_not_fit_does_not_keep_the_log_of_all_others() -> None:
-    """What the others let go of may be the very space that it needs."""
+    """If one snapshot does not fit on disk, the other shards still release their log."""
     image = DiskImage()
     image.capacity_bytes = 2_000
     released: list[Mapping[int, LogPosition]] = []
@@ -208,8 +208,8 @@ def test_a_shard_that_does_not_fit_does_not_keep_the_log_of_all_others() -> None
     assert [sorted(snapshotted) for snapshotted in released] == [[0, 2]]
 
 
-def test_what_a_shard_that_left_a_full_disk_took_there_is_free_at_last() -> None:
-    """There was no space to write down that its snapshot goes: that is tried again."""
+def test_removing_a_snapshot_is_retried_on_a_full_disk() -> None:
+    """If a full disk prevents removing a dropped shard's snapshot, the next pass retries."""
     image = DiskImage()
     disk = SimDisk(image, StoppedMachine()._step)
     state = ShardState(ShardId(0))
@@ -233,8 +233,8 @@ def test_what_a_shard_that_left_a_full_disk_took_there_is_free_at_last() -> None
     assert disk.names() == [LIST]
 
 
-def test_nothing_is_written_again_while_a_cut_is_on_its_way() -> None:
-    """What comes before the cut follows what it takes away: without that, the log has a hole."""
+def test_no_rewrite_during_a_pending_truncation() -> None:
+    """No entries are rewritten while a truncation is pending, since that would leave a gap."""
 
     async def body(node: Hosting) -> None:
         node.found()
@@ -254,7 +254,7 @@ def test_nothing_is_written_again_while_a_cut_is_on_its_way() -> None:
 
 
 def test_log_written_during_a_pass_starts_the_next() -> None:
-    """Otherwise a node that goes idle after a burst replays the burst at every restart."""
+    """A burst written during a snapshot pass triggers another, so restarts need not replay it."""
 
     class GrowingLog(FakeLog):
         wal_size = (1_000, 1)

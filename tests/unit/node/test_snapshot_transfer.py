@@ -15,10 +15,10 @@ from ssgovern.node.shards import snapshot_transfer
 from ssgovern.replication.codec import SnapshotAssembler, encode_snapshot_pieces
 
 
-def test_a_state_there_is_no_room_for_is_told_of(
+def test_an_oversized_snapshot_is_logged(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A shard that no replica can ever take would else stay without one, and nobody knew why."""
+    """A snapshot too large for the receiver is logged once."""
     small = functools.partial(SnapshotAssembler, bytes_max=150)
     monkeypatch.setattr(snapshot_transfer, "SnapshotAssembler", small)
     receiver = snapshot_transfer.SnapshotReceiver()
@@ -31,8 +31,8 @@ def test_a_state_there_is_no_room_for_is_told_of(
 
 
 @pytest.mark.parametrize("lost", ["link to the sender", "link of the sender"])
-def test_a_state_arrives_over_the_link_of_who_sends_it(lost: str) -> None:
-    """A slow line loses the link back while a large shard is on its way, which arrives still."""
+def test_a_snapshot_needs_only_the_inbound_link(lost: str) -> None:
+    """An incoming snapshot survives the loss of the outbound link, but not of the inbound one."""
 
     async def body(node: Hosting) -> None:
         membership: Any = ClusterMembership.__new__(ClusterMembership)

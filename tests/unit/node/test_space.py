@@ -1,4 +1,4 @@
-"""What a node has to write down waits for space, and no longer than the node lives."""
+"""Required writes wait for disk space until the node stops."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ class FullDisk:
         return "written"
 
 
-def test_what_does_not_fit_is_tried_again() -> None:
-    """Whoever waits for it gets what writing returns."""
+def test_a_write_is_retried_until_it_fits() -> None:
+    """A write is retried until there is space, and its result is returned."""
 
     async def main(_runtime: SimRuntime) -> None:
         assert await when_it_fits(FullDisk(3).write, asyncio.Event()) == "written"
@@ -32,7 +32,7 @@ def test_what_does_not_fit_is_tried_again() -> None:
 
 
 def test_a_node_that_stops_waits_for_no_space() -> None:
-    """Nothing was written then."""
+    """Stopping the node ends the wait for space, with the result None."""
 
     async def main(_runtime: SimRuntime) -> None:
         stop = asyncio.Event()
@@ -44,7 +44,7 @@ def test_a_node_that_stops_waits_for_no_space() -> None:
 
 
 def test_a_node_that_stops_still_writes_what_fits() -> None:
-    """What it did already may rely on it: a candidate that votes has to be known as one."""
+    """A stopping node still attempts the write once, since earlier actions may depend on it."""
 
     async def main(_runtime: SimRuntime) -> None:
         stop = asyncio.Event()

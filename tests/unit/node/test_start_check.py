@@ -1,4 +1,4 @@
-"""`server --check` refuses what a start would refuse, and no running node."""
+"""`server --check` rejects the same setups as a start, but tolerates a running node."""
 
 from __future__ import annotations
 
@@ -31,8 +31,8 @@ def files_in(directory: Path) -> list[str]:
     return sorted(str(each) for each in directory.rglob("*"))
 
 
-def test_what_would_start_passes_and_leaves_no_trace(tmp_path: Path) -> None:
-    """Also the directories that a start would make are not there afterwards."""
+def test_a_valid_setup_passes_and_leaves_no_trace(tmp_path: Path) -> None:
+    """Checking a valid setup succeeds and leaves no files or directories."""
     config = config_of(
         tmp_path / "new" / "data", log__style="files", log__dir=str(tmp_path / "log")
     )
@@ -40,8 +40,8 @@ def test_what_would_start_passes_and_leaves_no_trace(tmp_path: Path) -> None:
     assert files_in(tmp_path) == []
 
 
-def test_everything_that_a_start_would_refuse_is_told_together(tmp_path: Path) -> None:
-    """Certificates, directories, access and ports."""
+def test_all_startup_faults_are_reported_together(tmp_path: Path) -> None:
+    """Faults in certificates, directories, access and ports are reported together."""
     (tmp_path / "file").touch()
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
@@ -65,7 +65,7 @@ def test_everything_that_a_start_would_refuse_is_told_together(tmp_path: Path) -
 
 
 def test_a_directory_of_another_node_is_refused(tmp_path: Path) -> None:
-    """As it would be by the start."""
+    """The check rejects a data directory that belongs to another node id."""
 
     async def make() -> None:
         disk = RealDisk(str(tmp_path))
@@ -81,7 +81,7 @@ def test_a_directory_of_another_node_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_node_that_runs_is_no_fault(tmp_path: Path) -> None:
-    """Operators check a new configuration while the node serves with the old one."""
+    """The check passes while a running node holds the data directory."""
 
     async def body() -> str:
         disk = RealDisk(str(tmp_path))
@@ -96,7 +96,7 @@ def test_a_node_that_runs_is_no_fault(tmp_path: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs to become another user")
 @pytest.mark.parametrize("mode", [0o755, 0o700])
 def test_a_directory_that_another_user_has_is_refused(mode: int) -> None:
-    """What root left in it, too: the service could not write on. It may not even see it."""
+    """The check rejects a directory that the current user cannot write or enter."""
     program = (
         "import os, sys\n"
         "from ssgovern.node.config.load import load_config\n"

@@ -1,4 +1,4 @@
-"""How a node of a cluster ends its waiting while it stops. In virtual time."""
+"""When a stopping cluster node ends its wait for the hand-over, in virtual time."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ WAITS_S = 5.0
 
 
 def _play(lost_after_s: float) -> float:
-    """Return for how long a node waited that lost two others, one right after the other."""
+    """Return how long a stopping node waits if both peers disconnect at the given time."""
     waited: list[float] = []
 
     async def program(runtime: SimRuntime) -> None:
@@ -26,7 +26,7 @@ def _play(lost_after_s: float) -> float:
         metadata: Any = SimpleNamespace(state=SimpleNamespace(nodes=[1, 2, 3]))
         links: Any = SimpleNamespace(is_open=linked.__contains__)
         member: Any = SimpleNamespace(session=1)
-        # What it was given last is never acknowledged.
+        # Its last write is never acknowledged.
         host: Any = SimpleNamespace(uncommitted=lambda: 1)
         handing_over = ShutdownHandOver(NodeId(1), metadata, links, member, host)
 
@@ -41,7 +41,7 @@ def _play(lost_after_s: float) -> float:
         waited.append(loop.time() - started)
 
     with World(1) as world:
-        # What is due at one moment is then run in one turn.
+        # This makes callbacks that are due at the same time run in one loop iteration.
         world.wake_jitter = world.callback_cost = 0.0
         world.process("node", program).start()
         world.run(30.0)
@@ -50,11 +50,11 @@ def _play(lost_after_s: float) -> float:
     return waited_s
 
 
-def test_who_loses_everybody_waits_no_longer() -> None:
-    """Where all nodes stop nobody takes the shards: the wait ends with the last connection."""
+def test_the_wait_ends_when_all_peers_are_gone() -> None:
+    """The hand-over wait ends when the last peer disconnects."""
     assert _play(2.0) == pytest.approx(2.0)
 
 
-def test_who_loses_everybody_just_when_the_time_is_up_stops_as_well() -> None:
-    """A connection lost in the very turn in which the wait ends breaks nothing (cluster 100477)."""
+def test_losing_all_peers_at_the_deadline_is_harmless() -> None:
+    """Losing the last peer in the same loop iteration as the timeout causes no error."""
     assert _play(WAITS_S) == pytest.approx(WAITS_S)

@@ -1,4 +1,4 @@
-"""The rules of one node among others, each by events and effects."""
+"""The Raft rules for one node of a group, tested through events and effects."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def append(
 
 
 def granted(group: Group, node: NodeId) -> list[bool]:
-    """What this node answered to votes once it has synced."""
+    """Sync the node and return its answers to vote requests."""
     group.sync(node)
     found = [m.granted for m in group.net if isinstance(m, VoteAnswer) and m.source == node]
     group.net.clear()
@@ -66,7 +66,7 @@ def granted(group: Group, node: NodeId) -> list[bool]:
 
 
 def test_one_vote_per_term_also_after_a_crash(group: Group) -> None:
-    """The same candidate may ask again; another is refused, even by a node that restarted."""
+    """A node votes for only one candidate per term, even across a crash."""
     group.cores[ONE].step(vote(TWO, ONE, 5))
     assert granted(group, ONE) == [True]
     group.crash(ONE)
@@ -77,7 +77,7 @@ def test_one_vote_per_term_also_after_a_crash(group: Group) -> None:
 
 
 def test_a_grant_leaves_after_the_sync_and_a_refusal_at_once(group: Group) -> None:
-    """Nobody hears of a promise before it is on disk."""
+    """A vote is granted only after the fsync, but a rejection is sent immediately."""
     core = group.cores[ONE]
     core.step(vote(TWO, ONE, 5))
     assert core.urgent() == []
@@ -92,7 +92,7 @@ def test_a_grant_leaves_after_the_sync_and_a_refusal_at_once(group: Group) -> No
 
 
 def test_an_older_log_gets_no_vote(group: Group) -> None:
-    """A candidate must hold all that may be committed here."""
+    """A candidate whose log is less up to date gets no vote."""
     group.elect(THREE)
     group.cores[ONE].tick()
     for _ in range(30):
@@ -102,8 +102,8 @@ def test_an_older_log_gets_no_vote(group: Group) -> None:
     assert group.cores[ONE].term == 9
 
 
-def test_a_loyal_node_ignores_candidates(group: Group) -> None:
-    """Who hears its leader keeps its term, unless the leader itself wants the election."""
+def test_a_follower_with_a_live_leader_ignores_candidates(group: Group) -> None:
+    """A follower with a live leader ignores vote requests, except for a leadership transfer."""
     group.elect(THREE)
     core = group.cores[ONE]
     request = vote(TWO, ONE, 9, last=9, last_term=1)
@@ -115,13 +115,13 @@ def test_a_loyal_node_ignores_candidates(group: Group) -> None:
 
 
 def test_a_learner_votes_when_it_is_asked(group: Group) -> None:
-    """It may be a voter already without having heard of it."""
+    """A learner grants votes, because it may be a voter without knowing it yet."""
     group.cores[FOUR].step(vote(TWO, FOUR, 1))
     assert granted(group, FOUR) == [True]
 
 
-def test_who_is_no_voter_never_stands(group: Group) -> None:
-    """Neither by time-out nor when told."""
+def test_a_non_voter_never_campaigns(group: Group) -> None:
+    """A non-voter never campaigns, whether on timeout or on request."""
     core = group.cores[FOUR]
     for _ in range(100):
         core.tick()
@@ -131,7 +131,7 @@ def test_who_is_no_voter_never_stands(group: Group) -> None:
 
 
 def test_the_highest_id_wins_among_equals(group: Group) -> None:
-    """Its time-out is the shortest."""
+    """Among equal logs the highest id wins, because its election timeout is the shortest."""
     group.tick(15)
     assert group.cores[THREE].role is RaftRole.LEADER
     group.isolate(THREE)
@@ -140,8 +140,8 @@ def test_the_highest_id_wins_among_equals(group: Group) -> None:
     assert group.cores[THREE].role is not RaftRole.LEADER
 
 
-def test_a_lonely_node_keeps_its_term(group: Group) -> None:
-    """Asking in vain changes nothing."""
+def test_an_isolated_node_keeps_its_term(group: Group) -> None:
+    """An isolated node does not raise its term or disrupt the leader when it returns."""
     group.elect(THREE)
     group.isolate(ONE)
     group.tick(200)
@@ -152,8 +152,8 @@ def test_a_lonely_node_keeps_its_term(group: Group) -> None:
     assert group.cores[ONE].leader_id == THREE
 
 
-def test_a_candidate_that_cannot_win_puts_nobody_off(group: Group) -> None:
-    """Refusing a vote adopts the term, and leaves the time-out as it is."""
+def test_rejecting_a_vote_keeps_the_election_timer(group: Group) -> None:
+    """Rejecting a vote request does not reset the election timer."""
     group.elect(THREE)
     core = group.cores[ONE]
     for _ in range(15):
@@ -165,8 +165,8 @@ def test_a_candidate_that_cannot_win_puts_nobody_off(group: Group) -> None:
     assert core.role is RaftRole.PRE_CANDIDATE
 
 
-def test_who_cannot_write_asks_for_no_term_after_term(group: Group) -> None:
-    """Its vote for itself is not on disk, so it cannot win; its terms would put off who can."""
+def test_a_candidate_that_cannot_sync_keeps_its_term(group: Group) -> None:
+    """A candidate starts no further terms until its own vote is on disk."""
     core = group.cores[ONE]
     for _ in range(100):
         core.tick()
@@ -182,7 +182,7 @@ def test_who_cannot_write_asks_for_no_term_after_term(group: Group) -> None:
 
 
 def test_messages_for_others_are_dropped(group: Group) -> None:
-    """Another cluster or another node: not even the term is looked at."""
+    """Messages for another cluster or node are dropped without affecting the term."""
     core = group.cores[ONE]
     core.step(vote(TWO, ONE, 9)._replace(cluster=b"other"))
     core.step(vote(TWO, THREE, 9))
@@ -190,7 +190,7 @@ def test_messages_for_others_are_dropped(group: Group) -> None:
 
 
 def test_two_leaders_in_one_term_stop_the_node(group: Group) -> None:
-    """The protocol rules it out: two processes share an identity."""
+    """A second leader in one term raises `SafetyViolationError`."""
     core = group.cores[ONE]
     core.step(append(3, (0, 0)))
     with pytest.raises(SafetyViolationError, match="second leader"):
@@ -198,7 +198,7 @@ def test_two_leaders_in_one_term_stop_the_node(group: Group) -> None:
 
 
 def test_a_disk_that_forgot_is_noticed(group: Group) -> None:
-    """A leader's commit index that this node acknowledged and no longer holds stops it."""
+    """A heartbeat that commits beyond the follower's log reveals data loss and stops it."""
     core = group.cores[ONE]
     with pytest.raises(SafetyViolationError, match="the disk lost it"):
         core.step(Heartbeat(CLUSTER, THREE, ONE, 3, commit=7, round=1, tick=1))
@@ -208,7 +208,7 @@ def test_a_disk_that_forgot_is_noticed(group: Group) -> None:
 
 
 def test_an_acknowledgement_leaves_after_the_sync(group: Group) -> None:
-    """What a follower says it holds is on its disk."""
+    """A follower acknowledges entries only after they are on disk."""
     core = group.cores[ONE]
     core.step(append(3, (0, 0), RaftEntry(1, 3)))
     assert core.urgent() == []
@@ -219,8 +219,8 @@ def test_an_acknowledgement_leaves_after_the_sync(group: Group) -> None:
     core.persisted(batch)
 
 
-def test_what_waits_for_a_full_disk_does_not_pile_up(group: Group) -> None:
-    """With each heartbeat the leader asks again, for as long as there is no space."""
+def test_acknowledgements_do_not_pile_up_on_a_full_disk(group: Group) -> None:
+    """A follower that cannot sync queues one acknowledgement, however often it is asked."""
     leader = group.elect(THREE)
     leader.propose(b"x")
     for _ in range(100):
@@ -236,7 +236,7 @@ def test_what_waits_for_a_full_disk_does_not_pile_up(group: Group) -> None:
 
 
 def test_commit_goes_no_further_than_what_the_leader_just_matched(group: Group) -> None:
-    """What a follower holds beyond may be of another leader."""
+    """A follower commits only up to the matched index, as later entries may be stale."""
     core = group.cores[ONE]
     core.step(append(1, (0, 0), RaftEntry(1, 1), RaftEntry(2, 1), RaftEntry(3, 1)))
     core.step(append(2, (1, 1), commit=3))
@@ -244,7 +244,7 @@ def test_commit_goes_no_further_than_what_the_leader_just_matched(group: Group) 
 
 
 def test_a_late_append_cuts_nothing(group: Group) -> None:
-    """Only a conflict does."""
+    """Only a conflicting append truncates the log; a delayed one does not."""
     core = group.cores[ONE]
     core.step(append(1, (0, 0), RaftEntry(1, 1), RaftEntry(2, 1), RaftEntry(3, 1)))
     core.step(append(1, (0, 0), RaftEntry(1, 1)))
@@ -253,8 +253,8 @@ def test_a_late_append_cuts_nothing(group: Group) -> None:
     assert (core.log.last_index, core.log.last_term) == (2, 2)
 
 
-def test_what_an_old_append_has_below_the_commit_index_is_skipped(group: Group) -> None:
-    """Also when the log there was compacted away."""
+def test_entries_below_the_commit_index_are_skipped(group: Group) -> None:
+    """Appended entries below the commit index are skipped, even if already compacted."""
     group.elect(THREE)
     for payload in (b"a", b"b", b"c"):
         group.cores[THREE].propose(payload)
@@ -268,8 +268,8 @@ def test_what_an_old_append_has_below_the_commit_index_is_skipped(group: Group) 
     assert (core.log.commit, core.log.last_index) == (4, 5)
 
 
-def test_a_stale_leader_is_told(group: Group) -> None:
-    """It steps down although nobody stands against it."""
+def test_a_stale_leader_steps_down(group: Group) -> None:
+    """A leader steps down when a follower replies with a higher term."""
     group.elect(THREE)
     group.isolate(ONE)
     group.cores[ONE].step(vote(TWO, ONE, 7)._replace(transfer=True))
@@ -280,7 +280,7 @@ def test_a_stale_leader_is_told(group: Group) -> None:
 
 
 def test_a_lost_append_is_noticed_at_the_next_heartbeat(group: Group) -> None:
-    """Nobody has to propose something else for it."""
+    """A lost append is resent after the next heartbeat, without a new proposal."""
     leader = group.elect(THREE)
     group.cut(THREE, ONE)
     leader.propose(b"x")
@@ -292,7 +292,7 @@ def test_a_lost_append_is_noticed_at_the_next_heartbeat(group: Group) -> None:
 
 
 def test_appends_in_flight_are_bounded() -> None:
-    """A silent follower does not fill our memory."""
+    """A leader sends a follower at most `appends_in_flight_max` unacknowledged appends."""
     group = Group()
     group.settings = group.settings._replace(appends_in_flight_max=2, append_entries_max=1)
     group.start([ONE, TWO])
@@ -305,7 +305,7 @@ def test_appends_in_flight_are_bounded() -> None:
 
 
 def test_uncommitted_bytes_are_bounded() -> None:
-    """Refused when full, taken again when something was committed; one is always taken."""
+    """Proposals beyond the uncommitted byte limit are rejected, but the first always fits."""
     group = Group()
     group.settings = group.settings._replace(uncommitted_bytes_max=10)
     group.start([ONE, TWO])
@@ -317,7 +317,7 @@ def test_uncommitted_bytes_are_bounded() -> None:
 
 
 def test_heartbeats_do_not_wait_for_the_disk(group: Group) -> None:
-    """While a sync runs, a leader goes on to be heard."""
+    """A leader keeps sending heartbeats during an fsync."""
     leader = group.elect(THREE)
     leader.propose(b"x")
     batch = leader.ready()
@@ -332,7 +332,7 @@ def test_heartbeats_do_not_wait_for_the_disk(group: Group) -> None:
 
 
 def test_a_leader_that_hears_no_majority_steps_down(group: Group) -> None:
-    """Within an election time of the last heartbeat that was answered."""
+    """A leader steps down one election timeout after it last had a quorum."""
     leader = group.elect(THREE)
     group.tick(50)
     assert leader.leader is not None
@@ -343,8 +343,8 @@ def test_a_leader_that_hears_no_majority_steps_down(group: Group) -> None:
     assert leader.leader is None
 
 
-def test_reads_of_a_leader_that_falls_are_given_back(group: Group) -> None:
-    """Their callers can ask the next one."""
+def test_a_deposed_leader_returns_pending_reads(group: Group) -> None:
+    """A leader that steps down reports its pending reads as lost, so callers can retry."""
     leader = group.elect(THREE)
     group.isolate(THREE)
     assert leader.read("a") is None
@@ -354,7 +354,7 @@ def test_reads_of_a_leader_that_falls_are_given_back(group: Group) -> None:
 
 
 def test_a_new_leader_serves_no_read_before_it_committed_in_its_term(group: Group) -> None:
-    """Its commit index may be of yesterday."""
+    """A new leader serves a read only after committing an entry in its own term."""
     core = group.cores[THREE]
     core.campaign()
     while core.leader is None:
@@ -371,7 +371,7 @@ def test_a_new_leader_serves_no_read_before_it_committed_in_its_term(group: Grou
 
 
 def test_handing_over_refuses_proposals_and_ends(group: Group) -> None:
-    """For an election time at most; only voters take over."""
+    """A transfer must target another voter, and blocks proposals for one election timeout."""
     leader = group.elect(THREE)
     assert leader.transfer(FOUR) is Refusal.NOT_A_VOTER
     assert leader.transfer(THREE) is Refusal.NOT_A_VOTER
@@ -388,7 +388,7 @@ def test_handing_over_refuses_proposals_and_ends(group: Group) -> None:
 
 
 def test_new_voters_are_learners_that_caught_up(group: Group) -> None:
-    """Else the group could wait for a node that has nothing."""
+    """Only a learner that has caught up can become a voter."""
     leader = group.elect(THREE)
     voters = [ONE, TWO, THREE, FOUR]
     assert leader.change_members(voters) is Refusal.NOT_CAUGHT_UP
@@ -404,7 +404,7 @@ def test_new_voters_are_learners_that_caught_up(group: Group) -> None:
 
 
 def test_a_node_is_replaced_in_one_change(group: Group) -> None:
-    """One leaves and one comes by one joint config; the one that left disturbs nobody."""
+    """One membership change replaces a voter, and the removed node causes no election."""
     leader = group.elect(THREE)
     leader.change_members([ONE, TWO, THREE], [FOUR])
     group.tick(3)
@@ -415,8 +415,8 @@ def test_a_node_is_replaced_in_one_change(group: Group) -> None:
     assert leader.log.config == RaftConfig((TWO, THREE, FOUR))
 
 
-def test_nobody_is_dismissed_on_whom_the_majority_depends(group: Group) -> None:
-    """With one of three dead, no other may go: two that are left, one of them dead, never agree."""
+def test_a_voter_needed_for_the_quorum_is_not_removed(group: Group) -> None:
+    """With one of three voters dead, only the dead one can be removed."""
     leader = group.elect(THREE)
     group.isolate(ONE)
     group.tick(15)
@@ -430,8 +430,8 @@ def test_nobody_is_dismissed_on_whom_the_majority_depends(group: Group) -> None:
     assert leader.log.config == RaftConfig((TWO, THREE))
 
 
-def test_a_new_leader_takes_nobody_for_alive_whom_it_has_not_heard(group: Group) -> None:
-    """It was elected because one died: two that are left, one of them that one, never agree."""
+def test_a_new_leader_does_not_assume_voters_are_alive(group: Group) -> None:
+    """A new leader rejects a change whose quorum needs a voter that has not responded yet."""
     group.isolate(ONE)
     leader = group.elect(THREE)
     assert leader.change_members([ONE, THREE]) is Refusal.NOT_HEARD
@@ -441,8 +441,8 @@ def test_a_new_leader_takes_nobody_for_alive_whom_it_has_not_heard(group: Group)
     assert leader.term == 1
 
 
-def test_nobody_is_dismissed_while_another_cannot_write(group: Group) -> None:
-    """It answers as ever, but two that are left, one of them with a full disk, commit nothing."""
+def test_no_voter_is_removed_while_another_cannot_write(group: Group) -> None:
+    """A change is rejected if its quorum needs a voter that responds but cannot write."""
     leader = group.elect(THREE)
     group.tick(3)
     leader.propose(b"x")
@@ -467,7 +467,7 @@ def piece(offset: int, chunk: bytes, *, done: bool, index: int = 9) -> SnapshotP
 
 
 def test_pieces_of_a_snapshot_in_any_order(group: Group) -> None:
-    """A piece that does not fit is answered with the offset that does."""
+    """An out-of-order snapshot piece is answered with the expected offset."""
     core = group.cores[ONE]
     for message in (
         piece(4, b"efgh", done=False),
@@ -487,7 +487,7 @@ def test_pieces_of_a_snapshot_in_any_order(group: Group) -> None:
 
 
 def test_a_snapshot_that_the_log_contains_drops_nothing(group: Group) -> None:
-    """Entries beyond it may have been acknowledged."""
+    """A snapshot that matches the log keeps later entries, which may be acknowledged."""
     core = group.cores[ONE]
     core.step(append(4, (0, 0), RaftEntry(1, 3), RaftEntry(2, 3), RaftEntry(3, 4)))
     core.step(piece(0, b"", done=True, index=2))
@@ -496,8 +496,8 @@ def test_a_snapshot_that_the_log_contains_drops_nothing(group: Group) -> None:
     assert (core.log.commit, core.log.last_index) == (2, 3)
 
 
-def test_what_a_node_tells_of_itself_is_bounded() -> None:
-    """A node that lives long does not grow by its story."""
+def test_the_story_is_bounded() -> None:
+    """A node's `story()` keeps at most `STORY_LINES_MAX` lines."""
     core = Raft(CLUSTER, ONE, lambda stop: 0, snapshot=Snapshot(config=RaftConfig((ONE, TWO))))
     for term in range(2, 400):
         core.step(Vote(CLUSTER, TWO, ONE, term, 0, 0, transfer=True))
@@ -507,7 +507,7 @@ def test_what_a_node_tells_of_itself_is_bounded() -> None:
 
 
 def test_a_leader_known_to_be_dead_is_not_waited_for(group: Group) -> None:
-    """The highest id that is left follows it long before an election time is over."""
+    """After `leader_gone`, a new leader is elected well before the election timeout."""
     group.start([ONE, TWO, THREE])
     group.tick(12)
     assert group.cores[THREE].role is RaftRole.LEADER
@@ -521,8 +521,8 @@ def test_a_leader_known_to_be_dead_is_not_waited_for(group: Group) -> None:
     assert group.cores[TWO].role is RaftRole.LEADER
 
 
-def test_a_leader_wrongly_taken_for_dead_goes_on(group: Group) -> None:
-    """Its next heartbeat is obeyed; a rumour costs nothing by itself."""
+def test_a_falsely_suspected_leader_stays(group: Group) -> None:
+    """A mistaken `leader_gone` on one follower changes neither the leader nor the term."""
     group.start([ONE, TWO, THREE])
     group.tick(12)
     term = group.cores[THREE].term

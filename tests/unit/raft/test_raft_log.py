@@ -1,4 +1,4 @@
-"""The log of one node: cutting, compacting, starting again from what a disk holds."""
+"""The Raft log: truncation, compaction and recovery from disk."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ def log() -> Iterator[RaftLog]:
     log.validate()
 
 
-def test_what_the_disk_held_is_durable_and_nothing_is_committed(log: RaftLog) -> None:
-    """A start knows what is written, and nothing of what others have."""
+def test_recovered_entries_are_durable_but_uncommitted(log: RaftLog) -> None:
+    """Entries recovered from disk are durable but not yet committed."""
     assert (log.durable, log.handed, log.commit, log.applied) == (5, 5, 0, 0)
     assert repr(log) == "<RaftLog 0/0..4/5 commit=0 applied=0 durable=5>"
 
 
 def test_terms_outside_the_log_are_unknown(log: RaftLog) -> None:
-    """Nobody takes "I do not have it" for a term."""
+    """`term_at` returns None for an index that is compacted or beyond the end."""
     assert log.term_at(6) is None
     assert log.term_at(0) == 0
     log.commit_to(4)
@@ -53,7 +53,7 @@ def test_the_later_term_is_more_up_to_date_than_the_longer_log(log: RaftLog) -> 
     ("index", "term", "meeting"), [(9, 9, 5), (5, 3, 4), (5, 1, 2), (5, 0, 0), (2, 2, 2)]
 )
 def test_where_logs_may_meet(log: RaftLog, index: int, term: int, meeting: int) -> None:
-    """One hint skips all entries that are of too late a term."""
+    """A conflict hint skips all entries with a higher term."""
     assert log.last_not_after(index, term) == meeting
 
 
@@ -72,14 +72,14 @@ def test_a_sync_of_replaced_entries_proves_nothing_of_the_new_ones(log: RaftLog)
 
 
 def test_committed_entries_are_never_cut(log: RaftLog) -> None:
-    """Whoever tries is wrong."""
+    """Truncating a committed entry fails an assertion."""
     log.commit_to(3)
     with pytest.raises(AssertionError, match="committed"):
         log.truncate(3)
 
 
-def test_cutting_takes_back_every_change_of_members_in_what_is_cut(log: RaftLog) -> None:
-    """The members in force are those of the last change that is still in the log."""
+def test_truncation_reverts_membership_changes(log: RaftLog) -> None:
+    """After truncation, the last membership change still in the log applies."""
     log.append(RaftEntry(6, 4, FOUR))
     log.append(RaftEntry(7, 4, THREE.settled()))
     assert (log.config_index, log.config) == (7, THREE)
@@ -90,7 +90,7 @@ def test_cutting_takes_back_every_change_of_members_in_what_is_cut(log: RaftLog)
 
 
 def test_a_snapshot_holds_the_members_at_its_index(log: RaftLog) -> None:
-    """Not those of changes after it."""
+    """A snapshot records the membership at its index, ignoring later changes."""
     log.append(RaftEntry(6, 4, FOUR))
     log.commit_to(5)
     log.take_committed()
@@ -105,14 +105,14 @@ def test_a_snapshot_holds_the_members_at_its_index(log: RaftLog) -> None:
 
 
 def test_only_what_was_applied_is_compacted(log: RaftLog) -> None:
-    """A snapshot at an index that nobody applied would be of another state."""
+    """Compacting beyond the applied index fails an assertion."""
     log.commit_to(5)
     with pytest.raises(AssertionError, match="no snapshot"):
         log.compact(5, b"", keep=0)
 
 
 def test_an_installed_snapshot_replaces_everything(log: RaftLog) -> None:
-    """It is handed out to be written once, before what follows it."""
+    """An installed snapshot replaces the log and is returned once for writing."""
     snapshot = Snapshot(9, 6, FOUR, b"state")
     log.install(snapshot)
     assert (log.last_index, log.last_term, log.commit, log.applied) == (9, 6, 9, 9)
@@ -122,8 +122,10 @@ def test_an_installed_snapshot_replaces_everything(log: RaftLog) -> None:
 
 
 def test_a_log_from_before_an_installed_snapshot_is_not_continued() -> None:
-    """A crash between the snapshot and the dropping of the log leaves entries of another
-    history, which must not come back."""
+    """Recovery drops entries that conflict with the snapshot.
+
+    They remain on disk after a crash between installing a snapshot and dropping the log.
+    """
     snapshot = Snapshot(3, 5, THREE)
     assert RaftLog(snapshot, entries(1, 1, 2, 2, 2)).last_index == 3
     assert RaftLog(snapshot, entries(1, 1)).last_index == 3
@@ -132,7 +134,7 @@ def test_a_log_from_before_an_installed_snapshot_is_not_continued() -> None:
 
 
 def test_a_batch_is_bounded_but_never_empty(log: RaftLog) -> None:
-    """An entry larger than the bound goes alone."""
+    """A batch obeys its limits, except that an oversized entry is sent alone."""
     log.append(RaftEntry(6, 4, b"x" * 100))
     assert [entry.index for entry in log.batch(1, 3, 64)] == [1, 2, 3]
     assert [entry.index for entry in log.batch(1, 1000, 2)] == [1, 2]

@@ -1,4 +1,4 @@
-"""Majorities, progress of a follower, and rounds of reads, each alone."""
+"""Quorums, follower progress and read rounds, each tested in isolation."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ def nodes(*ids: int) -> tuple[NodeId, ...]:
     ("values", "agreed"),
     [((7,), 7), ((7, 9), 7), ((1, 5, 9), 5), ((0, 0, 9, 9), 0), ((1, 2, 3, 4, 5), 3)],
 )
-def test_a_majority_has_reached(values: tuple[int, ...], agreed: int) -> None:
-    """More than half, not half."""
+def test_the_agreed_index_needs_a_majority(values: tuple[int, ...], agreed: int) -> None:
+    """The agreed value is the highest that more than half of the voters have reached."""
     config = RaftConfig(nodes(*range(1, len(values) + 1)))
     assert config.agreed(lambda node: values[node - 1]) == agreed
 
 
 def test_joint_needs_both_majorities() -> None:
-    """Neither the old nor the new voters decide alone."""
+    """A joint configuration needs a majority of both the old and the new voters."""
     config = RaftConfig(nodes(1, 2, 3), nodes(3, 4, 5))
     assert not config.has_majority(nodes(1, 2))
     assert not config.has_majority(nodes(3, 4, 5))
     assert config.has_majority(nodes(1, 3, 4))
 
 
-def test_learners_and_nobody_decide_nothing() -> None:
-    """A group without voters has no majority, and learners are none."""
+def test_learners_do_not_count_towards_a_majority() -> None:
+    """Learners do not count towards a majority, and a group without voters has none."""
     assert not RaftConfig((), (), nodes(1)).has_majority(nodes(1))
     assert not RaftConfig(nodes(1, 2, 3), (), nodes(4, 5)).has_majority(nodes(1, 4, 5))
 
 
 def test_learners_change_in_one_step_voters_in_two() -> None:
-    """Only another set of voters needs a joint config, which ends as what was wanted."""
+    """Only a change of voters goes through a joint configuration."""
     config = RaftConfig(nodes(1))
     with_learners = config.towards(nodes(1), nodes(3, 2))
     assert with_learners == RaftConfig(nodes(1), (), nodes(2, 3))
@@ -50,7 +50,7 @@ def test_learners_change_in_one_step_voters_in_two() -> None:
 
 
 def test_a_probe_waits_until_it_is_answered() -> None:
-    """One append at a time until the logs meet, then many."""
+    """A follower gets one append at a time until its log matches, then appends are pipelined."""
     peer = FollowerProgress(10, 0)
     peer.on_sent(12)
     assert peer.waiting
@@ -72,7 +72,7 @@ def test_a_probe_waits_until_it_is_answered() -> None:
 
 
 def test_old_refusals_change_nothing() -> None:
-    """A refusal that was overtaken must not send a follower back."""
+    """A stale rejection does not move a follower's progress back."""
     peer = FollowerProgress(10, 0)
     peer.on_sent(12)
     assert not peer.on_mismatch(4, 3)
@@ -85,8 +85,8 @@ def test_old_refusals_change_nothing() -> None:
     peer.validate()
 
 
-def test_a_snapshot_ends_when_it_is_on_the_disk_of_the_other() -> None:
-    """Answers to appends that were on their way do not end it."""
+def test_snapshot_mode_ends_on_its_acknowledgement() -> None:
+    """Snapshot mode ends when the snapshot is acknowledged, not on an older acknowledgement."""
     peer = FollowerProgress(3, 0)
     peer.send_snapshot(Snapshot(20, 2))
     peer.on_matched(2)
@@ -97,7 +97,7 @@ def test_a_snapshot_ends_when_it_is_on_the_disk_of_the_other() -> None:
 
 
 def test_a_round_confirms_only_what_was_asked_before_it() -> None:
-    """Answers to older heartbeats say nothing about a later read."""
+    """A heartbeat round confirms only the reads requested before it began."""
     reads = Reads()
     reads.ask(5, "a")
     first = reads.begin_round()

@@ -1,4 +1,4 @@
-"""The cores of the registry; every test of one checks all of its invariants at its end."""
+"""Fixtures for the registry's cores; each checks its invariants at teardown."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connections that close in masses: who is dead, and who is only cut off."""
+"""Mass disconnects: distinguishing dead clients from a network failure."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Wire:
 
 
 class Clients:
-    """A table and its clients: who is connected is heard with every tick."""
+    """A session table whose connected clients send a heartbeat on every tick."""
 
     def __init__(self, share: float = 0.5, sessions_min: int = 32) -> None:
         policy = ProtectionPolicy(share=share, sessions_min=sessions_min, hold_ms=HOLD)
@@ -58,7 +58,7 @@ class Clients:
             self.table.detach(session, session.connection, self.now, by_peer)
 
     def run(self, milliseconds: float) -> int:
-        """Let time pass; return how many ended in it."""
+        """Advance the clock and return how many sessions ended."""
         before, until = len(self.ended), self.now + milliseconds
         while self.now + TICK <= until:
             self.now += TICK
@@ -73,7 +73,7 @@ class Clients:
 
 
 def test_few_that_close_end_after_the_grace() -> None:
-    """Up to protection's share, a closed connection is noticed as fast as ever."""
+    """Disconnects within the protection share end their sessions after the grace period."""
     clients = Clients()
     gone = clients.add(100)[:50]
     clients.close(gone)
@@ -82,7 +82,7 @@ def test_few_that_close_end_after_the_grace() -> None:
 
 
 def test_many_that_close_end_after_a_time_to_live() -> None:
-    """If other clients stay connected, they are dead, and not held any longer."""
+    """If enough clients stay connected, a mass disconnect is held for only one TTL."""
     clients = Clients()
     clients.close(clients.add(100)[:80])
     assert clients.run(TTL - TICK) == 0
@@ -92,7 +92,7 @@ def test_many_that_close_end_after_a_time_to_live() -> None:
 
 @pytest.mark.parametrize(("staying", "held"), [(12, True), (13, False)])
 def test_an_eighth_has_to_stay(staying: int, held: bool) -> None:
-    """Fewer may be those that do not need what broke: then the others are held to the cap."""
+    """If less than an eighth of the clients stay connected, the rest get the full hold time."""
     clients = Clients()
     clients.close(clients.add(100)[staying:])
     assert clients.run(GRACE + HOLD - 2 * TICK) == (0 if held else 100 - staying)
@@ -100,7 +100,7 @@ def test_an_eighth_has_to_stay(staying: int, held: bool) -> None:
 
 
 def test_callers_do_not_prove_that_others_are_dead() -> None:
-    """Sessions that own nothing do not count: the node's own clients are connected always."""
+    """Connected sessions that own no instances are no evidence that the network works."""
     clients = Clients()
     clients.add(1000, shards=0)
     clients.close(clients.add(50))
@@ -108,7 +108,7 @@ def test_callers_do_not_prove_that_others_are_dead() -> None:
 
 
 def test_connected_and_silent_clients_prove_nothing() -> None:
-    """A broken network closes some connections and leaves others half open."""
+    """Silent connections are no evidence that the network works, as they may be half open."""
     clients = Clients()
     everybody = clients.add(100)
     clients.silent = dict.fromkeys(everybody)
@@ -116,8 +116,8 @@ def test_connected_and_silent_clients_prove_nothing() -> None:
     assert clients.run(GRACE + HOLD - 2 * TICK) == 0
 
 
-def test_who_comes_back_first_leaves_the_others_their_time() -> None:
-    """As soon as there is a way back, everybody has a full time to live to find it."""
+def test_the_first_reconnects_start_a_full_ttl() -> None:
+    """Once clients start to reconnect, the remaining ones get a full TTL to follow."""
     clients = Clients()
     everybody = clients.add(100)
     clients.close(everybody)
@@ -130,8 +130,8 @@ def test_who_comes_back_first_leaves_the_others_their_time() -> None:
     assert clients.table.held == 0
 
 
-def test_the_last_to_come_back_are_not_taken_for_few() -> None:
-    """Most may be back when the first are due; the others closed with them all the same."""
+def test_the_last_clients_to_reconnect_stay_protected() -> None:
+    """Stragglers of a mass disconnect stay protected after most clients have reconnected."""
     clients = Clients()
     everybody = clients.add(100)
     clients.close(everybody)
@@ -142,8 +142,8 @@ def test_the_last_to_come_back_are_not_taken_for_few() -> None:
     assert clients.run(2 * HOLD) == 0
 
 
-def test_a_close_that_takes_a_while_is_one() -> None:
-    """The first to be closed do not end before the last are known."""
+def test_a_gradual_mass_disconnect_counts_as_one() -> None:
+    """Disconnects spread over several ticks count as one mass disconnect."""
     clients = Clients()
     everybody = clients.add(100)
     for number in range(0, 100, 25):
@@ -152,8 +152,8 @@ def test_a_close_that_takes_a_while_is_one() -> None:
     assert clients.run(10_000) == 0
 
 
-def test_many_small_services_are_many() -> None:
-    """A node whose clients are spread over all shards loses them as well, if all close."""
+def test_a_mass_disconnect_is_detected_across_shards() -> None:
+    """A mass disconnect is detected even if each shard has only a few clients."""
     clients = Clients()
     everybody = [*(client for shard in range(100) for client in clients.add(2, 1 << shard))]
     clients.close(everybody)
@@ -163,7 +163,7 @@ def test_many_small_services_are_many() -> None:
 
 
 def test_a_thousand_are_many_whatever_their_share() -> None:
-    """A node needs longer than the grace to take so many back."""
+    """Over a thousand disconnects are held for one TTL, even below the protection share."""
     clients = Clients()
     clients.add(3000)
     gone = clients.add(1100)
@@ -172,8 +172,8 @@ def test_a_thousand_are_many_whatever_their_share() -> None:
     assert clients.run(2 * TICK) == 1100
 
 
-def test_what_this_node_closed_is_no_evidence() -> None:
-    """Many of whom nothing else is known are held like the silent; few end after the grace."""
+def test_connections_closed_by_the_node_are_no_evidence() -> None:
+    """If the node closes many connections, their sessions get the full hold; a few do not."""
     clients = Clients()
     everybody = clients.add(100)
     clients.close(everybody[:20], by_peer=False)
@@ -185,7 +185,7 @@ def test_what_this_node_closed_is_no_evidence() -> None:
 
 
 def test_without_protection_all_end_after_the_grace() -> None:
-    """A share of 1 turns all of it off."""
+    """A protection share of 1 disables protection against mass disconnects."""
     clients = Clients(share=1.0)
     clients.close(clients.add(3000))
     assert clients.run(GRACE + 2 * TICK) == 3000

@@ -1,4 +1,4 @@
-"""What entries of the configuration amount to: versions without gaps, whatever is asked for."""
+"""Applying configuration entries: each item's versions are numbered without gaps."""
 
 from __future__ import annotations
 
@@ -79,8 +79,8 @@ def number(outcome: Outcome) -> int:
     return pb.ConfigVersion.FromString(outcome.encoded).version
 
 
-def test_what_was_compared_with_another_version_is_refused() -> None:
-    """Of its schema, or of the item that it is a schema for, whichever was published meanwhile."""
+def test_a_publish_validated_against_a_stale_version_is_rejected() -> None:
+    """A publish is rejected if the matching schema or item changed during validation."""
     log, schema = Log(), KEY._replace(service="orders.yaml.schema.json")
     assert number(log.publish("a")) == 1
     refused = log.publish("{}", key=schema).error
@@ -96,7 +96,7 @@ def test_what_was_compared_with_another_version_is_refused() -> None:
 
 
 def test_versions_follow_each_other() -> None:
-    """Also behind a deletion, which is one of them; a restored one is the same text again."""
+    """Publishing, deleting and restoring each create the next version."""
     log = Log()
     assert number(log.publish("a")) == 1
     assert number(log.publish("b")) == 2
@@ -106,8 +106,8 @@ def test_versions_follow_each_other() -> None:
     assert log.contents == [(1, "a"), (2, "b"), (3, ""), (4, "a")]
 
 
-def test_the_same_again_makes_no_version() -> None:
-    """A request that is sent again after its answer was lost, with its condition or without."""
+def test_a_retried_publish_creates_no_version() -> None:
+    """A retried publish or delete creates no new version, with or without a condition."""
     log = Log()
     log.publish("a")
     assert number(log.publish("b", if_version=1)) == 2
@@ -120,7 +120,7 @@ def test_the_same_again_makes_no_version() -> None:
 
 
 def test_a_condition_that_does_not_hold_changes_nothing() -> None:
-    """The error names the present version."""
+    """A failed `if_version` changes nothing, and the error names the current version."""
     log = Log()
     log.publish("a", if_version=0)
     refused = log.publish("c", if_version=0).error
@@ -130,8 +130,8 @@ def test_a_condition_that_does_not_hold_changes_nothing() -> None:
     assert log.contents == [(1, "a")]
 
 
-def test_what_is_not_there_cannot_be_deleted_or_restored() -> None:
-    """Neither can a version that is not kept any more."""
+def test_missing_versions_cannot_be_deleted_or_restored() -> None:
+    """Deleting a missing item, or restoring a missing or trimmed version, fails."""
     log = Log()
     assert isinstance(log.publish(deleted=True).error, NotFoundError)
     assert isinstance(log.publish(restores=1).error, NotFoundError)
@@ -154,7 +154,7 @@ def told(log: Log) -> dict[str, str]:
 
 
 def test_a_version_is_on_trial_beside_the_present_one() -> None:
-    """Until it is promoted, or abandoned, which is a version for all like any other."""
+    """A trial version coexists with the current one until it is promoted or abandoned."""
     log = Log()
     assert isinstance(log.publish("a", audience=TEN).error, NotFoundError)
     log.publish("a")
@@ -185,8 +185,10 @@ def test_many_trials_do_not_push_the_present_version_out() -> None:
 
 
 @pytest.mark.parametrize("chunk_bytes", [1, 1 << 20])
-def test_a_snapshot_has_all_of_it(chunk_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """However many pieces it is cut into; what comes afterwards goes on behind it."""
+def test_a_snapshot_restores_all_versions(
+    chunk_bytes: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A snapshot restores all versions at any chunk size, and numbering continues."""
     monkeypatch.setattr("ssgovern.limits.SNAPSHOT_CHUNK_BYTES", chunk_bytes)
     monkeypatch.setattr("ssgovern.capabilities.configuration.log._PIECE_BYTES", chunk_bytes)
     log = Log()
@@ -202,8 +204,8 @@ def test_a_snapshot_has_all_of_it(chunk_bytes: int, monkeypatch: pytest.MonkeyPa
     assert number(log.publish("d")) == 4
 
 
-def test_followers_are_told_what_they_lack() -> None:
-    """From the position that they have; long texts are left out and said to be elsewhere."""
+def test_followers_catch_up_from_their_position() -> None:
+    """A follower catches up from its position; large content is omitted and flagged."""
     log = Log()
     log.publish("a")
     known = log.state.position
@@ -226,8 +228,8 @@ def test_followers_are_told_what_they_lack() -> None:
     )
 
 
-def test_what_belongs_to_a_service_lives_with_it() -> None:
-    """So that a client gets both at revisions of one log; names of other forms do not matter."""
+def test_a_services_items_share_its_shard() -> None:
+    """An item named `@service/...` is in that service's shard; other names are spread out."""
     home = shard_of("prod", "shop", "com.acme/Orders")
     assert shard_of("prod", "config@@shop", "@com.acme/Orders/routes.yaml") == home
     others = {shard_of("prod", "config@@shop", f"com.acme/Orders/{n}") for n in range(50)}
@@ -235,7 +237,7 @@ def test_what_belongs_to_a_service_lives_with_it() -> None:
 
 
 def test_young_versions_are_kept_beyond_their_number() -> None:
-    """Those of the last days, say; the older ones of them go as they grow old."""
+    """Recent versions are kept beyond the count limit until they age out."""
     log = Log()
     for moment in range(1, 7):
         log.publish(str(moment), kept=2, time_ms=moment * 10, kept_after_ms=moment * 10 - 35)
@@ -246,7 +248,7 @@ def test_young_versions_are_kept_beyond_their_number() -> None:
 
 @pytest.mark.parametrize("kept", [1, 4, 5, 7, 100])
 def test_packed_versions_read_as_published(kept: int) -> None:
-    """Whatever is trimmed, restored from a snapshot, or too long to be packed."""
+    """Packed history reads back unchanged after trimming, a restore, or an oversized version."""
     log, published = Log(), []
     for version in range(1, 24):
         content = f"{version}," * (20_000 if version == 10 else version)

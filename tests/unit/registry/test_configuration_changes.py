@@ -1,4 +1,4 @@
-"""What the audit says of a new version."""
+"""The changes that the audit log records for a new version."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def version(number: int, text: str, *, secret: bool = False) -> pb.ConfigVersion
 
 
 def test_changed_lines_are_named() -> None:
-    """With their numbers; added and removed ones have one side only."""
+    """Changed, added and removed lines are listed with their line numbers."""
     old, new = "a\nb\nc\nd\n", "a\nB\nc\nd\ne\n"
     assert changes_between(version(3, old), version(4, new)) == [
         ("version", "3", "4"),
@@ -38,8 +38,8 @@ def test_changed_lines_are_named() -> None:
     assert changes_between(version(1, "a"), deleted)[1:] == [("line 1", "a", "")]
 
 
-def test_of_a_secret_nothing_is_said() -> None:
-    """Neither of one that was open until now, nor of one that is open from now on."""
+def test_secret_content_is_not_recorded() -> None:
+    """Content is hidden if either the old or the new version is secret."""
     for before, after in ((True, True), (False, True), (True, False)):
         found = changes_between(
             version(1, "hush", secret=before), version(2, "hush!", secret=after)
@@ -50,7 +50,7 @@ def test_of_a_secret_nothing_is_said() -> None:
 
 
 def test_long_texts_cost_little() -> None:
-    """Few lines are said, and none of what is longer."""
+    """A long diff is fast and truncated, and oversized content is reported only by size."""
     most = limits.CONFIG_AUDITED_BYTES_MAX
     began = time.process_time()
     found = changes_between(version(1, "a\n" * (most // 2)), version(2, "b\n" * (most // 2)))

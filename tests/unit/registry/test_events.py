@@ -1,4 +1,4 @@
-"""Recent events: numbered, bounded by number and by bytes, what is noted of what entries do."""
+"""Recent events: numbering, limits on count and bytes, and which entries create them."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _entry(size_bytes: int = 10) -> StoredInstance:
 
 
 def test_the_oldest_events_are_forgotten_and_numbers_go_on() -> None:
-    """However many there are, so many are kept, the newest, under the numbers they had."""
+    """Only the newest events are kept, with their original numbers."""
     events = RecentEvents(entries_max=3)
     for time_ms in range(1, 6):
         events.note(time_ms, HERE, None, _entry(), b"", UPDATED)
@@ -38,7 +38,7 @@ def test_the_oldest_events_are_forgotten_and_numbers_go_on() -> None:
 
 
 def test_large_instances_push_out_more_events() -> None:
-    """Bytes of instances before and after count, and those of what is forgotten no longer."""
+    """The byte limit counts both the old and the new instance of each retained event."""
     events = RecentEvents(entries_max=100, bytes_max=1000)
     for _ in range(10):
         events.note(1, HERE, _entry(100), _entry(100), b"", UPDATED)
@@ -57,7 +57,7 @@ def _applied(*records: log_pb2.Record) -> list[InstanceEvent]:
 
 
 def test_entries_that_change_an_instance_are_noted_with_before_and_after() -> None:
-    """Registered, again, updated, deregistered: each with who asked, when, and where."""
+    """Each change to an instance creates an event with its session, cause, time and position."""
     change = native_pb2.InstanceChange(weight=1.0)
     records = [
         registered("s", "a"),
@@ -77,7 +77,7 @@ def test_entries_that_change_an_instance_are_noted_with_before_and_after() -> No
 
 
 def test_entries_that_change_nothing_are_not_noted() -> None:
-    """What is refused, or finds nothing to remove, is no event."""
+    """An entry that is rejected or changes nothing creates no event."""
     found = _applied(
         deregistered("s", "a"), registered("s", "a"), deregistered("t", "a"), ended("t")
     )
@@ -86,7 +86,7 @@ def test_entries_that_change_nothing_are_not_noted() -> None:
 
 @pytest.mark.parametrize("reason", [log_pb2.SESSION_END_EXPIRED, log_pb2.SESSION_END_GOODBYE])
 def test_an_end_of_a_session_is_an_event_of_each_instance(reason: log_pb2.SessionEnd) -> None:
-    """Ephemeral ones are gone after it, persistent ones are unhealthy."""
+    """A session's end creates one event per instance; only ephemeral ones are removed."""
     end = ended("s")
     end.session_ended.reason = reason
     found = _applied(registered("s", "a"), registered("s", "b", persistent=True), end)[2:]

@@ -1,4 +1,4 @@
-"""Leases among the sessions of a node: own times to live, and protected as what they are."""
+"""Leases in the session table: individual TTLs, and separate protection."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TICK = 250.0
 
 
 def run(table: SessionTable, start: float, until: float) -> list[tuple[float, ServerSession]]:
-    """Tick, end what is due, and return who ended and when."""
+    """Tick until `until`, and return the sessions that ended with their end times."""
     ended: list[tuple[float, ServerSession]] = []
     now = start
     while now + TICK <= until:
@@ -43,7 +43,7 @@ def protected(**policy: float) -> SessionTable:
 
 @pytest.mark.parametrize("ttl_ms", [2_000, 5_000, 15_000, 3_600_000])
 def test_a_lease_has_its_own_time_to_live(table: SessionTable, ttl_ms: float) -> None:
-    """It ends within two ticks after its time to live and not before, however long that is."""
+    """A lease expires no earlier than its own TTL and at most two ticks later."""
     lease = table.open_lease(session_of("l"), 0.0, ttl_ms)
     table.tick(0.0)
     assert run(table, 0.0, ttl_ms - TICK) == []
@@ -52,8 +52,8 @@ def test_a_lease_has_its_own_time_to_live(table: SessionTable, ttl_ms: float) ->
     assert when <= ttl_ms + 2 * TICK
 
 
-def test_a_renewal_gives_all_of_it_again(table: SessionTable) -> None:
-    """Renewed in time a lease never ends, and sessions beside it keep their own time."""
+def test_a_renewal_resets_the_ttl(table: SessionTable) -> None:
+    """A lease renewed in time never expires, while other sessions expire as usual."""
     lease = table.open_lease(session_of("l"), 0.0, 15_000)
     session = table.open(session_of("s"), 0.0)
     table.tick(0.0)
@@ -66,7 +66,7 @@ def test_a_renewal_gives_all_of_it_again(table: SessionTable) -> None:
 
 
 def test_time_to_live_only_grows(table: SessionTable) -> None:
-    """A longer promise holds at once, also of a lease that waits already; a shorter never does."""
+    """Extending a lease's TTL applies immediately, and a shorter TTL is ignored."""
     lease = table.open_lease(session_of("l"), 0.0, 2_000)
     table.tick(0.0)
     table.extend(lease, 10_000)
@@ -78,7 +78,7 @@ def test_time_to_live_only_grows(table: SessionTable) -> None:
 
 
 def test_a_stall_of_the_node_is_not_held_against_a_lease(table: SessionTable) -> None:
-    """What stood still was the node: the lease has its time without that."""
+    """Time during which the node stalled does not count towards a lease's TTL."""
     table.open_lease(session_of("l"), 0.0, 10_000)
     table.tick(0.0)
     run(table, 0.0, 1_000)
@@ -88,7 +88,7 @@ def test_a_stall_of_the_node_is_not_held_against_a_lease(table: SessionTable) ->
 
 
 def test_leases_are_counted_among_the_sessions_of_a_shard(table: SessionTable) -> None:
-    """Each kind is counted, when claimed, when given up and when it ends."""
+    """Per-shard counts of sessions and leases follow claims, releases and expiry."""
     lease = table.open_lease(session_of("l"), 0.0, 10_000)
     other = table.open_lease(session_of("m"), 0.0, 10_000)
     session = table.open(session_of("s"), 0.0)
@@ -105,7 +105,7 @@ def test_leases_are_counted_among_the_sessions_of_a_shard(table: SessionTable) -
 
 
 def test_leases_cut_off_at_one_moment_are_held() -> None:
-    """However they were spread over their interval, no more than the share of them goes."""
+    """If all leases stop renewing at staggered times, at most the protection share expires."""
     table = protected(hold_ms=60_000)
     table.tick(0.0)
     for number in range(40):
@@ -117,8 +117,8 @@ def test_leases_cut_off_at_one_moment_are_held() -> None:
     table.validate()
 
 
-def test_many_living_sessions_do_not_hide_that_all_leases_go() -> None:
-    """The way by which leases are renewed may fail alone."""
+def test_healthy_sessions_do_not_mask_mass_lease_expiry() -> None:
+    """Mass expiry of leases is held even if many client sessions are healthy."""
     table = protected()
     table.tick(0.0)
     for number in range(10):
@@ -133,8 +133,8 @@ def test_many_living_sessions_do_not_hide_that_all_leases_go() -> None:
     assert table.held == 10
 
 
-def test_leases_that_go_do_not_hold_a_session() -> None:
-    """A client that dies while leases are held is noticed on time, as one of its kind."""
+def test_held_leases_do_not_delay_a_sessions_expiry() -> None:
+    """A dead client's session expires on time while leases are being held."""
     table = protected()
     table.tick(0.0)
     for number in range(20):
@@ -154,7 +154,7 @@ def test_leases_that_go_do_not_hold_a_session() -> None:
 
 
 def test_few_of_either_kind_are_judged_together() -> None:
-    """Where each kind alone is too few to tell, all of a shard are enough."""
+    """Leases and sessions are counted together if each kind alone is below the minimum."""
     table = protected(sessions_min=8)
     table.tick(0.0)
     for number in range(6):
@@ -164,8 +164,8 @@ def test_few_of_either_kind_are_judged_together() -> None:
     assert table.held == 12
 
 
-def test_a_held_lease_goes_when_the_cap_is_reached() -> None:
-    """Protection delays the end of leases and does not keep the dead for ever."""
+def test_a_held_lease_expires_after_the_hold_time() -> None:
+    """Held leases expire when the hold time runs out."""
     table = protected(hold_ms=3_000)
     table.tick(0.0)
     for number in range(10):
@@ -174,11 +174,11 @@ def test_a_held_lease_goes_when_the_cap_is_reached() -> None:
     assert table.held == 0
 
 
-# --- what a shard knows of it ---------------------------------------------------------------
+# --- leases in the shard state --------------------------------------------------------------
 
 
 def test_a_shard_knows_the_time_to_live_of_each_lease(shard: Shard) -> None:
-    """It is the longest that what it keeps was registered with; a client's session has none."""
+    """A lease's TTL is the longest among its instances; a client session has none."""
     shard.apply(
         registered("lease", "a", lease_ms=4_000),
         registered("lease", "b", lease_ms=9_000),
@@ -189,23 +189,23 @@ def test_a_shard_knows_the_time_to_live_of_each_lease(shard: Shard) -> None:
 
 
 def test_a_snapshot_keeps_times_to_live(shard: Shard) -> None:
-    """Who takes over from a snapshot gives leases the time they were promised."""
+    """Lease TTLs survive a snapshot and restore."""
     shard.apply(registered("lease", "a", lease_ms=4_000))
     copy = ShardState(ShardId(7))
     restore(copy, shard.state.position, encode_chunks(capture(shard.state)))
     assert copy.lease_ms(session_of("lease")) == 4_000
 
 
-def test_a_persistent_instance_without_its_lease_says_so(shard: Shard) -> None:
-    """What nobody keeps alive any more has no lease."""
+def test_a_persistent_instance_without_its_lease_is_unhealthy(shard: Shard) -> None:
+    """When its lease ends, a persistent instance becomes unhealthy and has no TTL."""
     shard.apply(registered("lease", "a", lease_ms=4_000, persistent=True), ended("lease"))
     [entry] = shard.state.entries()
     instance = model_pb2.Instance.FromString(entry.encoded)
     assert (entry.lease_ms, instance.lease_ms, instance.unhealthy) == (0, 0, True)
 
 
-def test_a_shard_says_who_has_nothing_left(shard: Shard) -> None:
-    """Whoever lost its last instance, to a removal or to another owner, is named once."""
+def test_a_shard_reports_sessions_without_instances(shard: Shard) -> None:
+    """A session that lost its last instance is reported once."""
     shard.apply(registered("a", "x"), registered("b", "y"), registered("b", "x"))
     assert list(shard.state.emptied) == [session_of("a")]
     shard.state.take_changes()

@@ -1,4 +1,4 @@
-"""One instance with several owners, and what operators decide of it."""
+"""Instances with several owners, and operator overrides."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DAY_MS = 24 * 3_600_000
 
 @pytest.fixture
 def shard() -> Iterator[Shard]:
-    """A shard whose entries are applied by the newest rules; kept whole by a snapshot, too."""
+    """A shard with the latest rules; teardown also checks a snapshot round trip."""
     shard = Shard(RULES)
     yield shard
     shard.state.validate()
@@ -30,13 +30,13 @@ def shard() -> Iterator[Shard]:
 
 
 def told(shard: Shard, instance_id: str = "a") -> model_pb2.Instance | None:
-    """Return an instance as followers are told of it."""
+    """Return an instance as subscribers see it."""
     entry = shard.state.services[ORDERS].instances.get(instance_id)
     return None if entry is None else model_pb2.Instance.FromString(entry.encoded)
 
 
 def changes(shard: Shard) -> list[str]:
-    """Return the ids that followers hear of since the last call."""
+    """Return the ids of the instances upserted since the last call."""
     return [name for change in shard.state.take_changes() for name in change.upserted]
 
 
@@ -44,7 +44,7 @@ def changes(shard: Shard) -> list[str]:
 
 
 def test_an_instance_stays_as_long_as_one_owner_lives(shard: Shard) -> None:
-    """Workers behind one port: whoever ends, in whatever order, the last one counts."""
+    """An instance with several owners remains until the last owner is gone."""
     shard.apply(registered("w1", "a"), registered("w2", "a"), registered("w3", "a"))
     assert changes(shard) == ["a"]
     shard.apply(ended("w3"), deregistered("w1", "a"))
@@ -55,8 +55,8 @@ def test_an_instance_stays_as_long_as_one_owner_lives(shard: Shard) -> None:
     assert told(shard) is None
 
 
-def test_the_newest_registration_that_is_up_says_what_it_is(shard: Shard) -> None:
-    """An old and a new process overlap: the new one counts once it is up, and while it lives."""
+def test_the_newest_owner_that_is_up_defines_the_instance(shard: Shard) -> None:
+    """Subscribers see the registration of the newest live owner whose status is up."""
     shard.apply(registered("old", "a", version="1"))
     shard.apply(registered("new", "a", version="2", status=model_pb2.STATUS_STARTING))
     assert told(shard).version == "1"
@@ -67,7 +67,7 @@ def test_the_newest_registration_that_is_up_says_what_it_is(shard: Shard) -> Non
 
 
 def test_repeating_a_registration_changes_nothing(shard: Shard) -> None:
-    """Neither the revision nor followers move, and the answer names the old revision."""
+    """A repeated registration keeps the revision and notifies no subscriber."""
     shard.apply(registered("s", "a", time_ms=1))
     changes(shard)
     outcome = shard.apply(registered("s", "a", time_ms=2))
@@ -76,8 +76,8 @@ def test_repeating_a_registration_changes_nothing(shard: Shard) -> None:
     assert told(shard).revision == 1
 
 
-def test_owners_that_renew_by_registering_do_not_take_turns(shard: Shard) -> None:
-    """An old and a new process that differ: what was said before is no news, whoever repeats it."""
+def test_repeated_registrations_do_not_flap(shard: Shard) -> None:
+    """Owners that repeat differing registrations do not make the instance flap."""
     shard.apply(registered("old", "a", version="1"), registered("new", "a", version="2"))
     changes(shard)
     for _ in range(2):
@@ -89,15 +89,15 @@ def test_owners_that_renew_by_registering_do_not_take_turns(shard: Shard) -> Non
 
 
 def test_another_address_replaces_all_owners(shard: Shard) -> None:
-    """The same id elsewhere is another instance: who had it before has it no more."""
+    """Registering the same id at another address replaces all previous owners."""
     shard.apply(registered("w1", "a", port=1), registered("w2", "a", port=1))
     shard.apply(registered("s", "a", port=2))
     assert list(shard.state.owned) == [session_of("s")]
     assert told(shard).port == 2
 
 
-def test_who_comes_back_joins_behind_those_who_stayed(shard: Shard) -> None:
-    """A process that was cut off registers again what it had, and does not say what is new."""
+def test_a_returning_owner_has_the_lowest_priority(shard: Shard) -> None:
+    """An owner that re-registers after an outage does not override the current owners."""
     back = registered("old", "a", version="1")
     back.registered.condition.CopyFrom(native_pb2.Condition(none=True, or_joins=True))
     shard.apply(registered("new", "a", version="2"))
@@ -114,7 +114,7 @@ def test_who_comes_back_joins_behind_those_who_stayed(shard: Shard) -> None:
 
 
 def test_an_owner_that_drains_takes_out_only_itself(shard: Shard) -> None:
-    """A worker that stops is told of its own part; callers go on to the others."""
+    """One owner's draining leaves the instance available while another owner is up."""
     shard.apply(registered("w1", "a"), registered("w2", "a"))
     changes(shard)
     outcome = shard.apply(updated("w2", "a", status=model_pb2.STATUS_STOPPING))
@@ -122,14 +122,14 @@ def test_an_owner_that_drains_takes_out_only_itself(shard: Shard) -> None:
     assert own.status == model_pb2.STATUS_STOPPING
     assert changes(shard) == []
     assert shard.state.services[ORDERS].available == 1
-    # Its removal may name what it was told.
+    # The owner can deregister with the revision from its own reply.
     assert shard.apply(deregistered("w2", "a", if_revision=own.revision)).removed
     shard.apply(updated("w1", "a", status=model_pb2.STATUS_STOPPING))
     assert shard.state.services[ORDERS].available == 0
 
 
 def test_an_operator_removes_it_for_all_owners(shard: Shard) -> None:
-    """Each of them is named, to be told."""
+    """An operator's removal applies to all owners and lists them for notification."""
     shard.apply(registered("w1", "a"), registered("w2", "a"))
     outcome = shard.apply(deregistered("operator", "a", any_owner=True))
     assert outcome.owners == (session_of("w1"), session_of("w2"))
@@ -137,7 +137,7 @@ def test_an_operator_removes_it_for_all_owners(shard: Shard) -> None:
 
 
 def test_a_foreign_session_is_no_owner(shard: Shard) -> None:
-    """Who did not register it may not change it."""
+    """A session cannot deregister an instance that it does not own."""
     shard.apply(registered("w1", "a"), registered("w2", "a"))
     refused = shard.apply(deregistered("other", "a")).error
     assert refused is not None
@@ -145,7 +145,7 @@ def test_a_foreign_session_is_no_owner(shard: Shard) -> None:
 
 
 def test_a_persistent_instance_is_lost_with_its_last_owner(shard: Shard) -> None:
-    """Then it says since when, and whoever registers it next is its only owner."""
+    """A persistent instance is unhealthy from its last owner's end to the next registration."""
     shard.apply(registered("w1", "a", persistent=True), registered("w2", "a", persistent=True))
     shard.apply(ended("w2"))
     assert not told(shard).unhealthy
@@ -161,7 +161,7 @@ def test_a_persistent_instance_is_lost_with_its_last_owner(shard: Shard) -> None
 
 
 def test_an_instance_that_was_declared_outlives_the_process_that_joined(shard: Shard) -> None:
-    """A persistent instance of nobody is there when the process behind it is not."""
+    """A declared instance reverts to its declaration when the process that joined it ends."""
     shard.apply(registered("", "a", persistent=True, version="declared"))
     shard.apply(registered("s", "a", version="running"))
     assert told(shard).version == "running"
@@ -170,7 +170,7 @@ def test_an_instance_that_was_declared_outlives_the_process_that_joined(shard: S
 
 
 def test_the_oldest_of_too_many_owners_leaves(shard: Shard) -> None:
-    """Memory for one instance is bounded."""
+    """At the limit of owners per instance, a new owner evicts the oldest."""
     most = limits.OWNERS_PER_INSTANCE_MAX
     shard.apply(*(registered(f"s{n}", "a") for n in range(most + 1)))
     assert len(shard.state.services[ORDERS].owners["a"]) == most
@@ -182,7 +182,7 @@ def test_the_oldest_of_too_many_owners_leaves(shard: Shard) -> None:
 
 
 def test_of_two_changes_at_one_revision_an_owner_makes_one(shard: Shard) -> None:
-    """Also if another owner says what the instance is: else the first would be lost unseen."""
+    """An owner's second update at the same revision conflicts, even if it is not the newest."""
     shard.apply(registered("w1", "a"), registered("w2", "a"))
     revision = told(shard).revision
     assert shard.apply(updated("w1", "a", if_revision=revision, weight=1.0)).error is None
@@ -191,11 +191,11 @@ def test_of_two_changes_at_one_revision_an_owner_makes_one(shard: Shard) -> None
     assert refused.code == ErrorCode.REVISION_CONFLICT
 
 
-# --- what operators decide -----------------------------------------------------------------
+# --- operator overrides --------------------------------------------------------------------
 
 
-def test_what_an_operator_decided_survives(shard: Shard) -> None:
-    """Weight, metadata and the switch hold for the next registration, also after a pause."""
+def test_overrides_survive_a_new_registration(shard: Shard) -> None:
+    """Overrides of weight, metadata and out-of-service apply to later registrations."""
     shard.apply(registered("s", "a", weight=10.0, metadata={"lane": "blue", "x": "1"}))
     change = native_pb2.InstanceChange(
         weight=1.0, out_of_service=True, metadata_set={"lane": "gray"}, metadata_remove=["x"]
@@ -210,8 +210,8 @@ def test_what_an_operator_decided_survives(shard: Shard) -> None:
     assert dict(found.own.metadata.pairs) == {"lane": "red", "x": "2", "y": "3"}
 
 
-def test_a_decision_can_be_taken_back(shard: Shard) -> None:
-    """After a reset the owner's word counts again; the switch is a matter of its own."""
+def test_an_override_can_be_reset(shard: Shard) -> None:
+    """A reset restores the owner's values but leaves out-of-service unchanged."""
     shard.apply(registered("s", "a", weight=10.0, metadata={"lane": "blue"}))
     change = native_pb2.InstanceChange(weight=1.0, metadata_clear=True, out_of_service=True)
     shard.apply(updated("operator", "a", change, any_owner=True))
@@ -225,8 +225,8 @@ def test_a_decision_can_be_taken_back(shard: Shard) -> None:
     assert not shard.state.services[ORDERS].decisions
 
 
-def test_an_owner_changes_what_it_says_itself(shard: Shard) -> None:
-    """Its own change of weight does not undo an operator's, and counts after a reset."""
+def test_an_owners_update_stays_below_the_override(shard: Shard) -> None:
+    """An owner's weight change takes effect only after the operator's override is reset."""
     shard.apply(registered("s", "a", weight=10.0))
     shard.apply(updated("operator", "a", any_owner=True, weight=1.0))
     shard.apply(updated("s", "a", weight=30.0))
@@ -236,7 +236,7 @@ def test_an_owner_changes_what_it_says_itself(shard: Shard) -> None:
 
 
 def test_an_owner_that_expired_decides_nothing(shard: Shard) -> None:
-    """Its change may overtake its next registration, which then counts (cluster 109)."""
+    """An expired owner's update is no override, so its next registration replaces it."""
     shard.apply(registered("s", "a", persistent=True, weight=10.0), ended("s"))
     shard.apply(updated("s", "a", weight=99.0))
     assert told(shard).weight == 99.0
@@ -244,8 +244,8 @@ def test_an_owner_that_expired_decides_nothing(shard: Shard) -> None:
     assert told(shard).weight == 20.0
 
 
-def test_what_nobody_owns_is_changed_itself(shard: Shard) -> None:
-    """A declared instance has no owner whose word could come back: the next declaration counts."""
+def test_an_ownerless_instance_is_updated_directly(shard: Shard) -> None:
+    """An update to an ownerless instance is no override, so the next declaration replaces it."""
     shard.apply(registered("", "a", persistent=True, weight=10.0))
     shard.apply(updated("operator", "a", any_owner=True, weight=1.0))
     assert told(shard).weight == 1.0
@@ -254,7 +254,7 @@ def test_what_nobody_owns_is_changed_itself(shard: Shard) -> None:
 
 
 def test_a_decision_holds_for_a_process_behind_a_declaration(shard: Shard) -> None:
-    """Whoever of the two speaks when it is made: the next start of the process undoes nothing."""
+    """An override on a declared instance with a live owner survives that owner's restart."""
     shard.apply(registered("s", "a"), registered("", "a", persistent=True))
     shard.apply(updated("operator", "a", any_owner=True, weight=1.0))
     shard.apply(ended("s"), registered("t", "a"))
@@ -263,7 +263,7 @@ def test_a_decision_holds_for_a_process_behind_a_declaration(shard: Shard) -> No
 
 @pytest.mark.parametrize(("days", "holds"), [(6, True), (8, False)])
 def test_a_decision_lapses_long_after_the_last_owner(shard: Shard, days: int, holds: bool) -> None:
-    """An address that comes back after a week belongs to something else."""
+    """An override expires about a week after the last owner is gone."""
     shard.apply(registered("s", "a", weight=10.0))
     shard.apply(updated("operator", "a", any_owner=True, weight=1.0, out_of_service=True))
     end = ended("s")
@@ -274,7 +274,7 @@ def test_a_decision_lapses_long_after_the_last_owner(shard: Shard, days: int, ho
 
 
 def test_decisions_keep_to_the_limits_of_an_instance(shard: Shard) -> None:
-    """An operator cannot put more into an instance than its owner could."""
+    """An override is subject to the same metadata limits as a registration."""
     pairs = {f"k{n}": "v" for n in range(limits.METADATA_PAIRS_MAX)}
     shard.apply(registered("s", "a", metadata=pairs))
     for change in (

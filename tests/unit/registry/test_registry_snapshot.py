@@ -1,4 +1,4 @@
-"""Snapshots of a shard: whole, in chunks of bounded size, equal for equal states."""
+"""Shard snapshots: complete, in bounded chunks, and identical for equal states."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def restored(shard: Shard) -> ShardState:
 
 
 def test_an_empty_shard_has_one_chunk(shard: Shard) -> None:
-    """Even nothing is written down as something."""
+    """An empty shard is encoded as one empty chunk."""
     assert list(encode_chunks(capture(shard.state))) == [b""]
 
 
@@ -56,7 +56,7 @@ def test_everything_comes_back(shard: Shard) -> None:
 
 
 def test_a_long_service_is_cut_into_chunks(shard: Shard) -> None:
-    """No chunk is much longer than the limit, and the parts make one service again."""
+    """A large service is split into bounded chunks and reassembled in order."""
     for n in range(1200):
         shard.apply(registered("s", f"i{n}", metadata={"k": "v" * 500}))
     chunks = list(encode_chunks(capture(shard.state)))
@@ -67,7 +67,7 @@ def test_a_long_service_is_cut_into_chunks(shard: Shard) -> None:
 
 
 def test_owners_fill_chunks_too() -> None:
-    """Hundreds of instances of many workers each do not end up in one chunk."""
+    """An instance's additional owners count towards the chunk size."""
     shard = Shard(RULES)
     for n in range(100):
         for worker in range(5):
@@ -79,7 +79,7 @@ def test_owners_fill_chunks_too() -> None:
 
 
 def test_the_same_decision_is_forgotten_after_a_restore(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A replica that began with a snapshot forgets the oldest, too, or the two differ."""
+    """A restored replica evicts the same override as the original."""
     monkeypatch.setattr(limits, "ADMIN_STATES_PER_SERVICE_MAX", 2)
     shard, copy = Shard(RULES), Shard(RULES)
     shard.apply(registered("s", "a"), updated("operator", "a", any_owner=True, weight=1.0))
@@ -93,7 +93,7 @@ def test_the_same_decision_is_forgotten_after_a_restore(monkeypatch: pytest.Monk
 
 
 def test_operators_marks_fill_chunks_too(shard: Shard) -> None:
-    """Services that are nothing but marks do not end up in one chunk, too long to be sent."""
+    """Operator overrides count towards the chunk size."""
     for n in range(4):
         key = ServiceKey("prod", "default", f"s{n}")
         shard.apply(registered("s", "a", key=key), updated("s", "a", key=key, out_of_service=True))
@@ -118,8 +118,8 @@ def test_digests_ignore_order_and_history(shard: Shard) -> None:
     assert digest_chunks(shard.state) == digest_chunks(other.state)
 
 
-def test_who_resumes_after_a_restore(shard: Shard) -> None:
-    """A restored shard has no history: a subscriber is current or takes a snapshot."""
+def test_resuming_after_a_restore(shard: Shard) -> None:
+    """A restored shard has no history, so a subscriber that is behind gets a snapshot."""
     shard.apply(registered("s", "a"), registered("s", "b"), registered("s", "x", key=BILLING))
     state = restored(shard)
     state.epoch_starts.append(LogPosition(1, 1))
@@ -128,7 +128,7 @@ def test_who_resumes_after_a_restore(shard: Shard) -> None:
 
 
 def test_equal_instances_have_equal_bytes(shard: Shard) -> None:
-    """Two replicas hold the same bytes, in whatever order metadata was put into a message."""
+    """An instance's stored bytes do not depend on the order of its metadata."""
     other = Shard()
     pairs = {f"k{n}": str(n) for n in range(20)}
     shard.apply(registered("s", "a", metadata=pairs))

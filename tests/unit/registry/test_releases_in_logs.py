@@ -1,4 +1,4 @@
-"""Releases in the logs of several shards: whoever dies when, an item has its part or never will."""
+"""Releases across shards stay atomic wherever the publisher crashes."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ def member(found: pb.ConfigMember | SsGovernError) -> pb.ConfigMember:
 
 
 def test_a_prepared_version_is_used_by_nobody() -> None:
-    """Until the item learns of the decision; it takes no other version meanwhile."""
+    """A prepared version is invisible and locks its item until the release is settled."""
     log = Log()
     log.publish(A, "1")
     attempt = log.begin()
@@ -126,7 +126,7 @@ def test_a_prepared_version_is_used_by_nobody() -> None:
 
 
 def test_a_decision_holds_for_ever() -> None:
-    """Published stays published, and abandoned stays that, also after the name is used again."""
+    """A release's decision is final, even after an abandoned name is reused."""
     log = Log()
     first = log.begin()
     prepared = member(log.prepare(first, A, "1"))
@@ -143,7 +143,7 @@ def test_a_decision_holds_for_ever() -> None:
     assert isinstance(begun.error, RevisionConflictError)
 
 
-def test_who_begins_again_ends_the_attempt_before() -> None:
+def test_a_new_attempt_aborts_the_previous_one() -> None:
     log = Log()
     first, second = log.begin(), log.begin()
     prepared = member(log.prepare(first, A, "1"))
@@ -153,8 +153,8 @@ def test_who_begins_again_ends_the_attempt_before() -> None:
     assert refused.fields["release"] == "one"
 
 
-def test_a_condition_is_looked_at_when_it_is_prepared() -> None:
-    """And nothing can change before the decision."""
+def test_conditions_are_checked_at_prepare() -> None:
+    """An item's version condition and existence are checked when it is prepared."""
     log = Log()
     log.publish(A, "1")
     attempt = log.begin()
@@ -167,7 +167,7 @@ def test_a_condition_is_looked_at_when_it_is_prepared() -> None:
 
 
 def test_a_schema_and_its_item_wait_for_each_other() -> None:
-    """What was compared with the other may not find it changed when it appears."""
+    """A schema cannot change while a version of its item is prepared."""
     log = Log()
     schema = A._replace(service=A.service + SCHEMA)
     attempt = log.begin()
@@ -180,7 +180,7 @@ def test_a_schema_and_its_item_wait_for_each_other() -> None:
 
 
 def test_a_late_request_publishes_nothing_twice() -> None:
-    """What is prepared after the release was settled is no part of it."""
+    """A prepare that arrives after the release was settled publishes nothing."""
     log = Log()
     attempt = log.begin()
     prepared = member(log.prepare(attempt, A, "1"))
@@ -193,8 +193,8 @@ def test_a_late_request_publishes_nothing_twice() -> None:
     assert log.contents(A) == ["1", "2"]
 
 
-def test_a_snapshot_has_what_waits_and_what_was_decided() -> None:
-    """Also an item of which nothing was published; followers go on where they were."""
+def test_a_snapshot_includes_releases_in_progress() -> None:
+    """Prepared versions and decisions survive a snapshot, even for new items."""
     log = Log()
     log.publish(A, "1")
     attempt = log.begin()
@@ -211,7 +211,7 @@ def test_a_snapshot_has_what_waits_and_what_was_decided() -> None:
 
 
 def steps(logs: dict[ServiceKey, Log], name: str) -> Iterator[None]:
-    """A publisher that stops between any two entries."""
+    """Run a publisher that yields between log entries."""
     attempt = logs[RELEASE].begin(name)
     yield
     parts = []
@@ -231,7 +231,7 @@ def steps(logs: dict[ServiceKey, Log], name: str) -> Iterator[None]:
 
 
 def settle_all(logs: dict[ServiceKey, Log], *, abandon: bool) -> None:
-    """What nodes do for publishers that are gone."""
+    """Settle prepared items as nodes do for dead publishers."""
     releases = logs[RELEASE].preparing.releases
     if abandon:
         for attempt in list(releases.undecided.values()):
@@ -251,8 +251,8 @@ def to_wire(release: str, began: LogPosition) -> pb.ConfigAttempt:
 
 
 @pytest.mark.parametrize("seed", range(200))
-def test_all_items_end_with_the_same(seed: int) -> None:
-    """Of publishers that interleave and die anywhere, in shards that know nothing of each other."""
+def test_releases_are_atomic_under_crashes(seed: int) -> None:
+    """Items in different shards get the same releases, however publishers interleave or die."""
     rng = random.Random(seed)
     logs = {key: Log() for key in (A, B, RELEASE)}
     publishers = [steps(logs, f"release-{number}") for number in range(4)]

@@ -1,4 +1,4 @@
-"""Sessions live, expire, come back and are held back as promised."""
+"""The session table: heartbeats, expiry, reconnects and protection."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Wire:
 
 
 class Clock:
-    """Ticks a table as the driver does, and ends what is due."""
+    """Ticks a table as the driver does, and ends expired sessions."""
 
     def __init__(self, table: SessionTable) -> None:
         self.table = table
@@ -33,7 +33,7 @@ class Clock:
         self.ended: list[tuple[float, ServerSession]] = []
 
     def run(self, until: float, *, step: float = TICK) -> list[ServerSession]:
-        """Tick every `step` up to `until`; return who ended."""
+        """Tick every `step` up to `until`, and return the sessions that ended."""
         ended: list[ServerSession] = []
         while self.now + step <= until:
             self.now += step
@@ -61,15 +61,15 @@ def protected(share: float = 0.5, sessions_min: int = 4, hold_ms: float = 10_000
 def test_a_silent_session_expires_after_its_ttl_and_not_before(
     table: SessionTable, clock: Clock
 ) -> None:
-    """A session never heard again ends within two ticks after its time to live."""
+    """A session without heartbeats expires within two ticks after its TTL."""
     table.open(session_of("a"), 0.0)
     assert clock.run(5000 - TICK) == []
     assert len(clock.run(5000 + 2 * TICK)) == 1
     assert len(table) == 0
 
 
-def test_a_heard_session_stays(table: SessionTable, clock: Clock) -> None:
-    """A session that is heard every second never expires."""
+def test_heartbeats_keep_a_session_alive(table: SessionTable, clock: Clock) -> None:
+    """A session with a heartbeat every second never expires."""
     session = table.open(session_of("a"), 0.0)
     for second in range(1, 60):
         assert clock.run(second * 1000.0) == []
@@ -77,7 +77,7 @@ def test_a_heard_session_stays(table: SessionTable, clock: Clock) -> None:
 
 
 def test_a_heartbeat_moves_nothing(table: SessionTable) -> None:
-    """A heartbeat only notes the time; no session is moved for it."""
+    """A heartbeat does not move its session in the timer wheel."""
     sessions = [table.open(session_of(str(n)), 0.0) for n in range(50)]
     before = {slot: list(waiting) for slot, waiting in table._wheel.items()}
     for session in sessions:
@@ -109,8 +109,8 @@ def test_coming_back_within_the_grace_keeps_the_session(table: SessionTable, clo
     assert clock.run(6500 + 2 * TICK) == [session]
 
 
-def test_the_connection_before_is_named(table: SessionTable) -> None:
-    """A second connection supersedes the first, whose close then means nothing."""
+def test_attach_returns_the_superseded_connection(table: SessionTable) -> None:
+    """A second connection supersedes the first, whose later close is ignored."""
     session = table.open(session_of("a"), 0.0)
     first, second = Wire(), Wire()
     table.attach(session, first, 0.0)
@@ -121,7 +121,7 @@ def test_the_connection_before_is_named(table: SessionTable) -> None:
 
 
 def test_time_of_a_stall_does_not_count(table: SessionTable, clock: Clock) -> None:
-    """While the loop stood still nobody could be heard, so nobody expires for it."""
+    """Time during which the loop stalled does not count towards a session's TTL."""
     session = table.open(session_of("a"), 0.0)
     clock.run(1000)
     table.touch(session, 1000)
@@ -131,10 +131,8 @@ def test_time_of_a_stall_does_not_count(table: SessionTable, clock: Clock) -> No
     assert clock.run(60_000 + 5000 + 2 * TICK) == [session]
 
 
-def test_a_heartbeat_that_waited_out_a_stall_gives_no_more_than_a_life(
-    table: SessionTable, clock: Clock
-) -> None:
-    """Heard after a stall but before the tick that finds it, a session lives no longer for it."""
+def test_a_heartbeat_after_a_stall_gives_only_one_ttl(table: SessionTable, clock: Clock) -> None:
+    """Activity between a stall and the next tick does not get the stall added to its deadline."""
     heard = table.open(session_of("a"), 0.0)
     closed = table.open(session_of("b"), 0.0)
     wire = Wire()
@@ -152,13 +150,13 @@ def test_a_heartbeat_that_waited_out_a_stall_gives_no_more_than_a_life(
 
 
 def test_slow_ticks_are_no_stall(table: SessionTable, clock: Clock) -> None:
-    """Ticks that come a little late do not prolong any life."""
+    """Slightly late ticks do not extend any session."""
     session = table.open(session_of("a"), 0.0)
     assert clock.run(5000 + 2 * TICK, step=TICK * 1.5) == [session]
 
 
 def test_claims_are_counted_per_shard(table: SessionTable) -> None:
-    """What a session may own is counted once per shard and given back at its end."""
+    """A session counts once in each shard it has claimed, until it ends."""
     session = table.open(session_of("a"), 0.0, shards=0b101)
     table.claim(session, 0b110)
     table.claim(session, 0b110)
@@ -169,7 +167,7 @@ def test_claims_are_counted_per_shard(table: SessionTable) -> None:
 
 
 def test_protection_holds_back_and_ends() -> None:
-    """Too many at once are held, visibly, and go when the cap is reached."""
+    """Sessions that expire en masse are held and counted until the hold time runs out."""
     table = protected(hold_ms=3000)
     clock = Clock(table)
     table.tick(0.0)
@@ -183,8 +181,8 @@ def test_protection_holds_back_and_ends() -> None:
     table.validate()
 
 
-def test_to_hold_very_many_leaves_time_for_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are not looked at with every tick; who may go goes as fast as ever."""
+def test_many_held_sessions_are_checked_less_often(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Many held sessions are not rechecked on every tick, but still expire after the hold."""
     monkeypatch.setattr(sessions_module, "_HELD_PER_TICK", 2)
     table = protected(hold_ms=3000)
     clock = Clock(table)
@@ -203,7 +201,7 @@ def test_to_hold_very_many_leaves_time_for_others(monkeypatch: pytest.MonkeyPatc
 def test_a_node_that_loses_all_its_clients_ends_them_in_turns(
     table: SessionTable, clock: Clock
 ) -> None:
-    """No tick ends more than the loop can take; who comes back before its turn stays."""
+    """Each tick ends a limited number of sessions, and a heartbeat saves one still queued."""
     most = limits.SESSION_ENDS_PER_TICK // 2
     sessions = [table.open(session_of(str(n)), 0.0, shards=1) for n in range(2 * most + 2)]
     assert len(clock.run(5000 + TICK)) == most
@@ -213,8 +211,8 @@ def test_a_node_that_loses_all_its_clients_ends_them_in_turns(
     assert (table.held, len(table)) == (0, 1)
 
 
-def test_a_held_session_that_is_heard_again_lives() -> None:
-    """Protection lets those go back to a full life that come back in time."""
+def test_a_heartbeat_saves_a_held_session() -> None:
+    """A heartbeat releases a held session from protection and keeps it alive."""
     table = protected(hold_ms=30_000)
     clock = Clock(table)
     table.tick(0.0)
@@ -249,7 +247,7 @@ def test_a_held_session_whose_connection_breaks_is_due_once() -> None:
 
 
 def test_few_sessions_are_not_protected() -> None:
-    """Below the least number of sessions all of them may go at once."""
+    """Protection does not apply below `sessions_min` sessions."""
     table = protected(sessions_min=4)
     clock = Clock(table)
     table.tick(0.0)
@@ -273,7 +271,7 @@ def test_protection_is_per_shard() -> None:
 
 
 def test_protection_sees_through_the_spread_of_heartbeats() -> None:
-    """Sessions cut off together fall due over a whole heartbeat interval, not in one tick."""
+    """Protection applies even if expiries are spread over a whole heartbeat interval."""
     table = protected(share=0.5, sessions_min=10)
     clock = Clock(table)
     table.tick(0.0)

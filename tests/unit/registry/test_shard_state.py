@@ -1,4 +1,4 @@
-"""What each kind of record does to a shard, and what followers are told of it."""
+"""The effect of each kind of record on a shard, and the changes that subscribers receive."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def code_of(outcome: Outcome) -> ErrorCode | None:
 
 
 def test_a_registration_is_stored_with_what_the_node_sets(shard: Shard) -> None:
-    """What the caller sent is kept; revision, time, health and admin state are the node's."""
+    """The node sets revision, time, health and admin state; other fields are the client's."""
     shard.apply(epoch_started())
     lie = {"revision": 99, "unhealthy": 1, "out_of_service": 1, "registered_at_ms": 7}
     shard.apply(registered("s", "a", time_ms=1234, metadata={"lane": "gray"}, **lie))
@@ -55,7 +55,7 @@ def test_a_registration_is_stored_with_what_the_node_sets(shard: Shard) -> None:
 
 
 def test_registering_again_replaces(shard: Shard) -> None:
-    """The same id registered again is one instance, with the newer fields."""
+    """Registering an id again replaces the instance's fields."""
     shard.apply(registered("s", "a", weight=1.0), registered("s", "a", weight=2.0))
     assert shard.state.instances == 1
     assert instances(shard)["a"].weight == 2.0
@@ -63,7 +63,7 @@ def test_registering_again_replaces(shard: Shard) -> None:
 
 
 def test_another_session_takes_over(shard: Shard) -> None:
-    """Who registers an id last owns it; the end of its first owner then means nothing."""
+    """The last session to register an id owns it, and the first owner's end has no effect."""
     shard.apply(registered("old", "a"), registered("new", "a"))
     assert session_of("old") not in shard.state.owned
     shard.apply(ended("old"))
@@ -72,8 +72,8 @@ def test_another_session_takes_over(shard: Shard) -> None:
     assert instances(shard) == {}
 
 
-def test_persistent_taken_over_by_ephemeral_goes_with_its_session(shard: Shard) -> None:
-    """What an instance is depends on its last registration alone."""
+def test_the_last_registration_decides_persistence(shard: Shard) -> None:
+    """A persistent instance re-registered as ephemeral is removed when its session ends."""
     shard.apply(registered("s", "a", persistent=True), registered("s", "a"), ended("s"))
     assert instances(shard) == {}
 
@@ -82,7 +82,7 @@ def test_persistent_taken_over_by_ephemeral_goes_with_its_session(shard: Shard) 
 
 
 def test_the_end_of_a_session_removes_what_it_owned(shard: Shard) -> None:
-    """Ephemeral instances go, in all services; those of others stay."""
+    """Ending a session removes its ephemeral instances from all services, and no others."""
     shard.apply(
         registered("s", "a"),
         registered("s", "b", key=BILLING),
@@ -104,27 +104,27 @@ def test_persistent_instances_become_unhealthy(shard: Shard) -> None:
     assert not instances(shard)["a"].unhealthy
 
 
-def test_what_belongs_to_nobody_may_be_changed_by_anybody(shard: Shard) -> None:
-    """An instance without a session has no owner to protect."""
+def test_any_session_may_change_an_ownerless_instance(shard: Shard) -> None:
+    """Any session may update or deregister an instance that has no owner."""
     shard.apply(registered("s", "a", persistent=True), ended("s"))
     assert code_of(shard.apply(updated("t", "a", weight=5.0))) is None
     assert shard.apply(deregistered("t", "a")).removed
 
 
 def test_the_end_of_an_unknown_session_changes_nothing(shard: Shard) -> None:
-    """An end takes its revision and does nothing else."""
+    """Ending an unknown session uses a revision but changes no instance."""
     shard.apply(registered("s", "a"))
     assert not shard.apply(ended("t")).removed
     assert shard.revision == 2
     assert list(instances(shard)) == ["a"]
 
 
-# --- refusals ------------------------------------------------------------------------------
+# --- rejections ----------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("build", [deregistered, updated])
 def test_only_the_owner_may_change(shard: Shard, build: Build) -> None:
-    """Another session is refused, unless it says any_owner; a refusal changes nothing."""
+    """A change by another session is rejected unless it sets `any_owner`."""
     shard.apply(registered("s", "a"))
     before = instances(shard)
     assert code_of(shard.apply(build("t", "a"))) == ErrorCode.NOT_OWNER
@@ -134,8 +134,8 @@ def test_only_the_owner_may_change(shard: Shard, build: Build) -> None:
 
 
 @pytest.mark.parametrize("build", [deregistered, updated])
-def test_only_at_the_revision_named(shard: Shard, build: Build) -> None:
-    """With a revision, a change happens only if the instance was last changed at it."""
+def test_a_change_requires_a_matching_revision(shard: Shard, build: Build) -> None:
+    """With `if_revision`, a change succeeds only if the instance is at that revision."""
     shard.apply(registered("s", "a"), registered("s", "b"))
     refused = shard.apply(build("s", "a", if_revision=2))
     assert code_of(refused) == ErrorCode.REVISION_CONFLICT
@@ -159,7 +159,7 @@ def test_only_at_the_revision_named(shard: Shard, build: Build) -> None:
 def test_a_registration_with_a_condition(
     condition: dict[str, Any], there: int, holds: bool, shard: Shard
 ) -> None:
-    """It is decided by what is there when the entry is applied; `there`: registered so often."""
+    """A registration's condition is evaluated against the state when the entry is applied."""
     for _ in range(there):
         shard.apply(registered("s", "a", port=1))
     record = registered("s", "a", port=2)
@@ -176,7 +176,7 @@ def test_a_registration_with_a_condition(
 
 
 def test_deregistering_what_is_not_there_is_no_error(shard: Shard) -> None:
-    """Removing twice says so, and is fine."""
+    """A second deregistration succeeds and reports that nothing was removed."""
     shard.apply(registered("s", "a"))
     assert shard.apply(deregistered("s", "a")).removed
     again = shard.apply(deregistered("s", "a"))
@@ -184,19 +184,19 @@ def test_deregistering_what_is_not_there_is_no_error(shard: Shard) -> None:
     assert again.error is None
 
 
-def test_updating_what_is_not_there(shard: Shard) -> None:
-    """An update needs something to update."""
+def test_updating_a_missing_instance_fails(shard: Shard) -> None:
+    """Updating a missing instance fails with `NOT_FOUND`."""
     assert code_of(shard.apply(updated("s", "a", weight=1.0))) == ErrorCode.NOT_FOUND
 
 
 def test_entries_commit_in_order(shard: Shard) -> None:
-    """A gap in the log is our own fault, and stops the node."""
+    """Applying an entry after a gap fails an assertion."""
     with pytest.raises(AssertionError, match="commit in order"):
         shard.state.apply(1, 2, epoch_started())
 
 
 def test_a_record_of_an_unknown_kind_is_not_skipped(shard: Shard) -> None:
-    """What is not understood must not be taken for nothing: states would differ."""
+    """A record of an unknown kind fails an assertion, since skipping it would diverge."""
     with pytest.raises(AssertionError, match="unknown kind"):
         shard.state.apply(1, 1, log_pb2.Record())
 
@@ -229,7 +229,7 @@ def test_an_update_keeps_the_owner(shard: Shard) -> None:
 
 
 def test_out_of_service_survives_a_new_registration(shard: Shard) -> None:
-    """What an operator decided holds until an operator decides otherwise."""
+    """An instance stays out of service across registrations until an operator enables it."""
     shard.apply(registered("s", "a"))
     shard.apply(updated("operator", "a", any_owner=True, out_of_service=True))
     assert shard.state.services[ORDERS].available == 0
@@ -242,9 +242,11 @@ def test_out_of_service_survives_a_new_registration(shard: Shard) -> None:
     assert shard.state.services[ORDERS].available == 1
 
 
-def test_whom_an_operator_removed_comes_back_in_service(shard: Shard) -> None:
-    """A release drains and removes an instance; the new process may well have its id. Who goes by
-    itself does not get rid of what the operator decided."""
+def test_an_operators_removal_clears_out_of_service(shard: Shard) -> None:
+    """An operator's removal clears out-of-service, but the owner's deregistration does not.
+
+    A deployment drains and removes an instance, and the new process may reuse its id.
+    """
     shard.apply(registered("s", "a"))
     shard.apply(updated("operator", "a", any_owner=True, out_of_service=True))
     shard.apply(deregistered("s", "a"))
@@ -256,7 +258,7 @@ def test_whom_an_operator_removed_comes_back_in_service(shard: Shard) -> None:
 
 
 def test_too_much_metadata_by_updates(shard: Shard) -> None:
-    """Updates cannot grow an instance beyond what a registration may have."""
+    """Updates cannot grow an instance beyond the limits for a registration."""
     pairs = {f"k{n}": "v" for n in range(limits.METADATA_PAIRS_MAX)}
     shard.apply(registered("s", "a", metadata=pairs))
     one_more = native_pb2.InstanceChange(metadata_set={"more": "v"})
@@ -267,7 +269,7 @@ def test_too_much_metadata_by_updates(shard: Shard) -> None:
 
 
 def test_the_largest_instance_can_be_taken_out_of_service(shard: Shard) -> None:
-    """What the node adds to an instance does not count against it."""
+    """Fields that the node adds do not count towards an instance's size limit."""
     pairs = {f"k{n}": "v" * 4000 for n in range(4)}
     largest = registered("s", "a", metadata=pairs)
     missing = limits.INSTANCE_BYTES_MAX - largest.registered.instance.ByteSize()
@@ -281,7 +283,7 @@ def test_the_largest_instance_can_be_taken_out_of_service(shard: Shard) -> None:
 
 
 def test_the_last_operators_mark_can_be_set_twice(shard: Shard) -> None:
-    """At the limit of marks only new ones are refused."""
+    """At the limit of overrides, existing ones can be set again but new ones are rejected."""
     names = [f"i{n}" for n in range(limits.ADMIN_STATES_PER_SERVICE_MAX)]
     shard.apply(*(registered("s", name) for name in names))
     shard.state.services[ORDERS].decisions.update(dict.fromkeys(names[:-1], OUT_OF_SERVICE))
@@ -293,8 +295,8 @@ def test_the_last_operators_mark_can_be_set_twice(shard: Shard) -> None:
     assert not instances(shard)["b"].out_of_service
 
 
-def test_marks_of_instances_that_are_gone_make_room(shard: Shard) -> None:
-    """However many were drained for good, the next can be: the oldest such mark is forgotten."""
+def test_overrides_of_removed_instances_are_evicted(shard: Shard) -> None:
+    """At the limit, a new override evicts the oldest one whose instance is gone."""
     shard.apply(registered("s", "a"), updated("s", "a", out_of_service=True))
     marks = shard.state.services[ORDERS].decisions
     gone = [f"gone{n}" for n in range(limits.ADMIN_STATES_PER_SERVICE_MAX - 1)]
@@ -306,7 +308,7 @@ def test_marks_of_instances_that_are_gone_make_room(shard: Shard) -> None:
 
 
 def test_a_session_at_its_limit_can_still_renew(shard: Shard) -> None:
-    """A session that owns as much as it may can register again what it owns."""
+    """A session at its instance limit can still re-register its existing instances."""
     # The owned set is filled by hand: a hundred thousand registrations take too long here.
     shard.apply(registered("s", "a"))
     owned = shard.state.owned[session_of("s")]
@@ -322,11 +324,11 @@ def test_a_session_at_its_limit_can_still_renew(shard: Shard) -> None:
             del owned[filler]  # type: ignore[arg-type]
 
 
-# --- what followers are told ---------------------------------------------------------------
+# --- changes for subscribers ---------------------------------------------------------------
 
 
 def test_changes_of_one_tick_are_one(shard: Shard) -> None:
-    """Between two looks each service has one change, in which the last of an instance counts."""
+    """`take_changes` returns one change per service, with each instance's latest state."""
     shard.apply(registered("s", "a"), registered("s", "x", key=BILLING))
     shard.state.take_changes()
     shard.apply(
@@ -343,7 +345,7 @@ def test_changes_of_one_tick_are_one(shard: Shard) -> None:
 
 
 def test_the_first_change_of_an_empty_service_is_whole(shard: Shard) -> None:
-    """A service that had no instances is told as all there is."""
+    """The first change of an empty service is marked as its full list."""
     shard.apply(registered("s", "a"), registered("s", "b"))
     (change,) = shard.state.take_changes()
     assert change.whole
@@ -351,7 +353,7 @@ def test_the_first_change_of_an_empty_service_is_whole(shard: Shard) -> None:
 
 
 def test_changes_merge_like_one(shard: Shard) -> None:
-    """Two changes merged tell the same as one taken later."""
+    """Merging two changes gives their combined net effect."""
     shard.apply(registered("s", "a"))
     shard.state.take_changes()
     shard.apply(registered("s", "b"), deregistered("s", "a"))
@@ -371,23 +373,23 @@ def at(revision: int, epoch: int = 1) -> LogPosition:
     return LogPosition(epoch, revision)
 
 
-def test_who_knows_nothing_gets_a_snapshot(shard: Shard) -> None:
-    """From the origin there is only a snapshot, at the shard's own revision."""
+def test_a_new_subscriber_gets_a_snapshot(shard: Shard) -> None:
+    """A subscriber without a position gets a snapshot at the shard's current revision."""
     shard.apply(epoch_started(), registered("s", "a"), registered("s", "x", key=BILLING))
     missing = shard.state.catch_up(ORDERS, at(0, 0))
     assert (missing.kind, missing.revision) == ("snapshot", 3)
     assert len(missing.upserted) == 1
 
 
-def test_who_knows_all_is_current(shard: Shard) -> None:
-    """Entries of other services do not make anybody stale."""
+def test_an_up_to_date_subscriber_is_current(shard: Shard) -> None:
+    """Entries for other services do not make a subscriber stale."""
     shard.apply(epoch_started(), registered("s", "a"), registered("s", "x", key=BILLING))
     missing = shard.state.catch_up(ORDERS, at(2))
     assert (missing.kind, missing.revision) == ("current", 3)
 
 
-def test_who_missed_some_gets_a_delta(shard: Shard) -> None:
-    """Between two revisions only what changed is told, each instance once."""
+def test_a_lagging_subscriber_gets_a_delta(shard: Shard) -> None:
+    """A delta contains only the changed instances, each once."""
     shard.apply(epoch_started(), *(registered("s", f"i{n}") for n in range(5)))
     shard.apply(registered("s", "i0", weight=1.0), registered("s", "i0", weight=2.0))
     shard.apply(deregistered("s", "i1"))
@@ -397,14 +399,14 @@ def test_who_missed_some_gets_a_delta(shard: Shard) -> None:
     assert missing.removed == ["i1"]
 
 
-def test_a_delta_that_is_all_is_told_as_a_snapshot(shard: Shard) -> None:
-    """Where every instance changed, a snapshot says the same with fewer words."""
+def test_a_delta_of_all_instances_becomes_a_snapshot(shard: Shard) -> None:
+    """If every instance changed, a snapshot is sent instead of a delta."""
     shard.apply(epoch_started(), registered("s", "a"), registered("s", "a", weight=1.0))
     assert shard.state.catch_up(ORDERS, at(2)).kind == "snapshot"
 
 
 def test_a_service_that_is_gone_is_an_empty_snapshot(shard: Shard) -> None:
-    """Who knew instances of a service that has none is told so, whatever it knew."""
+    """A service without instances yields an empty snapshot from any position."""
     shard.apply(epoch_started(), registered("s", "a"), deregistered("s", "a"))
     for known in (at(0, 0), at(2), at(3)):
         missing = shard.state.catch_up(ORDERS, known)
@@ -412,10 +414,10 @@ def test_a_service_that_is_gone_is_an_empty_snapshot(shard: Shard) -> None:
 
 
 def test_beyond_the_history_there_is_a_snapshot(shard: Shard) -> None:
-    """Older than what is remembered is a snapshot; just young enough is a delta."""
+    """A position before the retained history gets a snapshot; one at its start gets a delta."""
     kept = limits.HISTORY_CHANGES_PER_SHARD
     shard.apply(epoch_started(), *(registered("s", f"i{n}") for n in range(20)))
-    # Revision 1 + 20, then as many changes as are kept push out all of these.
+    # The next changes fill the history and evict revisions 1 to 21.
     shard.apply(*(registered("s", f"i{n % 10}") for n in range(kept)))
     assert shard.state.history_floor == 21
     assert shard.state.catch_up(ORDERS, at(20)).kind == "snapshot"
@@ -423,7 +425,7 @@ def test_beyond_the_history_there_is_a_snapshot(shard: Shard) -> None:
 
 
 def test_a_service_is_forgotten_with_its_history(shard: Shard) -> None:
-    """An empty service costs memory only while its removal is remembered."""
+    """An empty service is dropped once its last change leaves the history."""
     shard.apply(registered("s", "a"), deregistered("s", "a"))
     assert ORDERS in shard.state.services
     shard.apply(
@@ -433,7 +435,7 @@ def test_a_service_is_forgotten_with_its_history(shard: Shard) -> None:
 
 
 def test_an_operators_mark_keeps_a_service_known(shard: Shard) -> None:
-    """A mark on an instance that is gone is not forgotten with its history."""
+    """An override on a removed instance outlives the service's history."""
     shard.apply(registered("s", "a"), updated("s", "a", out_of_service=True))
     shard.apply(deregistered("s", "a"))
     shard.apply(
@@ -444,7 +446,7 @@ def test_an_operators_mark_keeps_a_service_known(shard: Shard) -> None:
 
 
 def test_one_end_larger_than_the_history(shard: Shard) -> None:
-    """A session that takes more with it than is remembered leaves resumers to a snapshot."""
+    """If a session's end overflows the history, earlier positions get a snapshot."""
     count = limits.HISTORY_CHANGES_PER_SHARD + 88
     shard.apply(epoch_started(), *(registered("s", f"i{n}") for n in range(count)))
     shard.apply(registered("t", "stays"))
@@ -459,7 +461,7 @@ def test_one_end_larger_than_the_history(shard: Shard) -> None:
 
 
 def test_a_position_of_a_lost_branch_is_not_trusted(shard: Shard) -> None:
-    """A position beyond where the next epoch began was never committed here."""
+    """A position that is not on this log's history gets a snapshot."""
     shard.apply(epoch_started(), registered("s", "a"), registered("s", "b"))
     shard.epoch = 2
     shard.apply(epoch_started(), registered("s", "a"))
@@ -472,7 +474,7 @@ def test_a_position_of_a_lost_branch_is_not_trusted(shard: Shard) -> None:
 
 
 def test_epochs_remembered_are_bounded(shard: Shard) -> None:
-    """Of many epochs the last ones are known; older positions take a snapshot."""
+    """Only recent epoch starts are kept, and older positions get a snapshot."""
     shard.apply(epoch_started(), registered("s", "a"))
     for epoch in range(2, limits.EPOCH_STARTS_KEPT + 5):
         shard.epoch = epoch

@@ -43,8 +43,8 @@ def test_removing_one_of_several() -> None:
     table.validate()
 
 
-def test_an_audience_is_told_what_is_within_its_reach() -> None:
-    """Each of those who follow the same pattern its own part of it, whoever came first."""
+def test_an_audience_is_filtered_by_reach() -> None:
+    """Subscribers of the same pattern each match only the services within their own reach."""
     table: SubscriptionTable[str] = SubscriptionTable()
     targets = {
         name: within(pattern(""), Reach([ServiceKey("prod", "*", names)]))
@@ -67,7 +67,7 @@ def test_an_audience_is_told_what_is_within_its_reach() -> None:
 
 
 def test_the_directory_is_sorted() -> None:
-    """Keys come in the order of their names, from any start, while keys come and go."""
+    """Keys are listed in name order from any start, after additions and removals."""
     directory = Directory()
     keys = [ServiceKey("n", "g", name) for name in ("b", "a", "ab", "c")]
     directory.fill(keys[:2])
@@ -81,7 +81,7 @@ def test_the_directory_is_sorted() -> None:
 
 
 class Looked(ServiceKey):
-    """A key that counts how often any is compared or hashed."""
+    """A key that counts comparisons and hashes across all instances."""
 
     __slots__ = ()
     at = 0
@@ -96,7 +96,7 @@ class Looked(ServiceKey):
 
 
 def test_many_keys_are_replaced_at_once() -> None:
-    """In any mixture, keys that go and come back among them; those that stay are not looked at."""
+    """`replace` keeps the directory sorted without scanning the unchanged keys."""
     rng = random.Random(7)
     keys = [Looked("n", "g", f"s{number:04}") for number in range(3_000)]
     directory = Directory()
@@ -115,7 +115,7 @@ def test_many_keys_are_replaced_at_once() -> None:
 
 
 def test_the_directory_by_pattern() -> None:
-    """A pattern finds what begins with it, in its namespace and group only."""
+    """A pattern matches names with its prefix, only in its namespace and group."""
     directory = Directory()
     directory.fill(
         ServiceKey(namespace, group, service)
@@ -129,7 +129,7 @@ def test_the_directory_by_pattern() -> None:
 
 
 def test_many_patterns_find_the_same_audience_as_few() -> None:
-    """With more patterns than a name has letters they are looked up, with the same result."""
+    """The prefix lookup used for many patterns finds the same audience as the scan."""
     table: SubscriptionTable[str] = SubscriptionTable()
     key = ServiceKey("n", "g", "pay")
     for prefix in ("", "p", "pay", "pays", "x"):

@@ -41,7 +41,7 @@ def test_positions_follow_the_tail(alone: ReplicatedPrimary) -> None:
 
 
 def test_commit_is_in_order_and_once(alone: ReplicatedPrimary) -> None:
-    """What is persisted commits, oldest first, each entry once."""
+    """Persisted entries commit in order, each exactly once."""
     propose(alone, 3)
     assert revisions(alone.on_persisted(ME, 12)) == [11, 12]
     assert alone.on_persisted(ME, 12) == []
@@ -50,8 +50,8 @@ def test_commit_is_in_order_and_once(alone: ReplicatedPrimary) -> None:
     assert alone.committed == 13
 
 
-def test_what_the_disk_refused_is_withdrawn(alone: ReplicatedPrimary) -> None:
-    """Withdrawn entries never commit, and their revisions are given again."""
+def test_entries_rejected_by_the_disk_are_withdrawn(alone: ReplicatedPrimary) -> None:
+    """Entries that the disk rejected are withdrawn, and their revisions are reused."""
     propose(alone, 2)
     alone.on_persisted(ME, 11)
     propose(alone, 2)
@@ -62,15 +62,15 @@ def test_what_the_disk_refused_is_withdrawn(alone: ReplicatedPrimary) -> None:
 
 
 def test_withdrawing_nothing(alone: ReplicatedPrimary) -> None:
-    """A refusal when all is persisted withdraws nothing."""
+    """A failed append withdraws nothing if all entries are already persisted."""
     propose(alone, 1)
     alone.on_persisted(ME, 11)
     assert alone.on_append_failed(ME) == []
     assert alone.tail == 11
 
 
-def test_what_was_never_proposed_cannot_be_persisted(alone: ReplicatedPrimary) -> None:
-    """A member that claims more than was proposed is a fault of ours."""
+def test_persisting_beyond_the_tail_is_a_bug(alone: ReplicatedPrimary) -> None:
+    """Reporting a revision beyond the tail as persisted fails an assertion."""
     with pytest.raises(AssertionError, match="never proposed"):
         alone.on_persisted(ME, 11)
 
@@ -82,6 +82,6 @@ def test_an_epoch_must_be_new() -> None:
 
 
 def test_repr_shows_the_state(alone: ReplicatedPrimary) -> None:
-    """What people read in logs says where the log is."""
+    """The repr shows the shard, epoch, tail, commit position and in-sync set."""
     propose(alone, 2)
     assert repr(alone) == "<ReplicatedPrimary shard=3 epoch=5 tail=12 committed=10 in_sync=1/v1>"

@@ -1,4 +1,4 @@
-"""A replica's promises, cuts and answers, by events and effects."""
+"""A replica's epoch promises, truncations and replies, tested through events and effects."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def test_the_promise_is_on_disk_before_any_answer(make: Callable[..., ReplicaLog
 
 
 def test_effects_are_persist_answer_apply(make: Callable[..., ReplicaLog]) -> None:
-    """What is acknowledged is on disk; what is applied is committed."""
+    """An append is persisted, then acknowledged, then applied up to the commit position."""
     replica = make()
     effects = replica.on_append(append(4, (0, 0), entries(4, 1, 3), committed=2))
     assert kinds(effects) == [Persist, Persist, Appended, Apply]
@@ -80,7 +80,7 @@ def test_effects_are_persist_answer_apply(make: Callable[..., ReplicaLog]) -> No
 
 
 def test_an_older_epoch_is_refused(make: Callable[..., ReplicaLog]) -> None:
-    """Whoever sends it and however sure it is of being the primary."""
+    """Appends and snapshots from an older epoch are fenced."""
     replica = make()
     replica.on_append(append(4, (0, 0), entries(4, 1, 1)))
     effects = replica.on_append(append(3, (0, 0), entries(3, 1, 5)))
@@ -90,7 +90,7 @@ def test_an_older_epoch_is_refused(make: Callable[..., ReplicaLog]) -> None:
 
 
 def test_the_controller_fences_too(make: Callable[..., ReplicaLog]) -> None:
-    """An epoch heard of from the controller is a promise like one heard from a primary."""
+    """An epoch learned from the controller is persisted and fences older primaries."""
     replica = make()
     row = Assigned(SHARD, 6, 1, OTHER, (), ())
     assert kinds(replica.on_assigned(row)) == [Persist]
@@ -99,7 +99,7 @@ def test_the_controller_fences_too(make: Callable[..., ReplicaLog]) -> None:
 
 
 def test_equal_revisions_are_not_enough(make: Callable[..., ReplicaLog]) -> None:
-    """Two primaries may have given one revision to different entries."""
+    """An append whose `prev` matches in revision but not in epoch is a mismatch."""
     replica = make(held=[*entries(2, 1, 3), *entries(3, 4, 6)])
     effects = replica.on_append(append(5, (4, 6), entries(5, 7, 7)))
     mismatch = sent(effects)
@@ -111,8 +111,8 @@ def test_equal_revisions_are_not_enough(make: Callable[..., ReplicaLog]) -> None
     assert mismatch.hint == LogPosition(2, 3), "a whole epoch is skipped at once"
 
 
-def test_what_the_primary_contradicts_is_cut(make: Callable[..., ReplicaLog]) -> None:
-    """The common prefix stays, and no more is acknowledged than what agrees."""
+def test_conflicting_entries_are_truncated(make: Callable[..., ReplicaLog]) -> None:
+    """A conflicting append truncates the log back to the common prefix."""
     replica = make(held=entries(2, 1, 9))
     effects = replica.on_append(append(5, (2, 4), entries(5, 5, 6)))
     persist = effects[1]
@@ -121,8 +121,8 @@ def test_what_the_primary_contradicts_is_cut(make: Callable[..., ReplicaLog]) ->
     assert replica.log.tail == LogPosition(5, 6)
 
 
-def test_what_is_not_contradicted_stays(make: Callable[..., ReplicaLog]) -> None:
-    """A late copy of an older batch cuts nothing; only what it covers is acknowledged."""
+def test_a_duplicate_append_truncates_nothing(make: Callable[..., ReplicaLog]) -> None:
+    """A delayed duplicate append truncates nothing and is acknowledged only up to its end."""
     replica = make(held=entries(2, 1, 9))
     effects = replica.on_append(append(2, (2, 2), entries(2, 3, 4), committed=9))
     assert kinds(effects) == [Appended, Apply]
@@ -131,7 +131,7 @@ def test_what_is_not_contradicted_stays(make: Callable[..., ReplicaLog]) -> None
 
 
 def test_nothing_committed_is_cut(make: Callable[..., ReplicaLog]) -> None:
-    """A primary that contradicts what is committed here is told the floor, not obeyed."""
+    """An append that conflicts with committed entries is rejected with the commit position."""
     replica = make(held=entries(2, 1, 5))
     replica.on_append(append(2, (2, 5), [], committed=4))
     effects = replica.on_append(append(3, (2, 2), entries(3, 3, 6)))
@@ -142,7 +142,7 @@ def test_nothing_committed_is_cut(make: Callable[..., ReplicaLog]) -> None:
 
 
 def test_a_batch_that_begins_below_the_base(make: Callable[..., ReplicaLog]) -> None:
-    """It need not be compared entry by entry: equal positions mean equal prefixes."""
+    """A batch that starts below the log's base is accepted only if it reaches the base."""
     replica = make(base=(2, 5))
     assert sent(replica.on_append(append(2, (2, 3), entries(2, 4, 7)))) == Appended(
         SHARD, ME, 9, 2, 7
@@ -157,15 +157,15 @@ def _snapshot(
 
 
 def test_a_snapshot_replaces_a_log_that_lacks_it(make: Callable[..., ReplicaLog]) -> None:
-    """It is installed before it is acknowledged."""
+    """A snapshot beyond the log is installed before it is acknowledged."""
     replica = make(held=entries(2, 1, 3))
     effects = replica.on_snapshot(_snapshot(4, (3, 20)))
     assert kinds(effects) == [Persist, Install, Appended]
     assert repr(replica) == "<ReplicaLog shard=7 epoch=4 tail=3/20 committed=20>"
 
 
-def test_a_snapshot_of_what_is_held_is_not_installed(make: Callable[..., ReplicaLog]) -> None:
-    """What stands behind its position may have been acknowledged and stays."""
+def test_a_snapshot_within_the_log_is_not_installed(make: Callable[..., ReplicaLog]) -> None:
+    """A snapshot within the log is not installed, since later entries may be acknowledged."""
     replica = make(held=entries(2, 1, 9))
     effects = replica.on_snapshot(_snapshot(2, (2, 5)))
     assert kinds(effects) == [Appended, Apply]
@@ -173,7 +173,7 @@ def test_a_snapshot_of_what_is_held_is_not_installed(make: Callable[..., Replica
 
 
 def test_a_late_snapshot_changes_nothing(make: Callable[..., ReplicaLog]) -> None:
-    """Behind the commit position there is nothing to learn."""
+    """A snapshot below the commit position is ignored."""
     replica = make(base=(3, 9))
     assert replica.on_snapshot(_snapshot(3, (3, 5))) == []
 
@@ -181,15 +181,15 @@ def test_a_late_snapshot_changes_nothing(make: Callable[..., ReplicaLog]) -> Non
 def test_a_snapshot_may_replace_what_was_committed_in_error(
     make: Callable[..., ReplicaLog],
 ) -> None:
-    """With fewer acknowledgements than all, the primary's log is the shard's."""
+    """A snapshot with `replaces` can roll back committed entries, as partial acks require."""
     replica = make(base=(3, 9))
     floor = LogPosition(3, 9)
     assert kinds(replica.on_snapshot(_snapshot(4, (3, 5), floor))) == [Persist, Install, Appended]
     assert replica.committed == 5
 
 
-def test_what_the_disk_refused_is_forgotten(make: Callable[..., ReplicaLog]) -> None:
-    """Entries, commit position and promise are what the disk says; nothing else was answered."""
+def test_a_failed_write_is_rolled_back(make: Callable[..., ReplicaLog]) -> None:
+    """After a failed write, the tail and commit position revert to the durable state."""
     replica = make()
     first = replica.on_append(append(4, (0, 0), entries(4, 1, 2)))
     marks = [effect.mark for effect in first if isinstance(effect, Persist)]
@@ -201,17 +201,17 @@ def test_what_the_disk_refused_is_forgotten(make: Callable[..., ReplicaLog]) -> 
 
 
 def test_a_refused_promise_is_made_again(make: Callable[..., ReplicaLog]) -> None:
-    """No answer leaves before the epoch it obeys is on disk."""
+    """An epoch promise that failed to persist is written again before the next reply."""
     replica = make()
     replica.on_append(append(4, (0, 0), []))
     replica.on_append_failed()
     assert kinds(replica.on_append(append(4, (0, 0), []))) == [Persist, Appended]
 
 
-def test_a_promise_on_its_way_is_made_again_before_a_snapshot(
+def test_a_pending_promise_is_rewritten_before_a_snapshot(
     make: Callable[..., ReplicaLog],
 ) -> None:
-    """The disk may refuse what was asked before; the snapshot stays, and its answer obeys."""
+    """A promise that is not durable yet is written again before a snapshot is installed."""
     replica = make()
     replica.on_append(append(4, (3, 8), []))
     effects = replica.on_snapshot(InstallSnapshot(SHARD, PRIMARY, 4, LogPosition(3, 8), b""))
@@ -222,15 +222,15 @@ def test_a_promise_on_its_way_is_made_again_before_a_snapshot(
 
 
 def test_release_keeps_what_may_be_needed(make: Callable[..., ReplicaLog]) -> None:
-    """Entries not committed are never released, nor the last few."""
+    """`release` never drops uncommitted entries."""
     replica = make(held=entries(2, 1, 9))
     replica.on_append(append(2, (2, 9), [], committed=6))
     replica.release(retain=1)
     assert replica.log.base == LogPosition(2, 6)
 
 
-def test_the_story_tells_what_was_unusual(make: Callable[..., ReplicaLog]) -> None:
-    """Refusals, cuts and snapshots can be read afterwards."""
+def test_the_story_records_unusual_events(make: Callable[..., ReplicaLog]) -> None:
+    """`story()` records epoch changes, truncations and rejections."""
     replica = make(held=entries(2, 1, 3))
     replica.on_append(append(3, (2, 1), entries(3, 2, 2)))
     replica.on_append(append(2, (2, 1), []))

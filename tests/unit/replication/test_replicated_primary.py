@@ -1,4 +1,4 @@
-"""A primary with replicas: what commits, what is refused, what is asked of the controller."""
+"""A primary with replicas: commits, rejections and in-sync changes."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ Make = Callable[..., ReplicatedPrimary]
 
 @pytest.fixture
 def make() -> Iterator[Make]:
-    """Build a primary at epoch 5 whose log is 3/10 with nothing before, its epoch started."""
+    """Return a factory for primaries in epoch 5 whose log has its base at 3/10."""
     made: list[ReplicatedPrimary] = []
 
     def build(
@@ -78,7 +78,7 @@ def put(primary: ReplicatedPrimary, count: int = 1) -> None:
 
 
 def held(primary: ReplicatedPrimary, node: NodeId, revision: int, life: int = 1) -> list[int]:
-    """Let a replica acknowledge; return the revisions committed by it."""
+    """Deliver a replica's acknowledgement and return the revisions that it commits."""
     said = Appended(SHARD, node, life, primary.epoch, revision, primary.version)
     effects = primary.on_appended(said)
     return [p.revision for e in effects if isinstance(e, Commit) for p in e.proposals]
@@ -107,7 +107,7 @@ def asked(effects: list[Effect]) -> list[tuple[int, ...]]:
 
 
 def test_every_member_of_the_in_sync_set_counts(make: Make) -> None:
-    """The own disk is one of them; who is not in the set is not waited for."""
+    """A commit waits for every in-sync member, including the primary's disk, and no others."""
     primary = make(ME, B)
     put(primary, 2)
     assert held(primary, B, 13) == []
@@ -115,8 +115,8 @@ def test_every_member_of_the_in_sync_set_counts(make: Make) -> None:
     assert own(primary, 13) == [12, 13]
 
 
-def test_a_set_asked_for_counts_from_the_question_on(make: Make) -> None:
-    """The controller may have granted it already; only a newer version settles it."""
+def test_a_proposed_member_counts_immediately(make: Make) -> None:
+    """Commits wait for a proposed member until a newer row arrives, as it may be accepted."""
     primary = make(ME, B)
     own(primary, 11)
     held(primary, B, 11)
@@ -132,8 +132,8 @@ def test_a_set_asked_for_counts_from_the_question_on(make: Make) -> None:
     assert primary.committed == 12
 
 
-def test_nobody_is_asked_for_whom_the_controller_counts_with_no_more(make: Make) -> None:
-    """It would refuse, and until the version rose nothing could commit without the dead."""
+def test_a_fenced_replica_is_not_proposed(make: Make) -> None:
+    """A fenced replica is not proposed as in sync, because that would block commits."""
     primary = make(ME, B, dead=[C])
     own(primary, 11)
     held(primary, B, 11)
@@ -144,8 +144,8 @@ def test_nobody_is_asked_for_whom_the_controller_counts_with_no_more(make: Make)
     assert held(primary, B, 12) == [12]
 
 
-def test_who_is_back_under_another_session_is_asked_though_nothing_is_written(make: Make) -> None:
-    """A replica that was cut off and has all there is joins again on an idle shard, too."""
+def test_a_replica_rejoins_an_idle_shard(make: Make) -> None:
+    """A replica with a new session is probed and rejoins even if the shard is idle."""
     over = {Member(B, 1)}
     primary = make(ME, B, C)
     primary._is_live = lambda member: member not in over
@@ -153,7 +153,7 @@ def test_who_is_back_under_another_session_is_asked_though_nothing_is_written(ma
         held(primary, node, 11)
     own(primary, 11)
     primary.on_assigned(row(ME, C, version=2), 0)
-    # Its answer left before it heard of its new session.
+    # The replica sent this reply before it learned of its new session.
     held(primary, B, 11)
     (probe,) = appends(primary.on_tick(1), B)
     assert not probe.entries
@@ -163,8 +163,8 @@ def test_who_is_back_under_another_session_is_asked_though_nothing_is_written(ma
     assert asked(primary.on_tick(3)) == [(ME, B, C)]
 
 
-def test_who_was_taken_out_has_to_answer_before_it_is_asked_for(make: Make) -> None:
-    """That it has all is no news of its life: the dead would go in and out with every tick."""
+def test_a_removed_replica_must_reply_before_rejoining(make: Make) -> None:
+    """A replica dropped from the in-sync set is proposed again only after a new reply."""
     primary = make(ME, B, C)
     own(primary, 11)
     held(primary, B, 11)
@@ -175,8 +175,8 @@ def test_who_was_taken_out_has_to_answer_before_it_is_asked_for(make: Make) -> N
     assert asked(primary.on_appended(Appended(SHARD, C, 1, 5, 11, 2))) == [(1, 2, 3)]
 
 
-def test_a_doubt_is_settled_by_asking_for_the_set_as_it_is(make: Make) -> None:
-    """After a refusal the version has to rise, or a dead candidate would block commits."""
+def test_a_rejected_change_is_resolved_by_a_no_op(make: Make) -> None:
+    """After a rejection, the primary proposes the current set to force a new row version."""
     primary = make(ME, B)
     own(primary, 11)
     held(primary, B, 11)
@@ -187,8 +187,8 @@ def test_a_doubt_is_settled_by_asking_for_the_set_as_it_is(make: Make) -> None:
     assert asked(primary.on_tick(3)) == [(1, 2)]
 
 
-def test_below_the_minimum_nothing_is_taken_and_nothing_commits(make: Make) -> None:
-    """`min_in_sync` refuses writes rather than weaken them."""
+def test_writes_are_rejected_below_the_minimum(make: Make) -> None:
+    """Below `min_in_sync`, writes are rejected and nothing commits."""
     primary = make(ME, B, min_in_sync=2)
     assert primary.refusal(0) is None
     primary.on_assigned(row(ME, version=2), 0)
@@ -200,7 +200,7 @@ def test_below_the_minimum_nothing_is_taken_and_nothing_commits(make: Make) -> N
 
 @pytest.mark.parametrize(("acks", "committed"), [(0, 10), (1, 12), (2, 11), (3, 10)])
 def test_fewer_acknowledgements(make: Make, acks: int, committed: int) -> None:
-    """As many as asked for, this node among them; never more than there are members."""
+    """A commit needs `acks` copies including the primary's, or all of them if `acks` is 0."""
     primary = make(ME, B, C, acks=acks)
     put(primary)
     own(primary, 12)
@@ -209,7 +209,7 @@ def test_fewer_acknowledgements(make: Make, acks: int, committed: int) -> None:
 
 
 def test_reads_wait_for_the_epoch_start(make: Make) -> None:
-    """An earlier primary may have committed more than this one was told."""
+    """A primary serves reads only after its epoch start commits, and while it has a lease."""
     primary = make(ME, B)
     assert not primary.serving
     own(primary, 11)
@@ -219,8 +219,8 @@ def test_reads_wait_for_the_epoch_start(make: Make) -> None:
     assert not primary.may_read(ALIVE)
 
 
-def test_without_its_lease_a_primary_takes_nothing(make: Make) -> None:
-    """It stops before the controller may promote another; an older lease shortens nothing."""
+def test_a_primary_without_a_lease_rejects_writes(make: Make) -> None:
+    """A primary rejects writes once its lease expires; a stale renewal does not shorten it."""
     primary = make(ME)
     assert primary.refusal(ALIVE - 1) is None
     assert isinstance(primary.refusal(ALIVE), ShardUnavailableError)
@@ -229,15 +229,15 @@ def test_without_its_lease_a_primary_takes_nothing(make: Make) -> None:
     assert primary.refusal(ALIVE) is None
 
 
-def test_what_waits_is_bounded(make: Make) -> None:
-    """Replicas that do not follow end in refusals, not in memory."""
+def test_uncommitted_entries_are_bounded(make: Make) -> None:
+    """Writes are rejected once `uncommitted_max` entries are waiting for replicas."""
     primary = make(ME, B, uncommitted_max=3)
     put(primary, 2)
     assert isinstance(primary.refusal(0), OverloadedError)
 
 
 def test_inherited_entries_commit_with_the_first_of_the_epoch() -> None:
-    """What an earlier primary left without a known end is finished, in order."""
+    """Entries inherited from an earlier primary commit in order with the epoch start."""
     inherited = [Proposal(SHARD, 3, 11, b"y", epoch_started(), Nobody())]
     log = ShardLog(SHARD, LogPosition(3, 10), [ShardEntry(3, 11, b"y")])
     primary = ReplicatedPrimary(
@@ -249,8 +249,8 @@ def test_inherited_entries_commit_with_the_first_of_the_epoch() -> None:
     assert held(primary, B, 12) == [11, 12]
 
 
-def test_appends_on_their_way_are_bounded(make: Make) -> None:
-    """One while looking for agreement, then as many as allowed, then none until answered."""
+def test_appends_in_flight_are_bounded(make: Make) -> None:
+    """One append is in flight while probing, and up to `in_flight_max` after the logs match."""
     primary = make(ME, B, in_flight_max=2, append_entries_max=1)
     put(primary, 9)
     assert len(appends(primary.replicate(), B)) == 1
@@ -260,8 +260,8 @@ def test_appends_on_their_way_are_bounded(make: Make) -> None:
     assert appends(primary.replicate(), B) == []
 
 
-def test_what_is_not_answered_is_sent_again(make: Make) -> None:
-    """From where the replica is known to be."""
+def test_unacknowledged_appends_are_resent(make: Make) -> None:
+    """Unacknowledged entries are resent from the replica's last known position."""
     primary = make(ME, B)
     primary.replicate()
     assert appends(primary.on_tick(1), B)[0].prev == LogPosition(3, 10)
@@ -274,7 +274,7 @@ def test_what_is_not_answered_is_sent_again(make: Make) -> None:
 
 
 def test_an_idle_shard_is_silent(make: Make) -> None:
-    """When all have all and know it, ticks send nothing."""
+    """Ticks send nothing once all replicas have every entry and the commit position."""
     primary = make(ME, B, C)
     own(primary, 11)
     primary.replicate()
@@ -291,7 +291,7 @@ def _mismatch(hint: tuple[int, int], floor: tuple[int, int], prev: tuple[int, in
 
 
 def test_a_hint_leads_to_where_the_logs_agree(make: Make) -> None:
-    """The next append begins there."""
+    """After a mismatch, the next append starts at the replica's hint."""
     primary = make(ME, B)
     put(primary, 3)
     primary.replicate()
@@ -300,8 +300,8 @@ def test_a_hint_leads_to_where_the_logs_agree(make: Make) -> None:
     assert appends(effects, B)[0].prev == LogPosition(5, 12)
 
 
-def test_what_was_said_of_a_copy_that_was_taken_away_counts_no_more(make: Make) -> None:
-    """Of a replica that was taken from the shard and given back, only what it says since then."""
+def test_acknowledgements_of_a_dropped_copy_are_ignored(make: Make) -> None:
+    """A replica that was removed and added again does not join on an old acknowledgement."""
     primary = make(ME, B)
     own(primary, 11)
     alone = Assigned(SHARD, 5, 2, ME, (Member(ME, 1),), ())
@@ -313,15 +313,17 @@ def test_what_was_said_of_a_copy_that_was_taken_away_counts_no_more(make: Make) 
     assert asked(primary.on_appended(Appended(SHARD, B, 1, 5, 11, version=3))) == [(ME, B)]
 
 
-def test_a_new_epoch_does_not_take_an_old_copy_for_the_one_that_was_given_back() -> None:
-    """A replica hears the new primary before it hears that the shard was taken from it and given
-    back: what it says is of a copy that it is about to drop."""
+def test_a_new_primary_ignores_a_dropped_copy() -> None:
+    """A new primary ignores an out-of-sync replica's acknowledgement for an older row.
+
+    The replica may have been removed and added again, and be about to drop that copy.
+    """
     log = ShardLog(SHARD, LogPosition(3, 10))
     granted = Assigned(SHARD, 5, 9, ME, (Member(ME, 1), Member(C, 1)), (B, C))
     primary = ReplicatedPrimary(Member(ME, 1), granted, log, 10, (), ReplicationSettings(), 0)
     put(primary)
     own(primary, 11)
-    # Who is in sync has kept its copy since it joined, whatever else it has not heard of.
+    # An in-sync replica has kept its copy since it joined, so an older row version is fine.
     effects = primary.on_appended(Appended(SHARD, C, 1, 5, 11, version=6))
     assert [p.revision for e in effects if isinstance(e, Commit) for p in e.proposals] == [11]
     assert asked(primary.on_appended(Appended(SHARD, B, 1, 5, 11, version=6))) == []
@@ -329,8 +331,8 @@ def test_a_new_epoch_does_not_take_an_old_copy_for_the_one_that_was_given_back()
     assert asked(primary.on_appended(Appended(SHARD, B, 1, 5, 11, version=9))) == [(ME, B, C)]
 
 
-def test_who_gave_up_what_it_held_is_told_it_again(make: Make) -> None:
-    """And is taken to hold nothing until it says so again."""
+def test_a_replica_that_lost_its_log_starts_from_zero(make: Make) -> None:
+    """If a replica reports an empty log, its acknowledged position is reset."""
     primary = make(ME, B)
     put(primary, 3)
     held(primary, B, 14)
@@ -339,8 +341,8 @@ def test_who_gave_up_what_it_held_is_told_it_again(make: Make) -> None:
     assert dict(primary.lags())[B] == 14
 
 
-def test_who_needs_what_is_gone_gets_a_snapshot(make: Make) -> None:
-    """Nothing else is sent to it until it answered, or for too long did not."""
+def test_a_replica_behind_the_log_gets_a_snapshot(make: Make) -> None:
+    """A replica behind the retained log gets a snapshot, and no appends until that times out."""
     primary = make(ME, B, snapshot_ticks_max=1)
     primary.replicate()
     effects = primary.on_mismatch(_mismatch((1, 4), (1, 4), (3, 10)))
@@ -349,8 +351,8 @@ def test_who_needs_what_is_gone_gets_a_snapshot(make: Make) -> None:
     assert len(appends(primary.on_tick(2), B)) == 1
 
 
-def test_who_took_a_snapshot_of_a_busy_shard_goes_on_from_the_log(make: Make) -> None:
-    """What was written meanwhile is there still, or it would need the next snapshot, for ever."""
+def test_the_log_is_retained_during_a_snapshot(make: Make) -> None:
+    """Entries written during a snapshot are retained, so the replica needs no second one."""
     primary = make(ME, B, catch_up_ticks_max=4)
     own(primary, 11)
     held(primary, B, 11)
@@ -365,7 +367,7 @@ def test_who_took_a_snapshot_of_a_busy_shard_goes_on_from_the_log(make: Make) ->
     (append, *_) = appends(primary.on_appended(said), B)
     assert (append.prev.revision, len(append.entries)) == (11, 40)
 
-    # Not for who is too far behind, nor for who is not heard any more.
+    # Retention is limited for a replica that is too far behind or no longer replies.
     put(primary, 50)
     own(primary, primary.tail)
     primary.release(5)
@@ -376,16 +378,16 @@ def test_who_took_a_snapshot_of_a_busy_shard_goes_on_from_the_log(make: Make) ->
     assert primary._log.base.revision == primary.tail - 5
 
 
-def test_who_committed_what_we_never_had_is_replaced(make: Make) -> None:
-    """Possible only with fewer acknowledgements than all; the snapshot says what it replaces."""
+def test_a_diverged_replica_gets_a_replacing_snapshot(make: Make) -> None:
+    """A replica that committed entries the primary lacks gets a snapshot with `replaces`."""
     primary = make(ME, B)
     primary.replicate()
     effects = primary.on_mismatch(_mismatch((4, 12), (4, 12), (3, 10)))
     assert effects == [SendSnapshot(B, SHARD, 5, LogPosition(4, 12))]
 
 
-def test_an_earlier_life_counts_for_nothing(make: Make) -> None:
-    """A restarted replica begins at nothing, and late words of its old life are not heard."""
+def test_acknowledgements_of_an_old_session_are_ignored(make: Make) -> None:
+    """Late acknowledgements from a restarted replica's previous session are ignored."""
     primary = make(ME, B)
     own(primary, 11)
     held(primary, B, 11)
@@ -396,9 +398,12 @@ def test_an_earlier_life_counts_for_nothing(make: Make) -> None:
     assert dict(primary.lags())[B] == 1
 
 
-def test_a_later_life_is_no_member_of_the_set(make: Make) -> None:
-    """Before it began the controller took the node out of the set. It may have led since, let
-    others join, and lost with a power cut that it did: what it takes now they do not have."""
+def test_a_new_session_is_no_member_of_the_set(make: Make) -> None:
+    """An acknowledgement from a member's newer session does not count towards a commit.
+
+    The controller removed the node from the set before that session began. It may since have led,
+    added other replicas and forgotten that in a power cut; they would lack these entries.
+    """
     primary = make(ME, B)
     own(primary, 11)
     held(primary, B, 11)
@@ -410,8 +415,8 @@ def test_a_later_life_is_no_member_of_the_set(make: Make) -> None:
     assert primary.committed == 12
 
 
-def test_who_lags_is_to_leave_and_who_caught_up_to_join(make: Make) -> None:
-    """By time behind, not by entries; a candidate has all that any primary can have committed."""
+def test_lagging_replicas_leave_and_caught_up_ones_join(make: Make) -> None:
+    """A replica leaves after lagging for `lag_ms_max`, and joins once past the epoch start."""
     primary = make(ME, B, lag_ms_max=100)
     own(primary, 11)
     held(primary, C, 10)
@@ -423,8 +428,8 @@ def test_who_lags_is_to_leave_and_who_caught_up_to_join(make: Make) -> None:
     assert asked(primary.on_tick(102)) == [(1, 3)]
 
 
-def test_a_question_carries_epoch_version_and_lives(make: Make) -> None:
-    """The controller's compare-and-set needs all three."""
+def test_a_proposal_carries_epoch_version_and_sessions(make: Make) -> None:
+    """An in-sync proposal carries the epoch, row version and sessions for compare-and-set."""
     primary = make(ME)
     own(primary, 11)
     held(primary, B, 11, life=4)
@@ -432,8 +437,8 @@ def test_a_question_carries_epoch_version_and_lives(make: Make) -> None:
     assert question == ProposeInSync(SHARD, ME, 5, 1, (Member(ME, 1), Member(B, 4)))
 
 
-def test_a_newer_epoch_ends_it(make: Make) -> None:
-    """What waits is handed back: nobody can tell what becomes of it."""
+def test_a_newer_epoch_deposes_the_primary(make: Make) -> None:
+    """A fenced primary steps down and reports its pending writes as having unknown outcome."""
     primary = make(ME, B)
     put(primary)
     (step_down,) = primary.on_fenced(Fenced(SHARD, B, 6))
@@ -453,15 +458,15 @@ def test_a_newer_epoch_ends_it(make: Make) -> None:
         Assigned(SHARD, 5, 2, ME, (Member(ME, 2),), ()),
     ],
 )
-def test_a_row_that_does_not_name_this_life_ends_it(make: Make, assigned: Assigned) -> None:
-    """Another primary, no place in the set, or one for a later life of this node."""
+def test_a_row_without_this_session_deposes_the_primary(make: Make, assigned: Assigned) -> None:
+    """A primary steps down unless the row has its current session as primary and in sync."""
     primary = make(ME, B)
     (effect,) = primary.on_assigned(assigned, 0)
     assert isinstance(effect, StepDown)
 
 
-def test_what_was_not_sent_can_be_withdrawn(make: Make) -> None:
-    """A full disk refuses a batch that no one has seen; its revisions are given again."""
+def test_unsent_entries_can_be_withdrawn(make: Make) -> None:
+    """After a failed write, unsent entries are withdrawn and their revisions are reused."""
     primary = make(ME, B)
     own(primary, 11)
     put(primary, 2)
@@ -471,8 +476,8 @@ def test_what_was_not_sent_can_be_withdrawn(make: Make) -> None:
     assert primary.tail == 12
 
 
-def test_what_was_sent_cannot_be_withdrawn(make: Make) -> None:
-    """Its positions are taken; the primary ends instead, and all that waits is unknown."""
+def test_sent_entries_cannot_be_withdrawn(make: Make) -> None:
+    """A primary steps down if it fails to write entries that it has already sent."""
     primary = make(ME, B)
     own(primary, 11)
     put(primary)
@@ -481,8 +486,8 @@ def test_what_was_sent_cannot_be_withdrawn(make: Make) -> None:
     assert primary.deposed == "it failed to write entries that replicas may have"
 
 
-def test_a_claim_of_more_than_was_sent_is_not_heard(make: Make) -> None:
-    """A peer's fault is written down and changes nothing."""
+def test_an_acknowledgement_beyond_the_tail_is_ignored(make: Make) -> None:
+    """An acknowledgement beyond the tail is recorded in the story and ignored."""
     primary = make(ME, B)
     own(primary, 11)
     assert held(primary, B, 99) == []
@@ -491,14 +496,14 @@ def test_a_claim_of_more_than_was_sent_is_not_heard(make: Make) -> None:
 
 
 def test_repr_shows_the_state(make: Make) -> None:
-    """What people read in logs says where the shard is."""
+    """The repr shows the shard, epoch, tail, commit position and in-sync set."""
     assert repr(make(ME, B)) == (
         "<ReplicatedPrimary shard=7 epoch=5 tail=11 committed=10 in_sync=1,2/v1>"
     )
 
 
 def test_replicas_in_step_are_sent_the_same_and_others_their_own(make: Make) -> None:
-    """One append serves all who go on from the same place, never one who is elsewhere."""
+    """Replicas at the same position share one append message; others get their own."""
     primary = make(ME, B, C)
     primary.replicate()
     own(primary, 11)

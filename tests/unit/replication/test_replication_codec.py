@@ -1,4 +1,4 @@
-"""Bytes of replication that no honest node sends, and snapshots in pieces."""
+"""The replication codec: invalid messages, and snapshots sent in pieces."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ OVER = REVISION_MAX + 1
         ({"bodies": [b"", bytes(WAL_RECORD_BYTES_MAX + 1)]}, "up to 1048577 bytes"),
     ],
 )
-def test_appends_that_would_trip_up_the_log(wrong: dict[str, Any], reason: str) -> None:
-    """What could not be written or would break the log's order is refused with words."""
+def test_invalid_appends_are_rejected(wrong: dict[str, Any], reason: str) -> None:
+    """An append that is out of range or out of order is rejected with the reason."""
     fields: dict[str, Any] = {
         "shard": 1,
         "epoch": 9,
@@ -75,7 +75,7 @@ def test_appends_that_would_trip_up_the_log(wrong: dict[str, Any], reason: str) 
     ],
 )
 def test_answers_out_of_range(batch: peer_pb2.ReplicationBatch) -> None:
-    """Numbers that no log can reach are refused, whichever message they are in."""
+    """An out-of-range shard, epoch or revision is rejected in every kind of reply."""
     with pytest.raises(RemoteProtocolError, match=r"out of range|no shard"):
         decode_batch(SENDER, batch.SerializeToString())
 
@@ -87,14 +87,14 @@ def test_answers_out_of_range(batch: peer_pb2.ReplicationBatch) -> None:
         peer_pb2.ReplicationBatch(appends=[peer_pb2.AppendEntries(bodies=[bytes(1 << 20)])] * 2),
     ],
 )
-def test_batches_without_end(batch: peer_pb2.ReplicationBatch) -> None:
-    """A few bytes must not become many objects."""
+def test_oversized_batches_are_rejected(batch: peer_pb2.ReplicationBatch) -> None:
+    """A batch with too many messages or bytes is rejected."""
     with pytest.raises(RemoteProtocolError, match="a batch of"):
         decode_batch(SENDER, batch.SerializeToString())
 
 
-def test_the_usual_batch_says_no_epochs() -> None:
-    """Entries of the epoch they are sent in cost their bodies and little more."""
+def test_the_usual_batch_omits_epochs() -> None:
+    """Entries of the current epoch are encoded with little overhead beyond their bodies."""
     entries = [ShardEntry(9, 6 + at, bytes(100)) for at in range(10)]
     message = AppendEntries(ShardId(1), SENDER, 9, LogPosition(9, 5), entries, 4)
     assert len(encode_batch(1, [message])) < 10 * 102 + 20
@@ -110,7 +110,7 @@ def pieces_of(
 
 
 def test_pieces_are_made_as_they_are_asked_for() -> None:
-    """A shard is encoded while it is sent: one chunk ahead, to know which is the last."""
+    """Snapshot pieces are encoded lazily, one chunk ahead in order to detect the last."""
     taken: list[int] = []
 
     def chunks() -> Iterator[bytes]:
@@ -124,7 +124,7 @@ def test_pieces_are_made_as_they_are_asked_for() -> None:
 
 
 def test_a_piece_that_is_missing_ends_its_transfer() -> None:
-    """What was lost with a link is not papered over: nothing comes of the rest."""
+    """A missing piece aborts the transfer and frees its memory."""
     assembler = SnapshotAssembler(SENDER)
     first, second, third = pieces_of(b"a", b"b", b"c")
     assert [assembler.add(piece) for piece in (first, third, second, third)] == [None] * 4
@@ -132,7 +132,7 @@ def test_a_piece_that_is_missing_ends_its_transfer() -> None:
 
 
 def test_a_new_transfer_takes_the_place_of_the_old() -> None:
-    """Pieces of an older transfer that come late are dropped and disturb nothing."""
+    """A new transfer replaces the old one, whose late pieces are ignored."""
     assembler = SnapshotAssembler(SENDER)
     old, new = pieces_of(b"old", b"old"), pieces_of(b"new", b"new", transfer=2)
     assert [assembler.add(piece) for piece in (old[0], new[0], old[1])] == [None] * 3
@@ -142,14 +142,14 @@ def test_a_new_transfer_takes_the_place_of_the_old() -> None:
 
 
 def test_a_sender_that_started_again_counts_from_one() -> None:
-    """The number of a transfer tells two apart, not which is newer: the first piece does."""
+    """A first piece starts a new transfer even if its transfer number is lower."""
     assembler = SnapshotAssembler(SENDER)
     assembler.add(pieces_of(b"a", b"b", transfer=9)[0])
     assert [assembler.add(piece) is None for piece in pieces_of(b"c", b"d")] == [True, False]
 
 
 def test_an_older_epoch_does_not_take_the_place_of_a_newer() -> None:
-    """A primary of the past cannot end the transfer of its successor."""
+    """A transfer from an older epoch does not interrupt one from a newer epoch."""
     assembler = SnapshotAssembler(SENDER)
     new = pieces_of(b"a", b"b", epoch=6)
     assembler.add(new[0])
@@ -158,7 +158,7 @@ def test_an_older_epoch_does_not_take_the_place_of_a_newer() -> None:
 
 
 def test_shards_arrive_side_by_side_within_the_limit() -> None:
-    """Memory is bounded over all shards; what does not fit is dropped, the others go on."""
+    """Concurrent transfers share a memory limit, and only the one exceeding it is dropped."""
     assembler = SnapshotAssembler(SENDER, bytes_max=250)
     one = pieces_of(bytes(100), bytes(100), shard=ShardId(1))
     two = pieces_of(bytes(100), bytes(100), shard=ShardId(2))
@@ -179,14 +179,14 @@ def test_shards_arrive_side_by_side_within_the_limit() -> None:
         peer_pb2.ShardSnapshot(epoch=5, replaces=peer_pb2.Position(revision=OVER)),
     ],
 )
-def test_pieces_that_say_what_cannot_be(piece: peer_pb2.ShardSnapshot) -> None:
-    """A snapshot of the future, or at no position a log can reach, is a protocol error."""
+def test_invalid_pieces_are_rejected(piece: peer_pb2.ShardSnapshot) -> None:
+    """A piece with an out-of-range field or a future position is a protocol error."""
     with pytest.raises(RemoteProtocolError):
         SnapshotAssembler(SENDER).add(piece.SerializeToString())
 
 
-def test_what_several_nodes_are_sent_is_encoded_once() -> None:
-    """Bytes made for one node serve for all, but not for another append of the same shard."""
+def test_an_append_for_several_nodes_is_encoded_once() -> None:
+    """The encoding cache never returns the bytes of another append of the same shard."""
     entries = [ShardEntry(5, 1, b"one")]
     older = AppendEntries(ShardId(7), NodeId(1), 5, LogPosition(0, 0), entries, 0)
     newer = AppendEntries(ShardId(7), NodeId(1), 5, LogPosition(5, 1), entries, 1)

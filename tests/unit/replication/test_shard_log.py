@@ -1,4 +1,4 @@
-"""The end of a shard's log in memory."""
+"""The in-memory tail of a shard's log."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def log() -> Iterator[ShardLog]:
 
 
 def test_positions(log: ShardLog) -> None:
-    """Known are the base and what follows it, nothing before and nothing beyond."""
+    """`position_at` covers the base through the tail, and returns None outside them."""
     assert log.tail == LogPosition(5, 15)
     assert log.position_at(10) == LogPosition(2, 10)
     assert log.position_at(13) == LogPosition(3, 13)
@@ -45,12 +45,12 @@ def test_positions(log: ShardLog) -> None:
 def test_where_two_logs_may_agree(
     log: ShardLog, limit: LogPosition, found: LogPosition | None
 ) -> None:
-    """The last position with neither a higher epoch nor a higher revision than the other's."""
+    """`last_up_to` returns the last position within both the given epoch and revision."""
     assert log.last_up_to(limit) == found
 
 
 def test_a_batch_is_bounded_but_not_empty(log: ShardLog) -> None:
-    """An entry larger than the bound is sent alone rather than never."""
+    """A batch obeys its limits, except that an oversized entry is sent alone."""
     assert [e.revision for e in log.entries(11, 2, 100)] == [12, 13]
     assert [e.revision for e in log.entries(11, 9, 8)] == [12, 13]
     assert [e.revision for e in log.entries(11, 9, 1)] == [12]
@@ -58,7 +58,7 @@ def test_a_batch_is_bounded_but_not_empty(log: ShardLog) -> None:
 
 
 def test_release_and_truncate(log: ShardLog) -> None:
-    """What is released is known as a position still; what is cut is not known at all."""
+    """Releasing moves the base and truncating moves the tail, but never below the base."""
     log.release(13)
     assert log.base == LogPosition(3, 13)
     log.truncate(14)

@@ -27,7 +27,7 @@ from ssgovern.runtime.real import (
 
 
 def test_a_directory_has_one_writer(tmp_path: Path) -> None:
-    """A second process cannot write into a data directory in use; when it is closed, it can."""
+    """A data directory cannot be opened for writing again until it is closed."""
 
     async def body() -> None:
         first = RealDisk(str(tmp_path / "a" / "b"))
@@ -40,7 +40,7 @@ def test_a_directory_has_one_writer(tmp_path: Path) -> None:
 
 
 def test_reading_only_changes_nothing(tmp_path: Path) -> None:
-    """A log in use can be read; what would write is refused; nothing is created."""
+    """A read-only disk can read a directory in use, but cannot write or create anything."""
 
     async def body() -> None:
         writer = RealDisk(str(tmp_path))
@@ -78,7 +78,7 @@ def test_threads_and_descriptors_are_given_back(tmp_path: Path) -> None:
 
 
 def test_a_disk_works_when_connections_have_taken_every_descriptor(tmp_path: Path) -> None:
-    """Files are made, listed and read beyond the limit of the process, which stays as it was."""
+    """The disk keeps working when the process has run out of file descriptors."""
 
     async def body() -> None:
         disk = RealDisk(str(tmp_path))
@@ -106,8 +106,8 @@ def test_a_disk_works_when_connections_have_taken_every_descriptor(tmp_path: Pat
 
 @pytest.mark.skipif(not os.path.exists("/proc/self/mem"), reason="nothing that fails to be read")
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, which may give files away")
-def test_what_root_makes_belongs_to_whom_the_directory_does(tmp_path: Path) -> None:
-    """A node that runs as its own user can read what its operator repaired as root."""
+def test_files_created_by_root_get_the_directorys_owner(tmp_path: Path) -> None:
+    """Files that root creates get the directory's owner, so the node can use them."""
     os.chown(tmp_path, 1234, 2345)
 
     async def body() -> None:
@@ -122,8 +122,8 @@ def test_what_root_makes_belongs_to_whom_the_directory_does(tmp_path: Path) -> N
     assert {(path.stat().st_uid, path.stat().st_gid) for path in made} == {(1234, 2345)}
 
 
-def test_what_cannot_be_read_is_named(tmp_path: Path) -> None:
-    """A bad sector, or a file of another user, is an error with a path and not a stack trace."""
+def test_a_read_error_names_the_file(tmp_path: Path) -> None:
+    """A read error raises `StorageFailedError` with the file's path."""
     os.symlink("/proc/self/mem", tmp_path / "unreadable")
     disk = RealDisk(str(tmp_path))
     with pytest.raises(StorageFailedError, match=r"cannot read .*/unreadable: Input/output error"):
@@ -131,8 +131,8 @@ def test_what_cannot_be_read_is_named(tmp_path: Path) -> None:
     asyncio.run(disk.close())
 
 
-def test_a_failed_sync_says_so(tmp_path: Path) -> None:
-    """A sync that fails is told from a write that fails."""
+def test_a_failed_sync_raises_sync_error(tmp_path: Path) -> None:
+    """A failed fsync raises `SyncError`, which distinguishes it from a failed write."""
 
     async def body() -> None:
         disk = RealDisk(str(tmp_path))
@@ -161,7 +161,7 @@ def test_a_full_disk_is_no_failed_sync(tmp_path: Path) -> None:
 
 
 def test_a_file_system_that_reserves_nothing_is_no_failed_disk(tmp_path: Path) -> None:
-    """Whatever error it gives for room made ahead, the file is as it was and can be written to."""
+    """A failed preallocation leaves the file unchanged and writable."""
 
     async def body() -> bytes:
         disk = RealDisk(str(tmp_path))
@@ -181,10 +181,9 @@ def test_a_file_system_that_reserves_nothing_is_no_failed_disk(tmp_path: Path) -
 
 
 def test_a_file_system_may_lack_the_stronger_syncs() -> None:
-    """A directory that cannot be synced is left to its file system, a full sync that is unknown
-    gives way to fsync; a descriptor that is gone, as any other failure, is told."""
+    """Unsupported directory and full syncs are tolerated, but other errors are raised."""
     reads, writes = os.pipe()
-    # Linux answers for a pipe what some network file systems do for a directory: EINVAL.
+    # On Linux, fsync of a pipe gives EINVAL, like a directory on some network file systems.
     with pytest.raises(OSError, match=os.strerror(errno.EINVAL)):
         os.fsync(writes)
     _sync_directory(writes)
@@ -196,7 +195,7 @@ def test_a_file_system_may_lack_the_stronger_syncs() -> None:
 
 
 def test_a_cancelled_call_still_takes_effect_and_hurts_nobody(tmp_path: Path) -> None:
-    """What was handed to the disk is done, and later calls come after it."""
+    """A cancelled write still completes, before any later write."""
 
     async def body() -> bytes:
         disk = RealDisk(str(tmp_path))
@@ -212,7 +211,7 @@ def test_a_cancelled_call_still_takes_effect_and_hurts_nobody(tmp_path: Path) ->
 
 
 def test_failpoints_are_parsed() -> None:
-    """Kill or sleep, at the first or at a later passage; faults name the part."""
+    """A failpoint has an action and an optional hit count; malformed ones are rejected."""
     parsed = parse_failpoints("wal.after_sync=kill@20, net.after_send=sleep(3000)")
     assert [(p.action, p.sleep_ms, p.hits_left) for p in parsed.values()] == [
         ("kill", 0, 20),
@@ -225,7 +224,7 @@ def test_failpoints_are_parsed() -> None:
 
 
 def test_a_failpoint_kills_at_the_given_passage() -> None:
-    """The process dies as by SIGKILL, at that passage and not before."""
+    """A `kill@3` failpoint kills the process with SIGKILL on exactly the third hit."""
     program = (
         "from ssgovern.runtime.real import RealRuntime\n"
         "runtime = RealRuntime(failpoints='here=kill@3')\n"
@@ -240,7 +239,7 @@ def test_a_failpoint_kills_at_the_given_passage() -> None:
 
 
 def test_the_runtime_opens_disks_below_its_directory(tmp_path: Path) -> None:
-    """Relative paths are the process's own; identities do not repeat."""
+    """Disk paths are relative to the runtime's directory; randomness and the clock are real."""
     runtime = RealRuntime(str(tmp_path))
 
     async def body() -> None:

@@ -1,4 +1,4 @@
-"""What a task is in after one of its group failed: not cancelled, unless somebody else did it."""
+"""A failed child does not leave its parent cancelled, but outside cancellation is kept."""
 
 from __future__ import annotations
 

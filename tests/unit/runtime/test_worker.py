@@ -1,4 +1,4 @@
-"""The process beside a node: whatever it is given, the node goes on."""
+"""The worker process: no job can block or crash the node."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ def refuse() -> None:
     raise InvalidArgumentError("no", field="x")
 
 
-def test_it_answers_as_a_call_does(capfd: pytest.CaptureFixture[str]) -> None:
-    """With values and errors, fields included; what is printed there is no answer."""
+def test_a_worker_call_behaves_like_a_local_call(capfd: pytest.CaptureFixture[str]) -> None:
+    """A worker call returns values and raises errors, and its printing does not interfere."""
     worker = WorkerProcess()
     assert worker.call(decode_text, (b"\xef\xbb\xbfa",)) == "a"
     assert worker.call(print, ("hello",)) is None
@@ -32,8 +32,8 @@ def test_it_answers_as_a_call_does(capfd: pytest.CaptureFixture[str]) -> None:
     assert first == worker.call(os.getpid, ()) != os.getpid()
 
 
-def test_what_computes_for_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also a search that lets no thread run; the loop goes on, and the next call works."""
+def test_a_job_over_the_cpu_limit_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A job over the CPU limit is killed without blocking the loop, and the next call works."""
     monkeypatch.setattr(limits, "WORKER_CPU_S", 1)
 
     async def main() -> None:
@@ -51,7 +51,7 @@ def test_what_computes_for_too_long_is_ended(monkeypatch: pytest.MonkeyPatch) ->
     asyncio.run(main())
 
 
-def test_it_ends_by_itself_and_comes_again() -> None:
+def test_a_worker_that_exited_is_restarted() -> None:
     worker = WorkerProcess()
     first = worker.call(os.getpid, ())
     os.kill(first, signal.SIGALRM)
@@ -59,14 +59,14 @@ def test_it_ends_by_itself_and_comes_again() -> None:
     assert worker.call(os.getpid, ()) != first
 
 
-def test_an_end_that_nobody_wanted_is_said() -> None:
+def test_an_unexpected_exit_raises_an_error() -> None:
     worker = WorkerProcess()
     with pytest.raises(OverloadedError, match="ended"):
         worker.call(os._exit, (3,))
     assert worker.call(len, ("ab",)) == 2
 
 
-def test_it_ends_with_who_started_it() -> None:
+def test_the_worker_exits_with_its_owner() -> None:
     worker = WorkerProcess()
     process = worker.call(os.getpid, ())
     del worker

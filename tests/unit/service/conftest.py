@@ -1,4 +1,4 @@
-"""The services with all they need, whose invariants hold after every test."""
+"""Fixtures for the service layer; its invariants are checked after every test."""
 
 from __future__ import annotations
 

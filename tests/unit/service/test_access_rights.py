@@ -1,4 +1,4 @@
-"""Who is recognised, and what they may."""
+"""Authentication and permissions."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ def shown(id_: str = "t1", secret: str = SECRET) -> str:
     return f"ssg_{id_}_{secret}"
 
 
-def test_nothing_is_asked_while_nothing_is_set_up() -> None:
-    """Without users, tokens and need, anybody may do anything."""
+def test_access_is_open_until_it_is_set_up() -> None:
+    """Everything is allowed if access control is neither set up nor required."""
     access = Access(Clock())
     assert not access.enforced
     assert access.authenticate("whatever") is None
@@ -55,8 +55,8 @@ def test_nothing_is_asked_while_nothing_is_set_up() -> None:
     access.check_everywhere(None, "admin")
 
 
-def test_required_without_anybody_set_up_lets_nobody_in() -> None:
-    """A node that must control access and knows nobody refuses all."""
+def test_required_access_without_setup_rejects_everyone() -> None:
+    """If access control is required but not set up, every request is rejected."""
     access = Access(Clock(), required=True)
     with pytest.raises(UnauthenticatedError):
         access.authenticate(shown())
@@ -84,8 +84,8 @@ def test_required_without_anybody_set_up_lets_nobody_in() -> None:
         "ssg_t1_令牌",
     ],
 )
-def test_what_is_no_token_is_refused(token: str) -> None:
-    """Missing, tampered, cut or prolonged: none of them is anybody."""
+def test_invalid_tokens_are_rejected(token: str) -> None:
+    """A missing, altered or malformed token is rejected without echoing the secret."""
     access = controlled(Token("t1", HASH, roles=("reader",)))
     with pytest.raises(UnauthenticatedError) as caught:
         access.authenticate(token)
@@ -93,7 +93,7 @@ def test_what_is_no_token_is_refused(token: str) -> None:
 
 
 def test_an_unknown_token_cannot_be_told_from_a_wrong_one() -> None:
-    """Who guesses learns nothing of which tokens there are."""
+    """An unknown token id and a wrong secret give the same error."""
     access = controlled(Token("t1", HASH, roles=("reader",)))
     said = []
     for token in (shown("nosuch"), shown(secret="00" * 32)):
@@ -103,8 +103,8 @@ def test_an_unknown_token_cannot_be_told_from_a_wrong_one() -> None:
     assert said[0] == said[1]
 
 
-def test_a_node_that_may_not_know_everybody_yet_calls_nobody_a_stranger() -> None:
-    """Whoever it does not recognise is to ask another, or wait; without a token that is no use."""
+def test_a_lagging_node_reports_unknown_tokens_as_unavailable() -> None:
+    """A node with stale access state answers unavailable to well-formed unknown tokens."""
     access = controlled(Token("t1", HASH, roles=("reader",)))
     access.is_behind = lambda: True
     assert access.authenticate(shown()) is not None
@@ -117,7 +117,7 @@ def test_a_node_that_may_not_know_everybody_yet_calls_nobody_a_stranger() -> Non
 
 
 def test_secrets_are_compared_in_constant_time() -> None:
-    """The comparison is that of `hmac`, for known and unknown tokens alike."""
+    """Every token check uses `hmac.compare_digest`."""
     assert module.hmac is hmac
     names = Access.authenticate.__code__.co_names
     assert "compare_digest" in names
@@ -125,8 +125,8 @@ def test_secrets_are_compared_in_constant_time() -> None:
     assert "hmac.compare_digest(expected, proof)" in inspect.getsource(NodeTokens.check)
 
 
-def test_a_revoked_token_is_over_at_once() -> None:
-    """Who is there already is refused with the change, and told of it; who comes is refused."""
+def test_revocation_takes_effect_immediately() -> None:
+    """Revoking a token rejects its existing and new users, and notifies listeners."""
     access = controlled(Token("t1", HASH, roles=("reader",)))
     principal = access.authenticate(shown())
     assert principal is not None
@@ -141,8 +141,8 @@ def test_a_revoked_token_is_over_at_once() -> None:
         access.authenticate(shown())
 
 
-def test_an_expired_token_is_over_with_the_next_look() -> None:
-    """Time alone ends what a token is good for, also for who is there already."""
+def test_an_expired_token_is_rejected() -> None:
+    """`expire_tokens` invalidates an expired token even for authenticated clients."""
     clock = Clock()
     access = controlled(Token("t1", HASH, roles=("reader",), expires_at_ms=2_000), clock=clock)
     principal = access.authenticate(shown())
@@ -159,8 +159,8 @@ def test_an_expired_token_is_over_with_the_next_look() -> None:
         access.check(principal, "read", "prod", "default", "orders")
 
 
-def test_a_role_that_changes_changes_who_has_it() -> None:
-    """Rights are those of now, without that anybody shows a token again."""
+def test_a_role_change_applies_immediately() -> None:
+    """A change to a role applies to clients that are already authenticated."""
     access = controlled(Token("t1", HASH, roles=("shop",)))
     principal = access.authenticate(shown())
     access.check(principal, "register", "prod", "default", "shop-cart")
@@ -172,7 +172,7 @@ def test_a_role_that_changes_changes_who_has_it() -> None:
 
 
 def test_a_disabled_user_ends_with_all_its_tokens() -> None:
-    """Neither the user nor a token of its own is anybody when the user is disabled."""
+    """Disabling a user invalidates both the user and the user's tokens."""
     bob = User("bob", "hash", ("reader",))
     token = Token("t1", HASH, owner="bob")
     access = controlled(token, users=(bob,))
@@ -200,8 +200,7 @@ def test_a_disabled_user_ends_with_all_its_tokens() -> None:
 def test_a_right_is_for_its_namespace_group_and_names(
     action: module.Action, namespace: str, group: str, service: str, allowed: bool
 ) -> None:
-    """A grant holds for what both its patterns match, and for no other action; else it is said
-    which right is missing."""
+    """A grant covers only its actions and patterns, and a denial names the missing right."""
     access = controlled(Token("t1", HASH, roles=("shop",)))
     principal = access.authenticate(shown())
     if allowed:
@@ -225,8 +224,8 @@ def test_a_right_is_for_its_namespace_group_and_names(
         ("*/cart", "other/cart", "default/shop-cart"),
     ],
 )
-def test_of_many_services_some_may_be_read(pattern: str, within: str, beyond: str) -> None:
-    """The reach of a right is what its grants match, all of them together."""
+def test_reach_is_the_union_of_grants(pattern: str, within: str, beyond: str) -> None:
+    """The reach of a permission is the union of its grants."""
     grants = (Grant("prod", pattern, ("read",)), Grant("test", "*", ("read", "write")))
     access = controlled(Token("t1", HASH, roles=("r",)), roles=(Role("r", grants),))
     reach = access.reach(access.authenticate(shown()), "read")
@@ -238,9 +237,8 @@ def test_of_many_services_some_may_be_read(pattern: str, within: str, beyond: st
         assert not reach.matches(ServiceKey("stage", group, service))
 
 
-def test_who_may_read_everything_has_no_reach() -> None:
-    """Nothing is looked at for who has the right everywhere, whatever else its roles say; who has
-    it nowhere is refused."""
+def test_a_global_permission_needs_no_filter() -> None:
+    """A global permission has no reach filter, and a principal without any grant is denied."""
     everywhere, nowhere = Token("t1", HASH, roles=("shop", "reader")), Token("t2", HASH, owner="z")
     access = controlled(everywhere, nowhere, users=(User("z", "x", ()),))
     assert access.reach(access.authenticate(shown()), "read") is None
@@ -251,9 +249,8 @@ def test_who_may_read_everything_has_no_reach() -> None:
         access.reach(None, "read")
 
 
-def test_a_node_says_for_whom_it_asks() -> None:
-    """That counts, also where it is not known yet that access is controlled; what others say
-    of themselves does not."""
+def test_only_a_node_may_forward_a_reach() -> None:
+    """A reach in a request is honoured only from a node, or if access control is off."""
     asked = Reach([ServiceKey("prod", "*", "shop-*")])
     access = controlled(Token("t1", HASH, roles=("shop", "reader")))
     assert access.nodes is not None
@@ -264,7 +261,7 @@ def test_a_node_says_for_whom_it_asks() -> None:
 
 
 def test_built_in_roles() -> None:
-    """Each built-in role may do what its name says, everywhere, and nothing else."""
+    """Each built-in role grants exactly its own actions, in every namespace."""
     may = {
         "reader": {"read"},
         "registrar": {"read", "register"},
@@ -282,7 +279,7 @@ def test_built_in_roles() -> None:
 
 
 def test_the_admin_of_the_configuration_is_there_before_anything_else() -> None:
-    """Its token is admin without anything having been set up."""
+    """The admin token from the configuration works without any stored access state."""
     token = new_token(lambda count: bytes(range(count)))
     access = Access(Clock(), admin_tokens={token.id: token.hash})
     assert access.enforced

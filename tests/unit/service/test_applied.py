@@ -1,4 +1,4 @@
-"""Who has applied what, and when those who wait for it are answered."""
+"""Tracking the positions that subscribers have applied, and waiting for delivery."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def deregister(
 
 
 class Stage:
-    """A node's cores, time that stands still, and answers."""
+    """A node's cores with a manual clock, and the responses to delivery waits."""
 
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
@@ -58,7 +58,7 @@ class Stage:
         return self.rig.push.applied
 
     def follower(self, name: str, *targets: ServiceKey | Pattern, says: bool = True) -> Follower:
-        """A subscriber with a session, that has its lists and has said so."""
+        """Return a subscriber that is caught up and, if `says`, has reported that."""
         follower = Follower(self.rig)
         self.rig.hello(name, Wire(name))
         follower.who = SubscriberIdentity(session_of(name), name, f"{name}:1")
@@ -70,7 +70,7 @@ class Stage:
         return follower
 
     def say(self, follower: Follower, age_ms: int = 0) -> None:
-        """Let a subscriber say all it has applied."""
+        """Report all of a subscriber's applied positions."""
         said = applied_pb2.Applied()
         for key, position in follower.positions.items():
             said.services.add(
@@ -85,7 +85,7 @@ class Stage:
         return self.rig.states[shard_of(*key)].position
 
     def wait(self, key: ServiceKey = ORDERS, *, timeout_s: float = 5.0, who: str = "") -> Wait:
-        """Wait for what is committed now."""
+        """Start a wait for the current commit position."""
         position = self.position(key)
         return self.applied.wait(key, position, self.now_s + timeout_s, self.answers.append, who)
 
@@ -109,8 +109,8 @@ def stage() -> Iterator[Stage]:
     stage.rig.validate()
 
 
-def test_answered_when_the_last_has_said_so(stage: Stage) -> None:
-    """A wait ends when every subscriber has said that it applied the position, and not before."""
+def test_a_wait_ends_with_the_last_report(stage: Stage) -> None:
+    """A wait completes only when every subscriber has reported the position as applied."""
     followers = [stage.follower(name, ORDERS) for name in ("a", "b")]
     register(stage.rig, stage.owner, "i")
     stage.wait()
@@ -128,8 +128,8 @@ def test_answered_when_the_last_has_said_so(stage: Stage) -> None:
     assert not stage.applied.waits
 
 
-def test_nobody_is_asked_before_it_was_told(stage: Stage) -> None:
-    """What a subscriber is asked comes behind the change that it is asked about."""
+def test_a_report_is_requested_only_after_the_push(stage: Stage) -> None:
+    """A subscriber is asked for a report only after the change has been pushed to it."""
     slow = stage.follower("slow", ORDERS)
     register(stage.rig, stage.owner, "i")
     slow.takes = False
@@ -143,8 +143,8 @@ def test_nobody_is_asked_before_it_was_told(stage: Stage) -> None:
     assert slow.asked == 1
 
 
-def test_at_the_deadline_those_who_lack_it_are_named(stage: Stage) -> None:
-    """When the time is up the answer names who has not, since when, and who does not say."""
+def test_a_timeout_lists_lagging_subscribers(stage: Stage) -> None:
+    """A wait that times out lists lagging subscribers and those that never report."""
     stage.follower("a", ORDERS)
     stage.follower("mute", ORDERS, says=False)
     register(stage.rig, stage.owner, "i")
@@ -162,8 +162,8 @@ def test_at_the_deadline_those_who_lack_it_are_named(stage: Stage) -> None:
     assert answer.lacking[0].behind_ms > 0
 
 
-def test_who_does_not_say_is_not_waited_for(stage: Stage) -> None:
-    """A client older than this is counted and holds nothing up."""
+def test_non_reporting_subscribers_are_not_awaited(stage: Stage) -> None:
+    """An older client that sends no reports is counted but does not block a wait."""
     stage.follower("mute", ORDERS, says=False)
     register(stage.rig, stage.owner, "i")
     stage.rig.tell()
@@ -173,8 +173,8 @@ def test_who_does_not_say_is_not_waited_for(stage: Stage) -> None:
     assert stage.answer.silent_total == 1
 
 
-def test_a_service_that_did_not_change_needs_nothing_said(stage: Stage) -> None:
-    """A position behind a service's last change is applied by whoever applied that change."""
+def test_an_unchanged_service_needs_no_new_report(stage: Stage) -> None:
+    """A subscriber that applied a service's last change satisfies any later position."""
     lags = stage.follower("lags", ORDERS)
     register(stage.rig, stage.owner, "i")
     stage.rig.tell()
@@ -190,8 +190,8 @@ def test_a_service_that_did_not_change_needs_nothing_said(stage: Stage) -> None:
     assert stage.answer.applied
 
 
-def test_a_service_of_which_nothing_is_left_is_told_again(stage: Stage) -> None:
-    """Where the node cannot know what a subscriber would have said last, it tells it again."""
+def test_a_forgotten_service_is_pushed_again(stage: Stage) -> None:
+    """If the node has dropped a service's history, it pushes again to obtain a report."""
     follower = stage.follower("a", ORDERS)
     register(stage.rig, stage.owner, "i")
     deregister(stage.rig, stage.owner, "i")
@@ -214,7 +214,7 @@ def test_a_service_of_which_nothing_is_left_is_told_again(stage: Stage) -> None:
 
 
 def test_a_node_that_lacks_the_position_itself_does_not_answer(stage: Stage) -> None:
-    """Nobody is said to have what this node has not applied, however few follow it."""
+    """A wait for a position that the node has not applied times out with `node_lacks`."""
     here = stage.position()
     later = LogPosition(here.epoch, here.revision + 1)
     stage.applied.wait(ORDERS, later, stage.now_s + 1.0, stage.answers.append)
@@ -226,7 +226,7 @@ def test_a_node_that_lacks_the_position_itself_does_not_answer(stage: Stage) -> 
 
 
 def test_a_lost_connection_counts_while_its_session_lives(stage: Stage) -> None:
-    """Who lost its connection still has its list, until it is back with a newer one or ends."""
+    """A disconnected subscriber with a live session blocks a wait until it catches up."""
     follower = stage.follower("a", ORDERS)
     register(stage.rig, stage.owner, "i")
     stage.wait()
@@ -242,10 +242,10 @@ def test_a_lost_connection_counts_while_its_session_lives(stage: Stage) -> None:
     assert stage.answer.applied
 
 
-def test_who_looks_after_many_lost_connections_asks_once_who_is_back(
+def test_checking_many_reconnects_is_not_quadratic(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What a look costs grows with the subscribers that come back, not with their square."""
+    """Checking a wait does not look up the audience once per reconnected subscriber."""
     names = [f"c{number}" for number in range(50)]
     followers = [stage.follower(name, ORDERS) for name in names]
     register(stage.rig, stage.owner, "i")
@@ -275,7 +275,7 @@ def test_who_looks_after_many_lost_connections_asks_once_who_is_back(
 
 
 def test_a_session_that_ended_holds_nothing_up(stage: Stage) -> None:
-    """A subscriber that is gone for good is not waited for."""
+    """A subscriber whose session ended no longer blocks a wait."""
     follower = stage.follower("a", ORDERS)
     register(stage.rig, stage.owner, "i")
     stage.wait()
@@ -291,8 +291,8 @@ def test_a_session_that_ended_holds_nothing_up(stage: Stage) -> None:
     assert stage.answer.applied
 
 
-def test_who_follows_no_more_holds_nothing_up(stage: Stage) -> None:
-    """A subscription that ends in order is not waited for."""
+def test_an_unsubscribed_client_is_not_awaited(stage: Stage) -> None:
+    """A client that unsubscribes no longer blocks a wait."""
     follower = stage.follower("a", ORDERS)
     register(stage.rig, stage.owner, "i")
     stage.wait()
@@ -303,8 +303,8 @@ def test_who_follows_no_more_holds_nothing_up(stage: Stage) -> None:
     assert stage.answer.applied
 
 
-def test_what_nobody_asked_for_is_not_kept(stage: Stage) -> None:
-    """A subscriber's words about what it does not follow cost no memory."""
+def test_reports_for_unsubscribed_services_are_dropped(stage: Stage) -> None:
+    """A report about a service that the client does not subscribe to is not stored."""
     follower = stage.follower("a", ORDERS)
     said = applied_pb2.Applied()
     said.services.add(service=key_to_wire(BILLING), epoch=1, revision=1)
@@ -312,8 +312,8 @@ def test_what_nobody_asked_for_is_not_kept(stage: Stage) -> None:
     assert list(follower.applied or ()) == [ORDERS]
 
 
-def test_what_is_kept_of_one_subscriber_is_bounded(stage: Stage) -> None:
-    """Of many services the oldest words are dropped; what is needed of those is told again."""
+def test_reports_per_subscriber_are_bounded(stage: Stage) -> None:
+    """Stored reports per subscriber are limited, and a wait can recover an evicted one."""
     most = limits.APPLIED_SERVICES_MAX
     keys = [ServiceKey("prod", "default", f"s{number}") for number in range(most + 1)]
     for key in keys:
@@ -336,7 +336,7 @@ def test_what_is_kept_of_one_subscriber_is_bounded(stage: Stage) -> None:
 
 
 def test_too_many_waits_are_refused(stage: Stage) -> None:
-    """Who would wait beyond the limit is told so, and the others are not affected."""
+    """A wait beyond the limit is rejected without affecting the others."""
     for number in range(limits.AWAIT_APPLIED_MAX):
         stage.wait(who=f"{number}")
     with pytest.raises(OverloadedError, match="ask another node"):
@@ -347,7 +347,7 @@ def test_too_many_waits_are_refused(stage: Stage) -> None:
 
 
 def test_subscribers_come_in_pages_in_order(stage: Stage) -> None:
-    """Pages of subscribers name each once, in the order of session ids, with what it applied."""
+    """Pages list each subscriber once, by session id, with its applied revision."""
     register(stage.rig, stage.owner, "i")
     names = [f"c{number}" for number in range(5)]
     for name in names:
@@ -366,7 +366,7 @@ def test_subscribers_come_in_pages_in_order(stage: Stage) -> None:
 
 
 def test_delays_are_measured_from_the_commit(stage: Stage) -> None:
-    """What a subscriber says is timed from when the change was ready to be told."""
+    """Delivery delay is measured once, from when the change was ready to push."""
     follower = stage.follower("a", ORDERS)
     request_at_s = stage.now_s
     register(stage.rig, stage.owner, "i")
@@ -380,7 +380,7 @@ def test_delays_are_measured_from_the_commit(stage: Stage) -> None:
 
 
 def test_the_longest_lag_is_that_of_the_slowest(stage: Stage) -> None:
-    """The lag is counted from the oldest change that somebody lacks, and is zero once none is."""
+    """Lag is measured from the oldest unapplied change, and is zero when all are applied."""
     follower = stage.follower("a", ORDERS)
     register(stage.rig, stage.owner, "i")
     for change in stage.rig.push._pending.values():
@@ -391,10 +391,8 @@ def test_the_longest_lag_is_that_of_the_slowest(stage: Stage) -> None:
     assert stage.applied.longest_lag_s(stage.now_s + 3.0) == 0.0
 
 
-def test_what_was_dropped_of_one_with_many_services_is_no_lag(
-    stage: Stage, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Who follows more services than are kept of it is not shown to lag for ever."""
+def test_evicted_reports_do_not_count_as_lag(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A subscriber whose reports were evicted is not shown as lagging."""
     monkeypatch.setattr(limits, "APPLIED_SERVICES_MAX", 1)
     follower = stage.follower("a", ALL)
     register(stage.rig, stage.owner, "i")
@@ -408,7 +406,7 @@ def test_what_was_dropped_of_one_with_many_services_is_no_lag(
 
 
 def test_a_subscriber_that_lags_for_months_is_shown(stage: Stage) -> None:
-    """However long somebody has lacked a change, the question who does is answered."""
+    """A lag of months is clamped to the largest 32-bit value."""
     stage.follower("a", ORDERS)
     register(stage.rig, stage.owner, "i")
     stage.rig.tell()

@@ -1,4 +1,4 @@
-"""What the audit writes down, and how much of what anybody can cause."""
+"""Rate limits on the audit entries that unauthenticated clients can cause."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ ANN = Principal("ann", "user ann")
 
 
 class Noted:
-    """An audit that counts what it writes."""
+    """An audit that collects its entries."""
 
     def __init__(self) -> None:
         self.now_ms = 0
@@ -35,8 +35,8 @@ class Noted:
     "error",
     [NotFoundError("none"), TooManyAttemptsError("wait"), UnauthenticatedError("who?"), None],
 )
-def test_what_nobody_known_sends_is_limited_by_address(error: SsGovernError | None) -> None:
-    """Whatever the error, and whatever the port of the client; others are still written."""
+def test_anonymous_entries_are_limited_by_address(error: SsGovernError | None) -> None:
+    """Anonymous entries are rate-limited per address, regardless of port or error."""
     noted = Noted()
     most = limits.AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE
     for port in range(most + 7):
@@ -51,7 +51,7 @@ def test_what_nobody_known_sends_is_limited_by_address(error: SsGovernError | No
 
 
 def test_all_addresses_of_a_network_are_one() -> None:
-    """Who has an address of IPv6 has its whole /64, and is limited as one."""
+    """All IPv6 addresses in one /64 share a rate limit."""
     noted = Noted()
     for number in range(2 * limits.AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE):
         noted.note(None, f"[2001:db8::{number:x}]:80")
@@ -60,8 +60,8 @@ def test_all_addresses_of_a_network_are_one() -> None:
     assert len(noted.entries) == limits.AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE + 1
 
 
-def test_strangers_use_up_no_limit_of_known_people() -> None:
-    """From all addresses together so many are written; changes of a known person always are."""
+def test_anonymous_entries_do_not_limit_known_users() -> None:
+    """The global limit on anonymous entries does not affect authenticated users."""
     noted = Noted()
     for number in range(2 * limits.AUDIT_LIMITED_PER_MINUTE):
         noted.note(None, f"10.0.{number % 200}.1", NotFoundError("none"))

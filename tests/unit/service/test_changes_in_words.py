@@ -1,4 +1,4 @@
-"""Fields that changed, as people are told of them in events and in the audit."""
+"""How changed fields are described in events and in the audit log."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from ssgovern.service.events import EventReads, changes_between
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 
-def test_what_nodes_note_for_themselves_is_no_change() -> None:
-    """An operator's weight is told once, and not again as what the instance had said before."""
+def test_internal_fields_are_not_reported_as_changes() -> None:
+    """Internal fields such as `own` and `revision` are omitted from the list of changes."""
     before = model_pb2.Instance(id="a", weight=100.0, revision=1)
     after = model_pb2.Instance(
         id="a",
@@ -30,8 +30,8 @@ def test_what_nodes_note_for_themselves_is_no_change() -> None:
     ]
 
 
-def test_a_question_for_rare_events_decodes_no_others() -> None:
-    """There may be 10,000 of them, and the node does nothing else meanwhile."""
+def test_filtering_by_kind_decodes_no_other_events() -> None:
+    """A query for some event kinds does not decode the others, which would block the loop."""
 
     def entry(encoded: bytes) -> StoredInstance:
         return StoredInstance(ORDERS, "a", encoded, NO_SESSION, persistent=False, available=True)

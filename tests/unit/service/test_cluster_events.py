@@ -1,4 +1,4 @@
-"""What a decision about the cluster changed, told from its record and the rows before it."""
+"""Cluster events, derived from a controller record and the previous rows."""
 
 from __future__ import annotations
 
@@ -37,15 +37,15 @@ SHARD = ShardId(7)
 def test_a_changed_row_is_a_fact(
     now: PlacementRow, expected: tuple[str, list[int], list[int]]
 ) -> None:
-    """Which matters most to those who use the shard is told."""
+    """A changed row is reported as its most significant change."""
     fact = fact_of(Record("why", RowsChanged(), ((SHARD, now),)), {SHARD: ROW})
     kind, nodes, before = expected
     assert native_pb2.ClusterFactKind.Name(fact.kind) == kind
     assert (list(fact.nodes), list(fact.nodes_before), list(fact.shards)) == (nodes, before, [7])
 
 
-def test_what_became_of_nodes_and_access_is_a_fact() -> None:
-    """Also of several at once; of access the names alone, and no hash."""
+def test_node_and_access_changes_are_facts() -> None:
+    """Node and access changes become facts that contain ids and names, but no hashes."""
     fenced = fact_of(Record("why", NodesFenced((TWO, THREE))), {})
     assert fenced == ClusterFact(kind=native_pb2.FACT_NODE_GONE, nodes=[2, 3])
     marked = fact_of(Record("why", NodeMarked(TWO, leaving=False, lost=False)), {})
@@ -55,7 +55,7 @@ def test_what_became_of_nodes_and_access_is_a_fact() -> None:
 
 
 def test_many_rows_of_one_entry_are_summed_up() -> None:
-    """A node that comes back changes all of them: three are told, and the rest as one."""
+    """Of many row changes in one entry, three are listed and the rest are summarized."""
     events, before = ClusterEvents(), dict.fromkeys(map(ShardId, range(40)), ROW)
     now = PlacementRow(3, 10, ONE, (ONE, TWO), (ONE,))
     records = [Record(f"{shard} fell behind", RowsChanged(), ((shard, now),)) for shard in before]

@@ -1,4 +1,4 @@
-"""What may be asked for on behalf of a lease, and what becomes of it."""
+"""Requests made on behalf of a lease, and the lifecycle of leases."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def renew(rig: Rig, name: str, key: ServiceKey = ORDERS) -> native_pb2.RenewResu
 
 
 def run(rig: Rig, until_ms: float) -> None:
-    """Let time pass with everything committed as it comes."""
+    """Advance the clock, committing proposals on every tick."""
     while rig.now_ms + 250 <= until_ms:
         rig.tick(rig.now_ms + 250)
         rig.commit()
@@ -84,11 +84,11 @@ def lease(rig: Rig, name: str) -> ServerSession:
     return found
 
 
-# --- life -----------------------------------------------------------------------------------
+# --- lifecycle ------------------------------------------------------------------------------
 
 
-def test_it_lives_while_it_is_renewed(rig: Rig) -> None:
-    """What a lease keeps goes when it was not renewed for its time to live, and not before."""
+def test_a_renewed_lease_stays_alive(rig: Rig) -> None:
+    """A lease's instances are removed only after a full TTL without a renewal."""
     register(rig, "l", "a", "b")
     for second in (3, 6, 9):
         run(rig, second * 1000.0)
@@ -101,7 +101,7 @@ def test_it_lives_while_it_is_renewed(rig: Rig) -> None:
 
 
 def test_registering_renews(rig: Rig) -> None:
-    """Whoever registers something for a lease is alive."""
+    """Registering an instance under a lease renews the lease."""
     register(rig, "l", "a")
     run(rig, 3_000)
     register(rig, "l", "b")
@@ -109,14 +109,14 @@ def test_registering_renews(rig: Rig) -> None:
     assert rig.ids(ORDERS) == ["a", "b"]
 
 
-def test_without_a_time_to_live_it_has_the_usual(rig: Rig) -> None:
-    """Who does not care is given the default, and is told of it."""
+def test_the_ttl_has_a_default(rig: Rig) -> None:
+    """A lease without a TTL gets the default, which the renewal response reports."""
     register(rig, "l", "a", ttl_ms=0)
     assert renew(rig, "l").ttl_ms == limits.LEASE_TTL_MS_DEFAULT
 
 
-def test_the_longest_promise_counts(rig: Rig) -> None:
-    """A shorter time to live of a later registration takes nothing away."""
+def test_the_longest_ttl_applies(rig: Rig) -> None:
+    """A later registration with a shorter TTL does not shorten the lease."""
     register(rig, "l", "a", ttl_ms=10_000)
     register(rig, "l", "b", ttl_ms=2_000)
     assert renew(rig, "l").ttl_ms == 10_000
@@ -125,7 +125,7 @@ def test_the_longest_promise_counts(rig: Rig) -> None:
 
 
 def test_a_lease_with_nothing_left_is_forgotten(rig: Rig) -> None:
-    """Removed by its owner, by an operator, or replaced by another address: nothing is left."""
+    """A lease is dropped once its last instance is removed or replaced."""
     session, _, _ = rig.hello("client", Wire("1"))
     for name, taken in (("l", "a"), ("m", "b"), ("n", "c")):
         register(rig, name, taken)
@@ -149,7 +149,7 @@ def test_a_lease_with_nothing_left_is_forgotten(rig: Rig) -> None:
 def test_a_lease_whose_registration_was_refused_is_forgotten(
     rig: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What the log decided against leaves no lease behind."""
+    """A registration that is rejected when applied leaves no lease."""
     monkeypatch.setattr(limits, "INSTANCES_PER_SERVICE_MAX", 1)
     register(rig, "l", "a")
     answer = propose(rig, registration(lease_of("m"), "b"))
@@ -160,7 +160,7 @@ def test_a_lease_whose_registration_was_refused_is_forgotten(
 
 
 def test_a_lease_whose_registration_the_disk_refused_is_forgotten(rig: Rig) -> None:
-    """What is surely not registered is not said to be alive."""
+    """A registration rejected by a full disk leaves no lease."""
     rig.full = True
     answer = propose(rig, registration(lease_of("l"), "a"))
     rig.commit()
@@ -170,8 +170,8 @@ def test_a_lease_whose_registration_the_disk_refused_is_forgotten(rig: Rig) -> N
     assert not renew(rig, "l").known
 
 
-def test_what_may_yet_be_committed_keeps_its_lease_until_it_expires(rig: Rig) -> None:
-    """The end of a lease comes after all that may still be registered for it."""
+def test_an_unknown_outcome_keeps_the_lease_until_expiry(rig: Rig) -> None:
+    """After an unknown outcome the lease is kept, so its expiry removes a late commit."""
     propose(rig, registration(lease_of("l"), "a"))
     [proposal] = rig.queue
     proposal.waiter.on_outcome(proposal, Outcome(error=OutcomeUnknownError("who knows")))
@@ -185,7 +185,7 @@ def test_what_may_yet_be_committed_keeps_its_lease_until_it_expires(rig: Rig) ->
 
 
 def test_a_registration_under_way_keeps_its_lease(rig: Rig) -> None:
-    """A lease of which nothing is left yet, because nothing is committed yet, is known."""
+    """A lease whose only registration is still uncommitted can be renewed."""
     propose(rig, registration(lease_of("l"), "a"))
     assert renew(rig, "l").known
     rig.commit()
@@ -200,7 +200,7 @@ def test_a_registration_under_way_keeps_its_lease(rig: Rig) -> None:
 
 
 def test_nothing_is_registered_after_its_end(rig: Rig) -> None:
-    """Of a lease that expired and comes back at once, what is registered then stays."""
+    """If a lease registers again right after expiring, only the new instances remain."""
     register(rig, "l", "a", "b")
     rig.tick(5_000)
     assert rig.sessions.find(session_of("l")) is None
@@ -213,8 +213,8 @@ def test_nothing_is_registered_after_its_end(rig: Rig) -> None:
     assert rig.ids(ORDERS) == ["a"]
 
 
-def test_an_end_that_the_log_refused_comes_before_what_is_next(rig: Rig) -> None:
-    """A lease that should have ended and comes back begins anew."""
+def test_a_rejected_end_precedes_the_next_registration(rig: Rig) -> None:
+    """A lease's end that a full disk rejected is committed before its next registration."""
     register(rig, "l", "a", "b")
     rig.full = True
     run(rig, 5_000)
@@ -230,7 +230,7 @@ def test_an_end_that_the_log_refused_comes_before_what_is_next(rig: Rig) -> None
 
 
 def test_a_new_primary_gives_a_lease_its_own_time(rig: Rig) -> None:
-    """Taken over, a lease has all of its time to live, which is in what it keeps."""
+    """A new primary gives a lease the full TTL stored with its instances."""
     register(rig, "l", "a", ttl_ms=20_000)
     rig.places.set(SHARD, "replica")
     rig.registry.unclaim_shards([SHARD])
@@ -245,8 +245,8 @@ def test_a_new_primary_gives_a_lease_its_own_time(rig: Rig) -> None:
     assert rig.ids(ORDERS) == []
 
 
-def test_elsewhere_it_cannot_be_renewed(rig: Rig) -> None:
-    """Only the primary may say that a lease lives; whoever is none says whom to ask."""
+def test_only_the_primary_renews_a_lease(rig: Rig) -> None:
+    """A replica answers renewals and registrations with `SHARD_MOVED`."""
     register(rig, "l", "a")
     rig.places.set(SHARD, "replica")
     rig.registry.unclaim_shards([SHARD])
@@ -256,8 +256,8 @@ def test_elsewhere_it_cannot_be_renewed(rig: Rig) -> None:
     assert rig.sessions.find(session_of("l")) is None
 
 
-def test_a_renewal_counts_while_nobody_may_act(rig: Rig) -> None:
-    """It is refused, because nobody can promise anything, and heard all the same."""
+def test_a_renewal_counts_while_the_shard_is_unavailable(rig: Rig) -> None:
+    """A renewal on an unavailable shard returns an error but still keeps the lease alive."""
     register(rig, "l", "a")
     rig.places.set(SHARD, "idle")
     for second in range(1, 20):
@@ -272,17 +272,17 @@ def test_a_renewal_counts_while_nobody_may_act(rig: Rig) -> None:
     assert rig.ids(ORDERS) == ["a"]
 
 
-def test_before_all_is_applied_nobody_is_told_that_it_is_gone(rig: Rig) -> None:
-    """A primary that has yet to apply what was committed before it does not answer."""
+def test_a_primary_that_is_catching_up_rejects_renewals(rig: Rig) -> None:
+    """A primary that is still catching up reports unavailable, not an unknown lease."""
     rig.places.set(SHARD, "unread")
     assert renew(rig, "l").error.code == ErrorCode.SHARD_UNAVAILABLE
 
 
-# --- who it is --------------------------------------------------------------------------------
+# --- identity ---------------------------------------------------------------------------------
 
 
-def test_the_secret_is_asked_for(rig: Rig) -> None:
-    """Whoever shows another secret changes nothing, in any request."""
+def test_a_wrong_secret_is_rejected(rig: Rig) -> None:
+    """Every kind of lease request is rejected if the secret is wrong."""
     register(rig, "l", "a")
     forged = native_pb2.Lease(session_id=session_of("l"), session_secret=secret_of("m"))
     session, _, _ = rig.hello("client", Wire("1"))
@@ -304,8 +304,8 @@ def test_the_secret_is_asked_for(rig: Rig) -> None:
     assert rig.ids(ORDERS) == ["a"]
 
 
-def test_who_asks_is_the_lease_and_not_the_session(rig: Rig) -> None:
-    """Asked for by a session, a change is made as the lease named; another's is refused."""
+def test_ownership_is_checked_against_the_lease(rig: Rig) -> None:
+    """Ownership is checked against the lease in the request, not the sending session."""
     register(rig, "l", "a")
     session, _, _ = rig.hello("client", Wire("1"))
     refused, removed = Answer(), Answer()
@@ -321,8 +321,8 @@ def test_who_asks_is_the_lease_and_not_the_session(rig: Rig) -> None:
     assert removed.outcomes[0][1].removed
 
 
-def test_what_a_client_says_of_its_lease_is_not_believed(rig: Rig) -> None:
-    """A session's instance has no lease, whatever it says, and would not be kept by one."""
+def test_a_client_supplied_lease_ms_is_ignored(rig: Rig) -> None:
+    """`lease_ms` is ignored on an instance that a session registers."""
     session, _, _ = rig.hello("client", Wire("1"))
     request = native_pb2.RegisterRequest()
     request.registrations.add(
@@ -335,7 +335,7 @@ def test_what_a_client_says_of_its_lease_is_not_believed(rig: Rig) -> None:
 
 
 def test_a_lease_and_a_client_are_not_one(rig: Rig) -> None:
-    """A client's secret makes no lease, and a lease's makes no connection."""
+    """A session's credentials cannot be used for a lease, nor the reverse."""
     rig.hello("client", Wire("1"))
     with pytest.raises(InvalidArgumentError):
         propose(rig, registration(lease_of("client"), "a"))
@@ -347,7 +347,7 @@ def test_a_lease_and_a_client_are_not_one(rig: Rig) -> None:
 
 
 def test_one_lease_is_of_one_shard(rig: Rig) -> None:
-    """Two shards in one request, or in one lease, are refused, and nothing of it is done."""
+    """A registration that would make a lease span two shards is rejected entirely."""
     request = registration(lease_of("l"), "a")
     request.MergeFrom(registration(lease_of("l"), "b", key=BILLING))
     with pytest.raises(InvalidArgumentError):
@@ -363,7 +363,7 @@ def test_one_lease_is_of_one_shard(rig: Rig) -> None:
 
 @pytest.mark.parametrize("ttl_ms", [1, limits.LEASE_TTL_MS_MIN - 1, limits.LEASE_TTL_MS_MAX + 1])
 def test_a_time_to_live_has_limits(rig: Rig, ttl_ms: int) -> None:
-    """Neither so short that nobody could keep it up, nor for ever."""
+    """A TTL outside the allowed range is rejected."""
     with pytest.raises(InvalidArgumentError):
         propose(rig, registration(lease_of("l", ttl_ms), "a"))
     assert rig.sessions.find(session_of("l")) is None
@@ -378,14 +378,14 @@ def test_a_time_to_live_has_limits(rig: Rig, ttl_ms: int) -> None:
         native_pb2.Lease(ttl_ms=TTL),
     ],
 )
-def test_half_a_lease_is_none(rig: Rig, lease: native_pb2.Lease) -> None:
-    """An id and a secret of the right length, or nothing at all."""
+def test_an_incomplete_lease_is_rejected(rig: Rig, lease: native_pb2.Lease) -> None:
+    """A lease needs both an id and a secret of the right length."""
     with pytest.raises(InvalidArgumentError):
         propose(rig, registration(lease, "a", persistent=True))
 
 
-def test_of_nobody_may_only_be_what_stays(rig: Rig) -> None:
-    """Without an owner an instance has to be persistent; then nothing ends it but a removal."""
+def test_an_ownerless_instance_must_be_persistent(rig: Rig) -> None:
+    """An instance without an owner must be persistent, and never expires."""
     with pytest.raises(InvalidArgumentError):
         propose(rig, registration(native_pb2.Lease(), "a"))
     propose(rig, registration(native_pb2.Lease(), "p", persistent=True))
@@ -396,7 +396,7 @@ def test_of_nobody_may_only_be_what_stays(rig: Rig) -> None:
 
 
 def test_too_much_at_once_is_refused(rig: Rig) -> None:
-    """Renewals and registrations of one request are limited; a full log leaves no lease behind."""
+    """Oversized and empty requests are rejected, and an overloaded log leaves no lease."""
     renewal = native_pb2.Renewal(service=key_to_wire(ORDERS))
     with pytest.raises(LimitExceededError):
         rig.registry.leases.renew(

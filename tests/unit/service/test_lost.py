@@ -1,4 +1,4 @@
-"""Persistent instances whose process is gone go after the time that their service says."""
+"""Persistent instances without a live owner are removed after a configured time."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def end(rig: Rig, name: str) -> None:
 
 
 def test_the_lost_are_removed_after_their_time(rig: Rig) -> None:
-    """Not those that live, nor those of services of which nothing is said."""
+    """Only lost instances of services with a retention rule are removed when it expires."""
     lost = LostInstances(rig.registry, parse_keeping("prod/orders=2h"), rig.wall_ms)
     for name, key in (("a", ORDERS), ("b", ORDERS), ("c", BILLING)):
         register(rig, name, key)
@@ -46,7 +46,7 @@ def test_the_lost_are_removed_after_their_time(rig: Rig) -> None:
 
 
 def test_one_that_comes_back_stays(rig: Rig) -> None:
-    """Its removal was proposed, and it registered again before that was decided."""
+    """An instance that registers again before its removal commits is kept."""
     lost = LostInstances(rig.registry, parse_keeping("*=1s"), rig.wall_ms)
     register(rig, "a")
     end(rig, "a")
@@ -60,7 +60,7 @@ def test_one_that_comes_back_stays(rig: Rig) -> None:
 
 
 @pytest.mark.parametrize("text", ["prod", "prod=1", "prod=1w", "a/b/c/d=1h", "/=1h", "x = y"])
-def test_what_says_no_time_is_refused(text: str) -> None:
-    """In words that show how it is said."""
+def test_an_invalid_retention_rule_is_rejected(text: str) -> None:
+    """A malformed retention rule is rejected with an example of the syntax."""
     with pytest.raises(ValueError, match="is not like"):
         parse_keeping(text)

@@ -1,4 +1,4 @@
-"""What a node shows as a client of another: good for one connection, and for no one else."""
+"""The tokens that a node presents to another node, each valid for one connection."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NONCE, LATER = b"1" * 32, b"2" * 32
 
 
 class Keys:
-    """What a node accepts, as it changes."""
+    """A node's accepted keys, which a test can change."""
 
     def __init__(self, *keys: bytes) -> None:
         self.keys = keys
@@ -31,14 +31,14 @@ def of_node(number: int, *keys: bytes) -> tuple[Access, NodeTokens, Keys]:
 
 
 def of_first_version(session_id: bytes, key: bytes = b"key") -> str:
-    """Return the token that nodes of 0.1.0 show."""
+    """Return the token that nodes of version 0.1.0 present."""
     return (
         "ssg_node_" + hmac.digest(key, b"ss-govern session of a node" + session_id, "sha256").hex()
     )
 
 
 def test_a_node_is_known_by_its_answer() -> None:
-    """It may do everything, and the audit names it."""
+    """A node that answers the challenge gets admin rights under its own name."""
     access, _, _ = of_node(2)
     _, one, _ = of_node(1)
     principal = access.authenticate(one.answer(MINE, NONCE, 2), MINE, NONCE)
@@ -47,8 +47,8 @@ def test_a_node_is_known_by_its_answer() -> None:
     assert (principal.name, principal.credential) == ("node 1", INTERNAL)
 
 
-def test_a_recorded_token_is_worth_nothing() -> None:
-    """At another node, on a later connection, for another session, or over HTTP: refused."""
+def test_a_replayed_token_is_rejected() -> None:
+    """A token is rejected on another node, connection or session, and over HTTP."""
     _, one, _ = of_node(1)
     recorded = one.answer(MINE, NONCE, 2)
     for number, session_id, nonce in (
@@ -64,8 +64,8 @@ def test_a_recorded_token_is_worth_nothing() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "_", "1_", "x_y", "1_x", "99999999999_x", "\u0661_x", "-1_x"])
-def test_what_is_no_token_of_a_node(text: str) -> None:
-    """Whatever is shown, nobody is known by it."""
+def test_malformed_node_tokens_are_rejected(text: str) -> None:
+    """A malformed node token is rejected, even while old-style tokens are accepted."""
     access, nodes, _ = of_node(2)
     nodes.accepts_older = lambda: True
     with pytest.raises(UnauthenticatedError):
@@ -73,7 +73,7 @@ def test_what_is_no_token_of_a_node(text: str) -> None:
 
 
 def test_another_node_may_not_be_named() -> None:
-    """Who shows a token cannot put another number into it."""
+    """A token is rejected if its node id is altered."""
     access, _, _ = of_node(2)
     _, one, _ = of_node(1)
     answer = one.answer(MINE, NONCE, 2).replace("ssg_node_1_", "ssg_node_3_")
@@ -82,8 +82,7 @@ def test_another_node_may_not_be_named() -> None:
 
 
 def test_the_first_version_is_known_until_all_are_newer() -> None:
-    """Its token is that of a session, for ever; from then on neither a new connection nor one
-    that is there is known by it."""
+    """Tokens of version 0.1.0 stop working, even on open connections, once all nodes upgrade."""
     access, nodes, _ = of_node(2)
     nodes.accepts_older = lambda: True
     told: list[Principal] = []
@@ -112,14 +111,14 @@ def test_the_first_version_is_known_until_all_are_newer() -> None:
     ],
 )
 def test_one_key_in_common_is_enough(mine: tuple[bytes, ...], theirs: tuple[bytes, ...]) -> None:
-    """Nodes go on asking each other while the cluster secret is changed."""
+    """One shared key authenticates a node, so requests continue during a rotation."""
     access, _, _ = of_node(2, *theirs)
     _, one, _ = of_node(1, *mine)
     assert access.authenticate(one.answer(MINE, NONCE, 2), MINE, NONCE) is not None
 
 
-def test_a_key_that_is_gone_ends_what_came_by_it() -> None:
-    """Who has only the old secret is nobody any more, and what is connected is told so."""
+def test_removing_a_key_revokes_its_connections() -> None:
+    """Removing a key revokes and rejects the nodes that have only that key."""
     access, _, held = of_node(2, b"a", b"b")
     told: list[Principal] = []
     access.listeners.append(told.extend)

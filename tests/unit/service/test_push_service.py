@@ -1,4 +1,4 @@
-"""What subscribers are told, however fast or slow they are."""
+"""The pushes that fast and slow subscribers receive."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def test_first_a_snapshot_then_deltas(rig: Rig, owner: ServerSession) -> None:
 
 
 def test_a_service_that_is_not_there_yet(rig: Rig, owner: ServerSession) -> None:
-    """An empty list is told at once, because it is true; the first instance is all there is."""
+    """An unknown service is pushed as an empty list, and its first instance as a snapshot."""
     follower = Follower(rig)
     follower.subscribe(ORDERS)
     follower.catch_up()
@@ -75,8 +75,8 @@ def test_a_service_that_is_not_there_yet(rig: Rig, owner: ServerSession) -> None
     assert follower.agrees(ORDERS)
 
 
-def test_changes_while_subscribing_are_told_once(rig: Rig, owner: ServerSession) -> None:
-    """What committed before the first list left is in it and not told again."""
+def test_changes_while_subscribing_are_sent_once(rig: Rig, owner: ServerSession) -> None:
+    """A change included in the first snapshot is not pushed again."""
     register(rig, owner, "a")
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -89,7 +89,7 @@ def test_changes_while_subscribing_are_told_once(rig: Rig, owner: ServerSession)
 
 
 def test_a_slow_subscriber_gets_one_delta_for_many(rig: Rig, owner: ServerSession) -> None:
-    """Changes that a subscriber could not take collapse, and nothing is kept of each."""
+    """Changes that a slow subscriber missed are merged into one delta, not queued."""
     register(rig, owner, *(f"i{n}" for n in range(10)))
     slow, fast = Follower(rig), Follower(rig)
     for follower in (slow, fast):
@@ -109,7 +109,7 @@ def test_a_slow_subscriber_gets_one_delta_for_many(rig: Rig, owner: ServerSessio
 
 
 def test_resuming_from_a_revision(rig: Rig, owner: ServerSession) -> None:
-    """On a new connection a subscriber is told what it missed, or that it missed nothing."""
+    """A resuming subscriber gets a delta, or `current` if it missed nothing."""
     register(rig, owner, *(f"i{n}" for n in range(10)))
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -127,7 +127,7 @@ def test_resuming_from_a_revision(rig: Rig, owner: ServerSession) -> None:
 
 
 def test_resuming_on_a_restarted_node(rig: Rig, owner: ServerSession) -> None:
-    """A new epoch alone makes no subscriber take its list again."""
+    """A new epoch alone does not force a resuming subscriber to reload its list."""
     register(rig, owner, *(f"i{n}" for n in range(10)))
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -145,7 +145,7 @@ def test_resuming_on_a_restarted_node(rig: Rig, owner: ServerSession) -> None:
 def test_a_change_from_before_all_epochs_that_are_remembered(
     rig: Rig, owner: ServerSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What is told late, after its epoch is forgotten, does not pass for older than the list."""
+    """A change pushed after its epoch start was evicted still arrives as a delta."""
     monkeypatch.setattr(limits, "EPOCH_STARTS_KEPT", 1)
     register(rig, owner, "a")
     follower = Follower(rig)
@@ -161,7 +161,7 @@ def test_a_change_from_before_all_epochs_that_are_remembered(
 
 
 def test_a_pattern_covers_what_comes_later(rig: Rig, owner: ServerSession) -> None:
-    """A subscription by prefix gets what there is and what there will be."""
+    """A prefix subscription covers both existing and future services."""
     register(rig, owner, "a")
     follower = Follower(rig)
     follower.subscribe(Pattern("prod", "default", "ord"))
@@ -173,8 +173,8 @@ def test_a_pattern_covers_what_comes_later(rig: Rig, owner: ServerSession) -> No
     assert all(follower.agrees(key) for key in follower.lists)
 
 
-def test_a_pattern_hears_of_the_end_of_what_it_knew(rig: Rig, owner: ServerSession) -> None:
-    """A service that vanished while its subscriber was away is told to be empty."""
+def test_a_resumed_pattern_learns_of_removed_services(rig: Rig, owner: ServerSession) -> None:
+    """A service that vanished while its subscriber was away is pushed as an empty list."""
     register(rig, owner, "a")
     follower = Follower(rig)
     follower.subscribe(ALL)
@@ -186,8 +186,8 @@ def test_a_pattern_hears_of_the_end_of_what_it_knew(rig: Rig, owner: ServerSessi
     assert follower.lists[ORDERS] == {}
 
 
-def test_two_subscriptions_to_one_service_tell_once(rig: Rig, owner: ServerSession) -> None:
-    """However many subscriptions cover a service, a change is told once per subscriber."""
+def test_overlapping_subscriptions_push_once(rig: Rig, owner: ServerSession) -> None:
+    """A subscriber receives each change once, however many subscriptions cover it."""
     follower = Follower(rig)
     follower.subscribe(ORDERS)
     follower.subscribe(ALL)
@@ -205,7 +205,7 @@ def test_two_subscriptions_to_one_service_tell_once(rig: Rig, owner: ServerSessi
 
 
 def test_frames_of_one_message_stay_together(rig: Rig, owner: ServerSession) -> None:
-    """While a long list is half told, nothing comes between, and what changed follows."""
+    """The frames of a long snapshot are not interleaved with later changes."""
     register(rig, owner, *(f"i{n}" for n in range(300)), pad=3500)
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -222,7 +222,7 @@ def test_frames_of_one_message_stay_together(rig: Rig, owner: ServerSession) -> 
 
 
 def test_a_subscriber_that_left_is_forgotten(rig: Rig, owner: ServerSession) -> None:
-    """Nothing is kept of a subscriber that is gone, half told or not."""
+    """Forgetting a subscriber frees all its state, including unsent frames."""
     register(rig, owner, *(f"i{n}" for n in range(300)), pad=3500)
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -234,8 +234,8 @@ def test_a_subscriber_that_left_is_forgotten(rig: Rig, owner: ServerSession) -> 
     assert rig.push.subscriptions.count == 0
 
 
-def test_what_waits_to_be_told_is_bounded_by_services(rig: Rig, owner: ServerSession) -> None:
-    """Changes of one service that nobody told yet become one."""
+def test_pending_changes_are_merged_per_service(rig: Rig, owner: ServerSession) -> None:
+    """Pending changes of one service are merged into one."""
     follower = Follower(rig)
     follower.subscribe(ORDERS)
     follower.catch_up()
@@ -259,7 +259,7 @@ def test_a_snapshot_is_encoded_once_for_many(rig: Rig, owner: ServerSession) -> 
 
 
 def test_a_service_that_came_again_under_its_name(rig: Rig, owner: ServerSession) -> None:
-    """A service forgotten and registered again within one batch is told in order."""
+    """A service that is dropped and recreated within one batch is pushed correctly."""
     register(rig, owner, "a")
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -270,7 +270,7 @@ def test_a_service_that_came_again_under_its_name(rig: Rig, owner: ServerSession
         for n in range(10_000)
         if shard_of(*(key := ServiceKey("prod", "default", f"n{n}"))) == shard
     )
-    # All of it is one commit: the history between pushes the old service out.
+    # One commit: the registrations in between evict the old service from the history.
     request = native_pb2.DeregisterRequest(service=key_to_wire(ORDERS), instance_id="a")
     rig.registry.deregister(owner, request, Answer())
     for n in range(limits.HISTORY_CHANGES_PER_SHARD + 1):
@@ -290,7 +290,7 @@ def test_a_service_that_came_again_under_its_name(rig: Rig, owner: ServerSession
 def test_a_position_of_a_lost_branch_is_answered_with_a_snapshot(
     rig: Rig, owner: ServerSession
 ) -> None:
-    """A position this log never had is not believed."""
+    """Resuming from a position that this log never had yields a snapshot."""
     register(rig, owner, "a")
     follower = Follower(rig)
     follower.positions[ORDERS] = LogPosition(0, 99)
@@ -300,7 +300,7 @@ def test_a_position_of_a_lost_branch_is_answered_with_a_snapshot(
 
 
 def test_the_end_of_a_session_is_one_change_per_service(rig: Rig, owner: ServerSession) -> None:
-    """However many instances go at once, each service is told once."""
+    """A session's end causes one push per service, however many instances it removes."""
     register(rig, owner, *(f"i{n}" for n in range(50)))
     follower = Follower(rig)
     follower.subscribe(ORDERS)
@@ -313,7 +313,7 @@ def test_the_end_of_a_session_is_one_change_per_service(rig: Rig, owner: ServerS
 
 
 class Watched(dict[ServiceKey, LogPosition]):
-    """Counts how often it is walked from its beginning."""
+    """A dict that counts how often it is iterated."""
 
     walks = 0
 
@@ -322,8 +322,8 @@ class Watched(dict[ServiceKey, LogPosition]):
         return super().__iter__()
 
 
-def test_what_a_subscriber_lacks_is_looked_up_in_slices(rig: Rig) -> None:
-    """Walking a dict that is emptied from the front, once per item, takes time by the square."""
+def test_catch_up_iterates_in_slices(rig: Rig) -> None:
+    """Catch-up iterates its backlog once per slice, since once per item would be quadratic."""
     follower = Follower(rig)
     follower.subscribe(
         ALL, {ServiceKey("prod", "default", f"s{n}"): LogPosition(1, 1) for n in range(1000)}
@@ -345,8 +345,8 @@ def test_a_pattern_that_covers_too_much(rig: Rig) -> None:
     rig.registry.directory.fill([])
 
 
-def test_who_takes_nothing_cannot_ask_for_ever(rig: Rig) -> None:
-    """Positions a subscriber names are kept until it is told, so they are bounded too."""
+def test_a_stalled_subscribers_backlog_is_bounded(rig: Rig) -> None:
+    """A subscriber that reads nothing cannot grow its backlog without limit by resubscribing."""
     follower = Follower(rig)
     follower.takes = False
 

@@ -1,4 +1,4 @@
-"""What the node's use cases propose, refuse and promise."""
+"""The registry service: its proposals, rejections and guarantees."""
 
 from __future__ import annotations
 
@@ -43,16 +43,15 @@ def two_shards() -> tuple[ServiceKey, ServiceKey]:
     return ORDERS, BILLING
 
 
-def test_what_a_node_sets_itself_is_not_taken_from_clients() -> None:
-    """Neither what an instance says beside an operator's decision, nor since when it is lost."""
+def test_node_owned_fields_are_ignored_from_clients() -> None:
+    """A client's values for `own` and `unhealthy_since_ms` are discarded."""
     lie = instance("a", own=model_pb2.Own(weight=5.0), unhealthy_since_ms=7)
     said = checks.registered(ORDERS, lie, session_of("s"), 1)
     assert model_pb2.Instance.FromString(said.instance) == instance("a")
 
 
-def test_a_released_sdk_joins_when_it_comes_back(rig: Rig) -> None:
-    """It registers again what it had only if there is none. A worker beside it is no reason to
-    refuse: when that one ends, the instance has to stay."""
+def test_an_older_sdk_rejoins_as_an_owner(rig: Rig) -> None:
+    """An older SDK that re-registers with the condition `none` joins an existing owner."""
     stayed, _, _ = rig.hello("a", Wire("1"))
     back, _, _ = rig.hello("b", Wire("2"))
     register(rig, stayed, "i")
@@ -80,7 +79,7 @@ def test_a_batch_is_proposed_whole_or_not_at_all(rig: Rig) -> None:
 
 
 def test_an_instance_twice_in_a_batch(rig: Rig) -> None:
-    """The same id twice is refused, also where one of them is filled in; in two services not."""
+    """A batch may not repeat an id within one service, even if one of them is generated."""
     session, _, _ = rig.hello("a", Wire("1"))
     twice = request_of(instance("10.0.0.1:8080"), instance(""))
     with pytest.raises(InvalidArgumentError):
@@ -100,7 +99,7 @@ def test_size_of_a_batch(rig: Rig, count: int) -> None:
 
 
 def test_the_end_of_a_session_covers_what_is_in_flight(rig: Rig) -> None:
-    """What was proposed before a session's end goes with it, committed yet or not."""
+    """A session's end also removes its registrations that were not yet committed."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     rig.registry.end_session(session, log_pb2.SESSION_END_GOODBYE, Answer())
@@ -110,7 +109,7 @@ def test_the_end_of_a_session_covers_what_is_in_flight(rig: Rig) -> None:
 
 
 def test_a_session_that_starts_anew_keeps_what_it_then_registers(rig: Rig) -> None:
-    """The end of a session takes nothing that came after it, though the id is the same."""
+    """A session's end does not remove instances registered later under the same id."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     rig.registry.end_session(session, log_pb2.SESSION_END_EXPIRED, Answer())
@@ -140,7 +139,7 @@ def test_an_end_the_log_refused_is_repeated(rig: Rig) -> None:
 
 
 def test_a_session_that_ended_in_part_is_not_resumed(rig: Rig) -> None:
-    """A client is told that it is resumed only if all that it registered is still there."""
+    """A session whose end committed in only some shards is not resumed."""
     one, other = two_shards()
     wire = Wire("1")
     session, _, _ = rig.hello("a", wire)
@@ -157,13 +156,13 @@ def test_a_session_that_ended_in_part_is_not_resumed(rig: Rig) -> None:
     assert not resumed
     register(rig, again, "x", key=one)
     rig.commit()
-    # What it did not register again is not there either: the end was for all of it.
+    # The end also completed in the other shard, where nothing was registered again.
     assert (rig.ids(one), rig.ids(other)) == (["x"], [])
     assert rig.hello("a", Wire("3"))[2]
 
 
 def test_superseding(rig: Rig) -> None:
-    """The second connection of a session gets it, and the first is named to be closed."""
+    """A second connection resumes the session, and the first is returned to be closed."""
     first, second = Wire("1"), Wire("2")
     session, before, resumed = rig.hello("a", first)
     assert (before, resumed) == (None, False)
@@ -172,7 +171,7 @@ def test_superseding(rig: Rig) -> None:
 
 
 def test_reads_see_only_what_is_committed(rig: Rig) -> None:
-    """A proposed instance is nowhere until it is committed."""
+    """A proposed instance is invisible to reads until it is committed."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     request = native_pb2.GetRequest(service=key_to_wire(ORDERS))
@@ -191,7 +190,7 @@ def listed(rig: Rig, **fields: Any) -> tuple[list[str], str]:
 
 
 def test_listing_filters(rig: Rig) -> None:
-    """Namespace, group and prefix each narrow the list; services without instances are not in."""
+    """Listing filters by namespace, group and prefix, and omits empty services."""
     session, _, _ = rig.hello("a", Wire("1"))
     for namespace, group, service in [
         ("prod", "g1", "orders"),
@@ -217,14 +216,14 @@ def test_listing_filters(rig: Rig) -> None:
 @pytest.mark.parametrize(
     "fields", [{"group": "a*"}, {"prefix": "a b"}, {"prefix": "x" * 600}, {"group": "@@"}]
 )
-def test_listing_what_cannot_be(rig: Rig, fields: dict[str, str]) -> None:
+def test_invalid_list_filters_are_rejected(rig: Rig, fields: dict[str, str]) -> None:
     """A filter that no name could match is an error, not an empty list."""
     with pytest.raises((InvalidArgumentError, LimitExceededError)):
         listed(rig, **fields)
 
 
-def test_an_owner_is_told_that_somebody_else_removed_its_instance(rig: Rig) -> None:
-    """Once, and only the one whose instance it was: it would register it again."""
+def test_an_owner_is_notified_of_a_removal(rig: Rig) -> None:
+    """Only the owner is notified of an operator's removal, once, so it does not re-register."""
     wires = [Wire("1"), Wire("2")]
     (owner, _, _), (operator, _, _) = (rig.hello(wire.name, wire) for wire in wires)
     register(rig, owner, "x")

@@ -1,4 +1,4 @@
-"""Finding instances by what people know of them: an address, an id, or a part of it."""
+"""Searching for instances by address, by id, or by a part of either."""
 
 from __future__ import annotations
 
@@ -64,15 +64,13 @@ def found(rig: Rig, text: str, reach: Reach | None = None) -> list[tuple[str, st
         ("10.9.9.9", []),
     ],
 )
-def test_an_instance_is_found_by_what_is_known_of_it(
-    filled: Rig, text: str, expected: list[str]
-) -> None:
-    """A whole address finds itself and not what begins with it; a part finds all that have it."""
+def test_an_instance_is_found_by_address_or_id(filled: Rig, text: str, expected: list[str]) -> None:
+    """A full address matches only that address, while a fragment matches as a substring."""
     assert [id_ for _, id_ in found(filled, text)] == expected
 
 
 def test_the_id_that_was_typed_comes_first(filled: Rig) -> None:
-    """Before those that only begin with it."""
+    """Within a service, an exact id match is listed before prefix matches."""
     assert found(filled, "orders-1") == [
         ("orders", "orders-1"),
         ("orders", "orders-10"),
@@ -81,7 +79,7 @@ def test_the_id_that_was_typed_comes_first(filled: Rig) -> None:
 
 
 def test_nothing_is_found_outside_a_reach(filled: Rig) -> None:
-    """Who may read some services finds their instances alone."""
+    """A search returns only instances of services that the caller may read."""
     reach = Reach([ServiceKey("prod", "*", "pay")])
     assert found(filled, "10.0.0.5", reach) == [("pay", "10.0.0.5:9090")]
 
@@ -89,7 +87,7 @@ def test_nothing_is_found_outside_a_reach(filled: Rig) -> None:
 def test_a_page_is_bounded_and_the_next_goes_on(
     filled: Rig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """However many instances there are, one page looks at so many."""
+    """Each page scans a limited number of instances, and the next resumes after it."""
     monkeypatch.setattr(limits, "FIND_SCAN_MAX", 1)
     request, names = native_pb2.FindInstancesRequest(text="10.0.0.5"), []
     while True:
@@ -101,8 +99,8 @@ def test_a_page_is_bounded_and_the_next_goes_on(
     assert names == [["orders-1"], ["10.0.0.5:9090"], ["named-10.0.0.5"], []]
 
 
-def test_a_filter_looks_at_everything_an_instance_says() -> None:
-    """Of one service also metadata are searched, as encoded; an address is whole there, too."""
+def test_a_filter_also_searches_metadata() -> None:
+    """A filter also searches metadata, and matches a full address only exactly."""
     it = instance("a", host="10.0.0.5", port=8080, metadata={"rack": "R7", "peer": "10.0.0.70"})
     encoded = it.SerializeToString()
     for text in ("r7", "10.0.0.5", "10.0.0.5:8080", "10.0.0.70", "10.0.0", "peer"):

@@ -34,14 +34,14 @@ def claimed(rig: Rig, session: ServerSession, *ids: str) -> list[str]:
 
 
 def run(rig: Rig, until_ms: float) -> None:
-    """Let time pass with everything committed as it comes."""
+    """Advance the clock, committing proposals on every tick."""
     while rig.now_ms + 250 <= until_ms:
         rig.tick(rig.now_ms + 250)
         rig.commit()
 
 
 def test_an_end_waits_for_the_shard_and_for_no_other(rig: Rig) -> None:
-    """A session that expires ends at once where it can, and elsewhere as soon as it can."""
+    """An expired session ends immediately in writable shards, and in the others later."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     register(rig, session, "y", key=BILLING)
@@ -56,8 +56,8 @@ def test_an_end_waits_for_the_shard_and_for_no_other(rig: Rig) -> None:
     assert rig.registry.ends_due == 0
 
 
-def test_an_end_that_is_another_nodes_is_left_to_it(rig: Rig) -> None:
-    """A session ends nothing in shards that moved, whether before its end or while it waited."""
+def test_no_session_is_ended_in_a_shard_that_moved(rig: Rig) -> None:
+    """A node does not end a session in shards that it no longer leads."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     register(rig, session, "y", key=BILLING)
@@ -71,8 +71,8 @@ def test_an_end_that_is_another_nodes_is_left_to_it(rig: Rig) -> None:
     assert (rig.ids(ORDERS), rig.ids(BILLING)) == (["x"], ["y"])
 
 
-def test_an_end_that_waits_goes_with_its_shard(rig: Rig) -> None:
-    """What was due in a shard that left is another's to do, also when the shard returns."""
+def test_a_pending_end_is_dropped_with_its_shard(rig: Rig) -> None:
+    """A pending session end is dropped when its shard leaves, even if the shard returns."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     rig.places.set(SHARD, "idle")
@@ -83,8 +83,8 @@ def test_an_end_that_waits_goes_with_its_shard(rig: Rig) -> None:
     assert rig.ids(ORDERS) == ["x"]
 
 
-def test_an_end_that_waits_comes_before_what_the_session_does_next(rig: Rig) -> None:
-    """Of a session that ended and came back, what it registers then stays and the rest goes."""
+def test_a_pending_end_precedes_new_registrations(rig: Rig) -> None:
+    """A pending session end commits before the reconnected session's new registrations."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x", "y")
     rig.places.set(SHARD, "idle")
@@ -100,8 +100,8 @@ def test_an_end_that_waits_comes_before_what_the_session_does_next(rig: Rig) -> 
     assert rig.ids(ORDERS) == ["y"]
 
 
-def test_what_is_about_to_end_is_missing(rig: Rig) -> None:
-    """A claim of what waits to be ended names it, so that it is registered again, and stays."""
+def test_instances_with_a_pending_end_are_missing(rig: Rig) -> None:
+    """A claim reports instances with a pending end as missing, so the client re-registers."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x", "y")
     rig.places.set(SHARD, "idle")
@@ -115,7 +115,7 @@ def test_what_is_about_to_end_is_missing(rig: Rig) -> None:
 
 
 def test_an_end_that_the_log_gives_back_is_proposed_again(rig: Rig) -> None:
-    """An end that was due and is refused by the disk stays due."""
+    """A pending session end that a full disk rejects is retried."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     rig.places.set(SHARD, "idle")
@@ -130,7 +130,7 @@ def test_an_end_that_the_log_gives_back_is_proposed_again(rig: Rig) -> None:
 
 
 def test_many_ends_are_proposed_in_portions(rig: Rig) -> None:
-    """However many ends are due, one tick proposes a bounded number, of every shard some."""
+    """Each tick retries a limited number of session ends, shared among the shards."""
     count = 2 * limits.ENDS_RETRIED_MAX
     for number in range(count):
         rig.registry._pending_ends.add(session_of(f"s{number}"), SHARD, log_pb2.SESSION_END_EXPIRED)
@@ -146,8 +146,8 @@ def test_many_ends_are_proposed_in_portions(rig: Rig) -> None:
     assert rig.registry.ends_due == 0
 
 
-def test_a_goodbye_waits_for_what_could_be_proposed(rig: Rig) -> None:
-    """A goodbye counts the shards that take it now; the others are seen to later."""
+def test_a_goodbye_waits_only_for_writable_shards(rig: Rig) -> None:
+    """A goodbye waits only for writable shards, and is deferred in the others."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     register(rig, session, "y", key=BILLING)
@@ -173,7 +173,7 @@ def test_a_shard_that_arrives_brings_its_sessions(rig: Rig) -> None:
 
 
 def test_a_shard_that_arrives_saves_a_session_that_had_left_this_node(rig: Rig) -> None:
-    """A session whose connection here just closed has a full time to live for what arrives."""
+    """An arriving shard gives a full TTL to a session whose connection just closed."""
     wire = Wire("1")
     session, _, _ = rig.hello("a", wire)
     register(rig, session, "x")
@@ -188,7 +188,7 @@ def test_a_shard_that_arrives_saves_a_session_that_had_left_this_node(rig: Rig) 
 
 
 def test_a_shard_that_arrives_for_a_session_whose_end_failed(rig: Rig) -> None:
-    """What arrives is not taken away with what the session had here before and is ending."""
+    """A retried session end does not remove instances in a shard that arrived later."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     register(rig, session, "y", key=BILLING)
@@ -207,7 +207,7 @@ def test_a_shard_that_arrives_for_a_session_whose_end_failed(rig: Rig) -> None:
 
 
 def test_shards_that_leave_take_their_claims_along(rig: Rig) -> None:
-    """Sessions own nothing here in shards that left; those idle by that are gone, silently."""
+    """When a shard leaves, its claims and any idle sessions are dropped, but no instances."""
     gone, _, _ = rig.hello("gone", Wire("1"))
     stays, _, _ = rig.hello("stays", Wire("2"))
     both, _, _ = rig.hello("both", Wire("3"))
@@ -226,8 +226,8 @@ def test_shards_that_leave_take_their_claims_along(rig: Rig) -> None:
     assert rig.ids(BILLING) == []
 
 
-def test_a_claim_is_the_primarys_to_answer(rig: Rig) -> None:
-    """A node that may not write or does not know yet what was committed answers no claim."""
+def test_only_a_serving_primary_answers_a_claim(rig: Rig) -> None:
+    """A claim is rejected unless the node is a writable, caught-up primary."""
     session, _, _ = rig.hello("a", Wire("1"))
     for what, error in (
         ("replica", ShardMovedError),
@@ -241,14 +241,14 @@ def test_a_claim_is_the_primarys_to_answer(rig: Rig) -> None:
 
 
 def test_a_claim_is_bounded(rig: Rig) -> None:
-    """More claimed at once than allowed is refused."""
+    """A claim with too many instances is rejected."""
     session, _, _ = rig.hello("a", Wire("1"))
     with pytest.raises(LimitExceededError):
         claimed(rig, session, *(f"i{n}" for n in range(2 * limits.REGISTER_BATCH_MAX)))
 
 
 def test_a_claim_lets_the_session_end_here(rig: Rig) -> None:
-    """What was claimed goes with the session, though it was registered with another node."""
+    """Claimed instances are removed when the session ends, wherever they were registered."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     rig.sessions.unclaim(session, 1 << SHARD)
@@ -258,8 +258,8 @@ def test_a_claim_lets_the_session_end_here(rig: Rig) -> None:
     assert rig.ids(ORDERS) == []
 
 
-def test_what_an_end_under_way_removes_is_missing(rig: Rig) -> None:
-    """Who comes back while the log has yet to take its session's end registers again."""
+def test_instances_with_an_uncommitted_end_are_missing(rig: Rig) -> None:
+    """A claim reports instances as missing while their session's end is uncommitted."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "x")
     rig.registry.end_session(session, log_pb2.SESSION_END_EXPIRED, RetryEnds(rig))
@@ -272,7 +272,7 @@ def test_what_an_end_under_way_removes_is_missing(rig: Rig) -> None:
 
 
 def test_an_end_that_the_disk_refused_is_not_forgotten_when_the_client_is_back(rig: Rig) -> None:
-    """What a session had before it expired goes, though its client said hello meanwhile."""
+    """A session end rejected by the disk is retried even if the client has reconnected."""
     session, _, _ = rig.hello("a", Wire("1"))
     request = native_pb2.RegisterRequest()
     request.registrations.add(service=key_to_wire(ORDERS), instance=instance("old"))

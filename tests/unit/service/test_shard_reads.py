@@ -1,4 +1,4 @@
-"""A picture of a shard is consistent, bounded, and read to its end or begun again."""
+"""Reading a shard in chunks: consistent, sequential and bounded."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ COUNT = 1200
 
 
 class Registry:
-    """What of `RegistryService` is used: one shard."""
+    """The part of `RegistryService` that is needed, with one shard."""
 
     def __init__(self) -> None:
         self.placement = Places()
@@ -46,8 +46,8 @@ def ask(reads: ShardReads[str], reader: str, number: int, now_ms: float = 0.0):
     return reads.read(reader, request, now_ms)
 
 
-def test_what_is_written_meanwhile_is_not_in_it(registry: Registry) -> None:
-    """All chunks are of the moment of the first, however long reading takes."""
+def test_concurrent_writes_are_not_included(registry: Registry) -> None:
+    """All chunks reflect the state at the time of the first chunk."""
     reads: ShardReads[str] = ShardReads(registry)  # type: ignore[arg-type]
     chunks: list[bytes] = []
     while True:
@@ -66,7 +66,7 @@ def test_what_is_written_meanwhile_is_not_in_it(registry: Registry) -> None:
 
 
 def test_only_what_comes_next_can_be_read(registry: Registry) -> None:
-    """A chunk that is not the next one, or of nobody's picture, is refused: begin again."""
+    """Chunks must be read in order, and chunk 0 restarts the read."""
     reads: ShardReads[str] = ShardReads(registry)  # type: ignore[arg-type]
     with pytest.raises(NotFoundError, match="begin with chunk 0"):
         ask(reads, "me", 1)
@@ -80,8 +80,8 @@ def test_only_what_comes_next_can_be_read(registry: Registry) -> None:
         reads.read("me", native_pb2.ReadShardRequest(shard=256), 0.0)
 
 
-def test_pictures_are_limited_and_forgotten(registry: Registry) -> None:
-    """Readers beyond the limit wait; who reads no more, or is gone, holds nothing."""
+def test_concurrent_reads_are_limited(registry: Registry) -> None:
+    """Readers beyond the limit are rejected, and departed or idle ones are dropped."""
     reads: ShardReads[str] = ShardReads(registry)  # type: ignore[arg-type]
     for number in range(limits.BACKUP_READS_MAX):
         ask(reads, f"reader-{number}", 0)
@@ -93,8 +93,8 @@ def test_pictures_are_limited_and_forgotten(registry: Registry) -> None:
     assert len(reads) == 1
 
 
-def test_who_reads_no_more_keeps_nobody_out(registry: Registry) -> None:
-    """Readers that stopped half-way, still connected, do not refuse the next for ever."""
+def test_idle_readers_do_not_block_new_ones(registry: Registry) -> None:
+    """Idle readers are evicted to make room for a new one."""
     reads: ShardReads[str] = ShardReads(registry)  # type: ignore[arg-type]
     for number in range(limits.BACKUP_READS_MAX):
         ask(reads, f"reader-{number}", 0)

@@ -1,4 +1,4 @@
-"""What becomes of subscribers, lists and sessions when shards leave a node and come back."""
+"""Subscribers, lists and sessions when shards leave a node and return."""
 
 from __future__ import annotations
 
@@ -52,20 +52,20 @@ def followed(rig: Rig, target: Target = ORDERS) -> Follower:
 
 
 def copied(state: ShardState) -> ShardState:
-    """Return a state as it is after a snapshot was taken elsewhere and installed here."""
+    """Return a copy of the state, made by a snapshot and restore."""
     copy = ShardState(state.shard)
     restore(copy, state.position, encode_chunks(capture(state)))
     return copy
 
 
 def begin_epoch(rig: Rig, shard: ShardId) -> None:
-    """Let the next epoch begin on the state that is here."""
+    """Start and commit the shard's next epoch."""
     rig.begin_epoch(shard)
     rig.commit()
 
 
 def leave(rig: Rig, shard: ShardId = SHARD) -> ShardState:
-    """Let a shard leave the node; return its state, which goes on elsewhere."""
+    """Remove a shard from the node and return its state."""
     state = rig.states[shard]
     rig.places.set(shard, "elsewhere")
     rig.registry.drop_shard(shard)
@@ -73,13 +73,13 @@ def leave(rig: Rig, shard: ShardId = SHARD) -> ShardState:
 
 
 def come_back(rig: Rig, state: ShardState) -> None:
-    """Let a shard come back with a state."""
+    """Return a shard to the node with the given state."""
     rig.places.set(state.shard, "primary")
     rig.registry.adopt_shard(state.shard, state)
 
 
 def told(follower: Follower) -> list[str]:
-    """Return what it was told since the last call, in short."""
+    """Return a summary of the pushes received since the last call."""
     lines, follower.story = follower.story, []
     return lines
 
@@ -88,7 +88,7 @@ def told(follower: Follower) -> list[str]:
 def test_a_shard_that_leaves_empties_nobodys_list(
     rig: Rig, owner: ServerSession, target: Target
 ) -> None:
-    """When a shard leaves, its followers are told nothing and keep what they know."""
+    """When a shard leaves, its subscribers receive nothing and keep their lists."""
     register(rig, owner, "a", "b")
     follower = followed(rig, target)
     told(follower)
@@ -104,7 +104,7 @@ def test_a_shard_that_leaves_empties_nobodys_list(
 def test_a_shard_that_returns_brings_its_followers_up_to_date(
     rig: Rig, owner: ServerSession, target: Target
 ) -> None:
-    """What changed while the shard was away is told when it is back, and then goes on."""
+    """When a shard returns, subscribers receive the missed changes and all later ones."""
     register(rig, owner, "a", "b")
     follower = followed(rig, target)
     state = leave(rig)
@@ -122,7 +122,7 @@ def test_a_shard_that_returns_brings_its_followers_up_to_date(
 
 
 def test_a_shard_that_returns_unchanged_costs_no_list(rig: Rig, owner: ServerSession) -> None:
-    """Followers of a service that did not change are told that they have it."""
+    """When a shard returns unchanged, its subscribers receive only `current`."""
     register(rig, owner, "a")
     follower = followed(rig)
     told(follower)
@@ -131,10 +131,10 @@ def test_a_shard_that_returns_unchanged_costs_no_list(rig: Rig, owner: ServerSes
     assert [line.split()[0] for line in told(follower)] == ["current"]
 
 
-def test_a_shard_that_leaves_costs_what_is_in_it(
+def test_dropping_a_shard_scans_no_others(
     rig: Rig, owner: ServerSession, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Many may leave at one moment: what was encoded of all others is not looked through."""
+    """Dropping a shard does not scan the cached snapshots of other shards."""
     keys = [ServiceKey("prod", "default", f"s{number}") for number in range(100)]
     for key in (ORDERS, *keys):
         register(rig, owner, "a", key=key)
@@ -152,7 +152,7 @@ def test_a_shard_that_leaves_costs_what_is_in_it(
 
 
 def test_a_shard_that_leaves_leaves_no_memory_behind(rig: Rig, owner: ServerSession) -> None:
-    """Its state goes when nobody refers to it: a node's collector looks at young objects only."""
+    """A dropped shard's services are freed by reference counting, without the cycle collector."""
 
     def services() -> int:
         return sum(type(each) is Service for each in gc.get_objects())
@@ -169,7 +169,7 @@ def test_a_shard_that_leaves_leaves_no_memory_behind(rig: Rig, owner: ServerSess
 
 
 def test_a_service_that_vanished_meanwhile(rig: Rig, owner: ServerSession) -> None:
-    """A service that the returned shard has never heard of is told as empty: now that is true."""
+    """A service that is absent from the returned shard is pushed as an empty list."""
     register(rig, owner, "a")
     follower = followed(rig, ALL)
     leave(rig)
@@ -181,8 +181,8 @@ def test_a_service_that_vanished_meanwhile(rig: Rig, owner: ServerSession) -> No
     assert follower.lists[ORDERS] == {}
 
 
-def test_nothing_is_told_before_the_shard_is_fit(rig: Rig, owner: ServerSession) -> None:
-    """A state that is still being filled is told to nobody, whatever happens in it."""
+def test_nothing_is_pushed_before_the_shard_resumes(rig: Rig, owner: ServerSession) -> None:
+    """Nothing is pushed from a shard that is still catching up."""
     register(rig, owner, "a")
     follower = followed(rig)
     never_told = Follower(rig)
@@ -204,8 +204,8 @@ def test_nothing_is_told_before_the_shard_is_fit(rig: Rig, owner: ServerSession)
         assert each.agrees(ORDERS)
 
 
-def test_a_replaced_state_carries_on_from_what_was_told(rig: Rig, owner: ServerSession) -> None:
-    """Installing a snapshot over a state that lagged tells followers the difference."""
+def test_a_replaced_state_updates_subscribers(rig: Rig, owner: ServerSession) -> None:
+    """Installing a snapshot over a lagging state brings subscribers up to date."""
     register(rig, owner, "a")
     behind = copied(rig.states[SHARD])
     follower = followed(rig)
@@ -223,10 +223,10 @@ def test_a_replaced_state_carries_on_from_what_was_told(rig: Rig, owner: ServerS
 
 
 @pytest.mark.parametrize("later", [False, True])
-def test_what_waits_to_be_told_is_not_lost_by_a_replaced_state(
+def test_pending_pushes_survive_a_replaced_state(
     rig: Rig, owner: ServerSession, later: bool
 ) -> None:
-    """A change that was committed, offered or being told when its state was replaced arrives."""
+    """A change that is queued or partly pushed still arrives after the state is replaced."""
     register(rig, owner, "a", "z")
     followers = [followed(rig) for _ in range(3)]
     for each in followers:
@@ -247,10 +247,8 @@ def test_what_waits_to_be_told_is_not_lost_by_a_replaced_state(
         assert each.agrees(ORDERS), each.story
 
 
-def test_a_change_that_was_not_offered_is_told_after_a_replaced_state(
-    rig: Rig, owner: ServerSession
-) -> None:
-    """What a state applied last before it was replaced is in the lists of its followers."""
+def test_an_unqueued_change_survives_a_replaced_state(rig: Rig, owner: ServerSession) -> None:
+    """A change applied just before the state was replaced still reaches subscribers."""
     register(rig, owner, "a")
     follower = followed(rig)
     state = rig.states[SHARD]
@@ -264,8 +262,8 @@ def test_a_change_that_was_not_offered_is_told_after_a_replaced_state(
     begin_epoch(rig, SHARD)
 
 
-def test_another_branch_takes_the_list_again(rig: Rig, owner: ServerSession) -> None:
-    """Who was told of entries that the returned log does not have gets the list whole."""
+def test_a_diverged_subscriber_gets_a_snapshot(rig: Rig, owner: ServerSession) -> None:
+    """A subscriber that saw entries which the returned log lacks gets a snapshot."""
     register(rig, owner, "a")
     other_branch = copied(rig.states[SHARD])
     register(rig, owner, "b")
@@ -280,8 +278,8 @@ def test_another_branch_takes_the_list_again(rig: Rig, owner: ServerSession) -> 
     assert sorted(follower.lists[ORDERS]) == ["a"]
 
 
-def test_another_branch_while_a_change_is_told(rig: Rig, owner: ServerSession) -> None:
-    """Who had heard of a change that the returned log does not have does not keep it."""
+def test_a_shard_diverges_during_a_push(rig: Rig, owner: ServerSession) -> None:
+    """A partly pushed change that the returned log lacks is undone for every subscriber."""
     register(rig, owner, "a", "z")
     other_branch = copied(rig.states[SHARD])
     followers = [followed(rig) for _ in range(3)]
@@ -303,12 +301,12 @@ def test_another_branch_while_a_change_is_told(rig: Rig, owner: ServerSession) -
 
 
 def test_a_list_that_was_encoded_before_an_epoch_began(rig: Rig, owner: ServerSession) -> None:
-    """Who was told of entries that are lost gets a list that is newer than what it was told."""
+    """A subscriber that saw lost entries gets a list of the new epoch, not a cached older one."""
     register(rig, owner, "a")
     followed(rig)
     follower = Follower(rig)
     here = rig.states[SHARD].position
-    # By the primary before, which had more than it could pass on.
+    # Pushed by the previous primary, which had entries that it never replicated.
     follower.positions[ORDERS] = LogPosition(here.epoch, here.revision + 5)
     follower.lists[ORDERS] = {"a": here.revision, "lost": here.revision + 5}
     begin_epoch(rig, SHARD)
@@ -318,7 +316,7 @@ def test_a_list_that_was_encoded_before_an_epoch_began(rig: Rig, owner: ServerSe
 
 
 def test_unsubscribing_from_a_shard_that_is_away(rig: Rig, owner: ServerSession) -> None:
-    """A subscription ends as usual while its shard is away, and nothing comes after."""
+    """A client can unsubscribe while the shard is away, and gets nothing when it returns."""
     register(rig, owner, "a")
     follower = followed(rig)
     state = leave(rig)
@@ -331,7 +329,7 @@ def test_unsubscribing_from_a_shard_that_is_away(rig: Rig, owner: ServerSession)
 
 
 def test_a_slow_follower_of_a_shard_that_leaves(rig: Rig, owner: ServerSession) -> None:
-    """One that could not take what it lacked gets it when the shard is back, and nothing false."""
+    """A lagging subscriber gets nothing while the shard is away, and catches up afterwards."""
     register(rig, owner, "a", "z")
     follower = followed(rig)
     follower.takes = False
@@ -348,7 +346,7 @@ def test_a_slow_follower_of_a_shard_that_leaves(rig: Rig, owner: ServerSession) 
 
 
 def test_a_follower_that_is_slow_all_the_while(rig: Rig, owner: ServerSession) -> None:
-    """One that could not take what it lacked before the shard left still gets that after."""
+    """A subscriber that is stalled throughout a shard's absence still catches up."""
     register(rig, owner, "a", "z")
     follower = followed(rig)
     follower.takes = False
@@ -361,7 +359,7 @@ def test_a_follower_that_is_slow_all_the_while(rig: Rig, owner: ServerSession) -
 
 
 def test_an_epoch_that_begins_costs_followers_no_list(rig: Rig, owner: ServerSession) -> None:
-    """Positions told around a change of primary lie on the log, so that they can be resumed."""
+    """A position pushed during an epoch change can be resumed without a snapshot."""
     register(rig, owner, *(f"i{n}" for n in range(5)))
     follower = followed(rig)
     register(rig, owner, "i1")
@@ -395,7 +393,7 @@ def test_a_list_of_some_shards(rig: Rig, owner: ServerSession) -> None:
 
 
 @pytest.mark.parametrize("target", [ORDERS, ALL, MaskedPattern(ALL, 1 << OTHER | 1 << SHARD)])
-def test_what_is_not_here_cannot_be_followed(rig: Rig, target: Target) -> None:
+def test_subscribing_to_an_absent_shard_fails(rig: Rig, target: Target) -> None:
     """A subscription is refused if a shard it covers is not held, and leaves nothing behind."""
     leave(rig)
     follower = Follower(rig)
@@ -407,7 +405,7 @@ def test_what_is_not_here_cannot_be_followed(rig: Rig, target: Target) -> None:
 
 
 def test_a_mask_narrows_a_pattern(rig: Rig, owner: ServerSession) -> None:
-    """A pattern in some shards is told of these only, and needs no other shard to be here."""
+    """A masked pattern receives only its own shards and does not need the others."""
     leave(rig, ShardId((SHARD + 1) % SHARDS))
     register(rig, owner, "a")
     register(rig, owner, "x", key=BILLING)
@@ -420,7 +418,7 @@ def test_a_mask_narrows_a_pattern(rig: Rig, owner: ServerSession) -> None:
 
 
 def test_masks_of_one_subscriber_overlap(rig: Rig, owner: ServerSession) -> None:
-    """Two masks of one pattern tell of a service once, and of both until each has ended."""
+    """Overlapping masks cover a service once, until the last of them is unsubscribed."""
     both, one = MaskedPattern(ALL, 1 << SHARD | 1 << OTHER), MaskedPattern(ALL, 1 << SHARD)
     follower = Follower(rig)
     follower.subscribe(both)

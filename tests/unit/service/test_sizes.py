@@ -1,4 +1,4 @@
-"""How long the list of one service may become."""
+"""The size limit on one service's instance list."""
 
 from __future__ import annotations
 
@@ -43,8 +43,7 @@ def change(rig: Rig, session: ServerSession, name: str, **fields: object) -> Non
 
 
 def test_a_service_that_is_full_keeps_working(rig: Rig, owner: ServerSession) -> None:
-    """One instance more is refused with a way out; those there come back, are changed and go, and
-    other services are not affected."""
+    """A service at its size limit rejects growth, but still allows all other changes."""
     for name in "abc":
         register(rig, owner, name)
     with pytest.raises(LimitExceededError, match="shorten their metadata") as refused:
@@ -69,7 +68,7 @@ def test_a_service_that_is_full_keeps_working(rig: Rig, owner: ServerSession) ->
 
 
 def test_owners_of_one_instance_count_each(rig: Rig, owner: ServerSession) -> None:
-    """Many sessions that register the same id cannot make a service longer than it may be."""
+    """Each owner of a shared instance counts towards the service's size limit."""
     register(rig, owner, "a")
     for number in range(3):
         session, _, _ = rig.hello(f"s{number}", Wire(f"{number}"))
@@ -81,7 +80,7 @@ def test_owners_of_one_instance_count_each(rig: Rig, owner: ServerSession) -> No
 
 
 def test_a_service_is_as_long_after_a_restart(rig: Rig, owner: ServerSession) -> None:
-    """What is stored counts, and stays."""
+    """Stored instances still count towards the size limit after a restart."""
     for name in "abc":
         register(rig, owner, name)
     rig.restart()

@@ -1,4 +1,4 @@
-"""New instances at hosts that nobody can call are refused; what is there already stays."""
+"""New instances with uncallable hosts are rejected, but existing ones are kept."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def host_there(rig: Rig) -> str:
 
 
 def test_a_new_instance_needs_a_host_that_can_be_called(rig: Rig) -> None:
-    """Refused before it costs a log entry, whatever program asks."""
+    """The node rejects an uncallable host, and strips the brackets from an IPv6 host."""
     session, _, _ = rig.hello("a", Wire("1"))
     with pytest.raises(InvalidArgumentError, match="nobody can call that"):
         register(rig, session, "0.0.0.0")
@@ -42,8 +42,10 @@ def test_a_new_instance_needs_a_host_that_can_be_called(rig: Rig) -> None:
     assert host_there(rig) == "2001:db8::1"
 
 
-def test_what_an_older_client_holds_stays(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
-    """It registers again what the new primary lacks, then what is there: one warning for both."""
+def test_an_older_client_may_restore_an_uncallable_host(
+    rig: Rig, caplog: pytest.LogCaptureFixture
+) -> None:
+    """An older client can restore and re-register an uncallable host, with one warning."""
     session, _, _ = rig.hello("a", Wire("1"))
     with caplog.at_level(logging.WARNING, "ssgovern.service"):
         register(rig, session, "0.0.0.0", restored=True)
@@ -55,8 +57,10 @@ def test_what_an_older_client_holds_stays(rig: Rig, caplog: pytest.LogCaptureFix
         register(rig, session, "http://web-1")
 
 
-def test_what_a_node_starts_with_stays(rig: Rig, caplog: pytest.LogCaptureFixture) -> None:
-    """From its log, a snapshot or a backup: one warning for all, with an example."""
+def test_stored_uncallable_hosts_cause_one_warning(
+    rig: Rig, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Stored instances with uncallable hosts cause one warning, with an example."""
     session, _, _ = rig.hello("a", Wire("1"))
     register(rig, session, "0.0.0.0", restored=True)
     with caplog.at_level(logging.WARNING, "ssgovern.service"):

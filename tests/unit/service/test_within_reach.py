@@ -1,6 +1,6 @@
-"""Who may read some services is told of these, and nothing betrays that there are others.
+"""A client with limited read access sees no trace of the other services.
 
-The services it may not read are called `hidden…`, and come and go between the others.
+The services that it may not read are named `hidden…` and are interleaved with the rest.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ def betrays(message: Message) -> bool:
 
 @pytest.mark.parametrize("size", [1, 2, 3, 7])
 def test_pages_are_those_of_a_registry_without_the_others(size: int, rig: Rig) -> None:
-    """Names, how many a page has, and where the next begins, also after changes."""
+    """Filtered pages and tokens equal those of a registry without the hidden services."""
     only = Rig()
     sessions = [each.hello("owner", Wire("0"))[0] for each in (rig, only)]
     names = [f"pay-{number}" for number in range(7)]
@@ -86,7 +86,7 @@ def test_pages_are_those_of_a_registry_without_the_others(size: int, rig: Rig) -
 
 
 def test_pages_look_at_each_name_once(rig: Rig, owner: ServerSession) -> None:
-    """However many services there are and however many pages, for as long as nothing changes."""
+    """Each service name is matched against a reach only once, across pages and requests."""
     looked_at = count()
 
     class Counted(Reach):
@@ -106,7 +106,7 @@ def test_pages_look_at_each_name_once(rig: Rig, owner: ServerSession) -> None:
 
 
 def test_lists_are_kept_for_a_bounded_number_of_reaches(rig: Rig, owner: ServerSession) -> None:
-    """Who comes again is told the same, kept or not."""
+    """Filtered lists are cached for a limited number of reaches; evicted ones are rebuilt."""
     register(rig, owner, "pay-1", "hidden")
     for number in range(limits.REACHES_KEPT_MAX + 3):
         pages(rig, Reach([key_of(f"pay-{number}")]))
@@ -115,7 +115,7 @@ def test_lists_are_kept_for_a_bounded_number_of_reaches(rig: Rig, owner: ServerS
 
 
 def test_namespaces_are_those_with_something_to_read(rig: Rig, owner: ServerSession) -> None:
-    """One in which there are only services of others is not there."""
+    """A namespace without readable services is not listed."""
     for namespace in ("a-hidden", "b", "c-hidden", "d"):
         register(rig, owner, "pay-1" if "hidden" not in namespace else "x", namespace=namespace)
     reach = Reach([ServiceKey("*", "*", "pay-*")])
@@ -132,7 +132,7 @@ def test_namespaces_are_those_with_something_to_read(rig: Rig, owner: ServerSess
 
 
 def test_changes_are_those_of_services_that_may_be_read(rig: Rig, owner: ServerSession) -> None:
-    """From the beginning, when a shard is told whole, and from a position on."""
+    """Both full and incremental change lists contain only readable services."""
     register(rig, owner, "pay-1", "hidden-1")
     pattern = native_pb2.Pattern(namespace="prod", group="default")
     known = [native_pb2.KnownShard(shard=shard) for shard in range(256)]
@@ -146,8 +146,7 @@ def test_changes_are_those_of_services_that_may_be_read(rig: Rig, owner: ServerS
 
 
 def test_events_are_those_of_services_that_may_be_read(rig: Rig, owner: ServerSession) -> None:
-    """The newest, those behind a number and those waited for; and nothing about the cluster,
-    which also says who was given what right."""
+    """A limited reach hides both cluster events and the events of unreadable services."""
     reads = EventReads(rig.registry.events, b"life", NodeId(1))
     reads.cluster.note(7, 1_000, [Record("hidden is primary", RowsChanged())], {})
     register(rig, owner, "hidden-1", "pay-1", *(f"hidden-{n}" for n in range(2, 9)), "pay-2")
@@ -166,9 +165,8 @@ def test_events_are_those_of_services_that_may_be_read(rig: Rig, owner: ServerSe
     assert len(reads.read(request, None).events) == 12
 
 
-def test_who_follows_a_pattern_is_told_what_it_may_read(rig: Rig, owner: ServerSession) -> None:
-    """What there is, what comes, what changes and what goes; others that follow the same pattern
-    are told everything."""
+def test_a_pattern_subscriber_gets_only_readable_services(rig: Rig, owner: ServerSession) -> None:
+    """A reach limits one subscriber's pushes without affecting others with the same pattern."""
     register(rig, owner, "pay-1", "hidden-1")
     reader, other = Follower(rig), Follower(rig)
     reader.subscribe(within(ALL, PAY))
@@ -187,8 +185,8 @@ def test_who_follows_a_pattern_is_told_what_it_may_read(rig: Rig, owner: ServerS
     assert rig.push.subscriptions.count == 0
 
 
-def test_what_may_be_read_no_more_is_gone_for_who_knew_it(rig: Rig, owner: ServerSession) -> None:
-    """Who comes back with less rights has nothing of it any more, and learns nothing of it."""
+def test_services_that_became_unreadable_are_emptied(rig: Rig, owner: ServerSession) -> None:
+    """Services that became unreadable are pushed as empty, without revealing new positions."""
     register(rig, owner, "pay-1", "hidden-1", "hidden-2")
     reader = Follower(rig)
     reader.subscribe(ALL)
@@ -210,8 +208,8 @@ def test_what_may_be_read_no_more_is_gone_for_who_knew_it(rig: Rig, owner: Serve
     ]
 
 
-def test_a_shard_that_comes_back_is_told_within_the_reach(rig: Rig, owner: ServerSession) -> None:
-    """Also what changed while it was away."""
+def test_a_returning_shard_respects_the_reach(rig: Rig, owner: ServerSession) -> None:
+    """When a shard returns, only services within the subscriber's reach are pushed."""
     register(rig, owner, "pay-1", "hidden-1")
     reader = Follower(rig)
     reader.may_repeat = True
@@ -227,7 +225,7 @@ def test_a_shard_that_comes_back_is_told_within_the_reach(rig: Rig, owner: Serve
 
 
 def test_a_reach_on_the_wire_is_bounded() -> None:
-    """As many patterns as anybody may have, and not more; none at all is everything."""
+    """A reach has at most `REACH_PATTERNS_MAX` patterns, and an empty one is unrestricted."""
     most = limits.REACH_PATTERNS_MAX
     patterns = [ServiceKey("prod", "*", f"pay-{number}") for number in range(most + 1)]
     assert checks.reach(reach_to_wire(Reach(patterns[:most]))) == Reach(patterns[:most])

@@ -13,7 +13,7 @@ IDENTITY = b"0123456789abcdef"
 
 
 def run(coroutine: Coroutine[Any, Any, T]) -> T:
-    """Return what the coroutine returns; it must not wait for anything."""
+    """Run a coroutine that never suspends, and return its result."""
     try:
         coroutine.send(None)
     except StopIteration as stop:
@@ -30,7 +30,7 @@ def disk_on(image: DiskImage) -> SimDisk:
 
 
 def recover(image: DiskImage, **options: Any) -> tuple[Wal, list[WalRecord]]:
-    """Recover the log on `image`; return it and the records it handed out."""
+    """Recover the log on `image`, and return it with the replayed records."""
     records: list[WalRecord] = []
     wal = run(Wal.recover(disk_on(image), identity=IDENTITY, on_record=records.append, **options))
     return wal, records

@@ -1,4 +1,4 @@
-"""A backup is whole or none, replaces nothing, and no byte of it can change unnoticed."""
+"""Backup files are atomic, never overwrite a file, and are fully checksummed."""
 
 from __future__ import annotations
 
@@ -61,8 +61,8 @@ def read(image: DiskImage) -> dict[int, tuple[LogPosition, list[bytes]]]:
     return {saved.shard: (saved.position, list(chunks)) for saved, chunks in backup.shards()}
 
 
-def test_what_is_written_is_read() -> None:
-    """A backup gives back each shard's position and chunks, and what it says of itself."""
+def test_a_backup_round_trips() -> None:
+    """A backup returns the shards, access state and manifest that were written."""
     image = written()
     assert read(image) == SHARDS
     found = Backup(disk_on(image), NAME)
@@ -77,13 +77,13 @@ def test_what_is_written_is_read() -> None:
 
 
 def test_backup_golden() -> None:
-    """The bytes of a backup, for ever: one that was taken once can be restored later."""
+    """A backup matches its golden bytes, so old backups stay restorable."""
     golden = bytes.fromhex((GOLDEN / "backup_v2.hex").read_text())
     assert written().read(NAME) == golden
 
 
-def test_a_backup_of_before_there_was_access_in_it_is_read() -> None:
-    """The first format stays good: it has the shards, and nothing of users, tokens and roles."""
+def test_a_version_1_backup_is_readable() -> None:
+    """A version 1 backup, which has shards but no access state, is still readable."""
     image = DiskImage()
     image.append(NAME, [bytes.fromhex((GOLDEN / "backup_v1.hex").read_text())])
     assert read(image) == SHARDS
@@ -93,7 +93,7 @@ def test_a_backup_of_before_there_was_access_in_it_is_read() -> None:
 
 
 def test_every_flipped_bit_is_found() -> None:
-    """No byte of a backup can change, go or be added without its reader saying so."""
+    """Verification detects a change to any byte, any truncation, and trailing data."""
     whole = written().read(NAME)
     for offset in range(len(whole)):
         image = written()
@@ -111,8 +111,8 @@ def test_every_flipped_bit_is_found() -> None:
         Backup(disk_on(image), NAME).verify()
 
 
-def test_a_shard_that_was_not_read_to_its_end_is_taken_back() -> None:
-    """What comes after a shard that was dropped is as if that had never begun."""
+def test_a_dropped_shard_leaves_no_trace() -> None:
+    """A partly written shard that is dropped leaves no trace in the backup."""
 
     async def program() -> None:
         image = DiskImage()
@@ -132,7 +132,7 @@ def test_a_shard_that_was_not_read_to_its_end_is_taken_back() -> None:
 
 
 def test_a_backup_replaces_nothing() -> None:
-    """A name that is taken is refused, and what has it stays as it is."""
+    """Writing a backup under an existing name fails and leaves that file unchanged."""
     image = DiskImage()
     image.append(NAME, [b"precious"])
     with pytest.raises(ConfigError, match="already exists"):
@@ -141,7 +141,7 @@ def test_a_backup_replaces_nothing() -> None:
 
 
 def test_a_backup_that_is_not_finished_has_no_name() -> None:
-    """What was cut short, or did not fit, is never taken for a backup, and the next one works."""
+    """An unfinished backup never gets its final name, and the next attempt succeeds."""
     image = DiskImage(capacity_bytes=400)
     with pytest.raises(DiskFullError):
         run(write(image))
@@ -152,7 +152,7 @@ def test_a_backup_that_is_not_finished_has_no_name() -> None:
 
 
 def test_two_that_are_written_at_once_do_not_mix() -> None:
-    """Of two backups of one name the one that is done first is whole, and the other is none."""
+    """Of two concurrent backups with one name, the first to finish wins and the other fails."""
 
     async def program() -> None:
         image = DiskImage()
@@ -172,7 +172,7 @@ def test_two_that_are_written_at_once_do_not_mix() -> None:
 
 
 def test_a_piece_has_a_limit() -> None:
-    """A chunk beyond the limit is refused when it is written, not when it is needed."""
+    """An oversized chunk is rejected at backup time, not at restore time."""
 
     async def program() -> None:
         writer = BackupWriter(disk_on(DiskImage()), NAME, ID)
@@ -185,7 +185,7 @@ def test_a_piece_has_a_limit() -> None:
 
 
 def test_an_overlay_changes_nothing_below() -> None:
-    """Whatever is done on an overlay is seen on it, and never on the disk below."""
+    """Changes on an overlay are visible there, but never reach the underlying disk."""
 
     async def program() -> None:
         image = DiskImage()

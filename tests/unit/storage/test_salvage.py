@@ -1,4 +1,4 @@
-"""What is salvaged of a damaged log is true, and what is not certain is said to be so."""
+"""Salvaging a damaged log returns only correct entries and flags any possible loss."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SHARDS = 4
 
 
 class Machine:
-    """A log of a few shards, snapshots of some, and what they truly hold."""
+    """A log of a few shards with some snapshots, and the entries actually written."""
 
     def __init__(self, seed: int, *, records: int = 60, segment_bytes: int = 700) -> None:
         self.rng = random.Random(seed)
@@ -42,7 +42,7 @@ class Machine:
         return salvage(disk_on(self.wal), disk_on(self.snapshots), IDENTITY, clustered=False)
 
     def check(self) -> Salvage:
-        """Whatever is left is a piece of the truth, and all of it where there is no doubt."""
+        """Check that salvaged entries are correct, and complete unless flagged as in doubt."""
         found = self.salvage()
         for left in found.shards[:SHARDS]:
             truth = self.truth[left.shard]
@@ -55,18 +55,17 @@ class Machine:
 
 
 def test_a_log_that_is_whole() -> None:
-    """Nothing is in doubt, all is there."""
+    """An intact log is salvaged completely, with no damage reported."""
     for seed in range(20):
         found = Machine(seed).check()
         assert not found.is_damaged, seed
 
 
 @pytest.mark.parametrize("seed", range(250))
-def test_no_damage_is_taken_for_whole(seed: int) -> None:
-    """Bits flip, bytes go, files go: no shard that lost an entry is said to have all.
+def test_no_loss_goes_unreported(seed: int) -> None:
+    """After random damage, every shard that lost an entry is flagged as in doubt.
 
-    But for the very last record, the mark: damage that takes all proof behind it along cannot be
-    told from a write that was never acknowledged.
+    The final marker is spared: without it, damage looks like an unacknowledged write.
     """
     machine = Machine(seed)
     rng = machine.rng
@@ -90,7 +89,7 @@ def test_no_damage_is_taken_for_whole(seed: int) -> None:
 
 
 def test_a_flipped_body_costs_no_other_shard_its_later_entries() -> None:
-    """Behind one damaged record the log is read on: who goes on without a gap is not in doubt."""
+    """Salvage continues past a damaged record, and shards without a gap are not in doubt."""
     image = DiskImage()
     wal, _ = recover(image)
     records = [entry(0, 1), entry(1, 1), entry(2, 1), entry(0, 2), entry(1, 2), entry(1, 3)]
@@ -110,8 +109,8 @@ def test_a_flipped_body_costs_no_other_shard_its_later_entries() -> None:
     assert len(found.holes) == 1
 
 
-def test_what_was_replaced_in_a_hole_is_not_taken_for_whole() -> None:
-    """A replica cut an entry and took another one for it; that is damaged, and the next follows."""
+def test_a_truncation_lost_in_a_hole_leaves_doubt() -> None:
+    """A shard is in doubt if damage hides a truncation and its replacement entry."""
     image = DiskImage()
     wal, _ = recover(image)
     run(wal.append([entry(0, 1), entry(0, 2, b"lost")]))

@@ -72,7 +72,7 @@ def test_cut_golden() -> None:
 
 
 def test_committed_golden() -> None:
-    """The bytes that say how far a shard is committed never change within a format version."""
+    """The bytes of a commit marker never change within a format version."""
     encoded = encode_records([committed_record(7, LogPosition(3, 40))], 5000, 4900, SALT)
     assert encoded == golden("record_committed_v1")
     (record,) = parse_records(golden("record_committed_v1"), 5000, SALT).records
@@ -81,7 +81,7 @@ def test_committed_golden() -> None:
 
 
 def test_every_flipped_bit_of_a_header_is_noticed() -> None:
-    """A damaged header is never believed, nor taken for one of a newer program."""
+    """Any flipped bit in a header is reported as corruption, not as a newer format."""
     encoded = encode_segment_header(HEADER)
     for bit in range(len(encoded) * 8):
         damaged = bytearray(encoded)
@@ -99,15 +99,15 @@ def test_every_cut_header_is_noticed() -> None:
             decode_segment_header(encoded[:length], "wal-x.log")
 
 
-def test_newer_format_is_told_from_damage() -> None:
-    """A file of a newer program says so, whatever its fields look like."""
+def test_a_newer_format_is_not_corruption() -> None:
+    """A header of a newer format is reported as such, not as corruption."""
     newer = encode_envelope(b"SSGOVWAL", 2, b"other fields")
     with pytest.raises(ConfigError, match="written in format 2"):
         decode_segment_header(newer, "wal-x.log")
 
 
 def test_every_flipped_bit_of_a_record_is_noticed() -> None:
-    """No single damaged bit of a record yields a record."""
+    """A record with any single bit flipped is not parsed."""
     encoded = encode_records(ENTRIES[:1], 5000, 4900, SALT)
     for bit in range(len(encoded) * 8):
         damaged = bytearray(encoded)
@@ -117,13 +117,13 @@ def test_every_flipped_bit_of_a_record_is_noticed() -> None:
 
 @pytest.mark.parametrize(("lsn", "salt"), [(5001, SALT), (5000, SALT + 1)])
 def test_a_record_is_only_valid_in_its_place(lsn: int, salt: int) -> None:
-    """A record from another place of the log, or of another node, is not a record."""
+    """A record is invalid at another log offset or with another node's salt."""
     encoded = encode_records(ENTRIES[:1], 5000, 4900, SALT)
     assert parse_records(encoded, lsn, salt).records == []
 
 
 def test_parsing_stops_before_an_incomplete_record() -> None:
-    """Records are taken as far as they are whole; the rest may still come."""
+    """Parsing stops before an incomplete record without reporting damage."""
     encoded = encode_records(ENTRIES, 5000, 0, SALT)
     first = RECORD_HEADER_BYTES + len(ENTRIES[0].body)
     for length in range(first, first + RECORD_HEADER_BYTES):
@@ -132,7 +132,7 @@ def test_parsing_stops_before_an_incomplete_record() -> None:
 
 
 def test_an_impossible_length_is_damage_at_once() -> None:
-    """No memory is spent on a length above the limit."""
+    """A length above the limit is reported as damage without waiting for the body."""
     encoded = bytearray(encode_records(ENTRIES[:1], 5000, 0, SALT))
     encoded[4:8] = (limits.WAL_RECORD_BYTES_MAX + 1).to_bytes(4, "big")
     parsed = parse_records(bytes(encoded), 5000, SALT)
@@ -140,7 +140,7 @@ def test_an_impossible_length_is_damage_at_once() -> None:
 
 
 def test_too_large_a_body_is_refused() -> None:
-    """What recovery would not read back is not written."""
+    """A body too large for recovery to read is rejected when encoded."""
     body = bytes(limits.WAL_RECORD_BYTES_MAX)
     assert encode_records([LogEntry(0, 1, 1, body)], 0, 0, SALT)
     with pytest.raises(LimitExceededError):

@@ -29,8 +29,8 @@ def end_of(image: DiskImage) -> EndSeen:
     return end
 
 
-def test_segments_and_records_are_told_in_order() -> None:
-    """Every header and every record, marks and carried promises too, then the end."""
+def test_segments_and_records_are_listed_in_order() -> None:
+    """Inspection lists every segment and record in order, including markers and promises."""
     image = DiskImage()
     log_of(image)
     seen = list(inspect_wal(disk_on(image)))
@@ -52,13 +52,13 @@ def test_segments_and_records_are_told_in_order() -> None:
 
 
 def test_an_empty_directory_has_no_log() -> None:
-    """Nothing there is not an error."""
+    """Inspecting an empty directory reports that there is no log."""
     assert end_of(DiskImage()).message == "there is no log"
 
 
 @pytest.mark.parametrize("segment", [0, 1])
 def test_the_verdict_is_that_of_recovery(segment: int) -> None:
-    """For each byte of damage: corrupt where recovery refuses, torn or clean where it goes on."""
+    """For damage at any byte, inspection reports corrupt exactly when recovery fails."""
     pristine = DiskImage()
     log_of(pristine)
     name = pristine.names()[segment]

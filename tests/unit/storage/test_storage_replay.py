@@ -1,4 +1,4 @@
-"""What a shard's log is after its records: growth, replacement, cuts, beginning anew."""
+"""Replaying one shard's WAL records: appends, overwrites, truncations and resets."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ KINDS = {"!": CUT, "=": COMMITTED}
 
 
 def read(text: str, snapshot: str = "0/0") -> ShardReplay:
-    """Replay `epoch/revision` (an entry), `!epoch/revision` (a cut) or `=` (it is committed)."""
+    """Replay `epoch/revision` words: plain is an entry, `!` a cut, `=` a commit marker."""
     replay = ShardReplay(SHARD, position_of(snapshot))
     for number, word in enumerate(text.split()):
         kind = KINDS.get(word[0], ENTRY)
@@ -25,7 +25,7 @@ def read(text: str, snapshot: str = "0/0") -> ShardReplay:
 
 
 def replayed(text: str, snapshot: str = "0/0") -> str:
-    """Replay records and say what is left."""
+    """Replay records and return the positions that remain."""
     return " ".join(repr(record.position) for record in read(text, snapshot).entries())
 
 
@@ -41,36 +41,36 @@ def position_of(word: str) -> LogPosition:
         ("1/1 1/2 2/3", "0/0", "1/1 1/2 2/3"),
         ("1/1 1/2 2/3", "1/2", "2/3"),
         ("1/1 1/2", "1/2", ""),
-        # A snapshot from elsewhere, far ahead of the log.
+        # An installed snapshot, far ahead of the log.
         ("1/1 1/2", "2/9", ""),
         # Replaced, by a newer epoch and by an older one.
         ("1/1 1/2 1/3 2/2", "0/0", "1/1 2/2"),
         ("1/1 5/2 5/3 4/2 6/3", "0/0", "1/1 4/2 6/3"),
-        # What follows the replaced entry is gone, though it fits in revision and epoch.
+        # Entries after the replaced one are dropped, even if their revision and epoch fit.
         ("1/1 5/2 5/3 4/2", "0/0", "1/1 4/2"),
         ("1/1 5/2 5/3 4/2", "4/2", ""),
-        # Written again, and torn by a crash: nothing of it is lost.
+        # A rewrite torn by a crash loses nothing.
         ("1/1 1/2 1/3 1/1 1/2", "0/0", "1/1 1/2 1/3"),
         ("1/1 1/2 1/3 2/4 1/2", "1/1", "1/2 1/3 2/4"),
-        # Written again, and the segments before that are gone, maybe but for the last of them.
+        # A rewrite whose earlier segments are deleted, except perhaps the last.
         ("1/3 2/4 1/2 1/3 2/4 2/5", "1/1", "1/2 1/3 2/4 2/5"),
-        # Torn, and what stood before that is gone since all was written again, or is committed.
+        # A torn rewrite; earlier entries were deleted after a full rewrite, or are committed.
         ("1/2 2/5 1/2 1/3 2/4 2/5", "1/1", "1/2 1/3 2/4 2/5"),
         ("1/2 2/5 2/6", "2/5", "2/6"),
-        # Cut, with nothing after it and with something.
+        # A truncation, with and without later entries.
         ("1/1 1/2 1/3 !1/1", "0/0", "1/1"),
         ("1/1 1/2 1/3 !1/1 2/2", "0/0", "1/1 2/2"),
         ("1/1 1/2 1/3 !1/3", "0/0", "1/1 1/2 1/3"),
         ("1/1 1/2 1/3 !1/1", "1/1", ""),
-        # Begun anew behind a snapshot from elsewhere.
+        # The log restarts after an installed snapshot.
         ("1/1 !3/9 3/10", "3/9", "3/10"),
         ("1/1 1/2 !3/2 3/3", "3/2", "3/3"),
         ("!3/9 3/10 4/11", "3/10", "4/11"),
-        # The snapshot is there, the cut is not: all that was before is void.
+        # The snapshot was written but its cut was not: all earlier entries are void.
         ("1/1 1/2 1/3", "2/2", ""),
         ("1/1 1/2 5/3 5/4", "3/2", ""),
         ("2/8 2/9", "3/4", ""),
-        # Begun from nothing, its snapshot removed or about to be.
+        # The log was reset to empty, and its snapshot is removed or about to be.
         ("1/1 1/2 !0/0", "0/0", ""),
         ("1/1 1/2 !0/0", "1/1", ""),
         ("1/1 1/2 !0/0 2/1", "0/0", "2/1"),
@@ -79,14 +79,14 @@ def position_of(word: str) -> LogPosition:
         ("2/8 2/9", "2/8", "2/9"),
         ("2/8 3/6 3/7", "3/6", "3/7"),
         ("2/8 3/6 3/7", "2/5", "3/6 3/7"),
-        # The branch of 2 went on while its beginning, and the snapshot that let it go, are gone.
+        # An abandoned branch whose start, and the snapshot that covered it, are deleted.
         ("5/21 3/11 3/12 6/13", "3/12", "6/13"),
         ("2/8 2/9 !2/7 3/8", "2/7", "3/8"),
         ("2/8 !2/7 !2/5", "2/5", ""),
     ],
 )
-def test_what_is_left(records: str, snapshot: str, left: str) -> None:
-    """Of all that the records said, what counts behind the snapshot is left, in order."""
+def test_entries_that_remain(records: str, snapshot: str, left: str) -> None:
+    """Replay yields the surviving entries after the snapshot, in order."""
     assert replayed(records, snapshot) == left
 
 
@@ -97,15 +97,15 @@ def test_what_is_left(records: str, snapshot: str, left: str) -> None:
         ("1/1 1/2 1/3 =1/2", "0/0", 2),
         ("1/1 =1/1 1/2 1/3 =1/3 4/4", "1/2", 3),
         ("1/1 1/2 1/3 =1/1", "1/2", 2),
-        # What was known of a log that is not this one any more.
+        # Commit markers of a log that has since been replaced.
         ("1/1 1/2 =1/2 !0/0 3/1 3/2", "0/0", 0),
         ("1/1 1/2 =1/2 !0/0 1/1", "0/0", 0),
         ("1/1 1/2 1/3 =1/3", "2/2", 2),
         ("1/1 1/2 1/3 =1/3 !2/2 2/3", "2/2", 2),
     ],
 )
-def test_what_is_known_to_be_committed(records: str, snapshot: str, committed: int) -> None:
-    """As far as the log last said so of itself, and never less than its snapshot has."""
+def test_the_commit_position(records: str, snapshot: str, committed: int) -> None:
+    """The commit position is the last valid marker, and never below the snapshot."""
     assert read(records, snapshot).committed() == committed
 
 
@@ -120,18 +120,18 @@ def test_what_is_known_to_be_committed(records: str, snapshot: str, committed: i
         ("2/8", "0/0", "begins with 8, its snapshot ends at 0/0"),
         ("2/8", "2/6", "begins with 8, its snapshot ends at 2/6"),
         ("1/1 !3/9 3/10", "0/0", "begins with 10, its snapshot ends at 0/0"),
-        # A cut of what the log never had: no snapshot is there to begin anew behind.
+        # A cut at a position that neither the log nor the snapshot has.
         ("1/1 1/2 1/3 !2/2 3/3", "1/1", "begins with 3, its snapshot ends at 1/1"),
     ],
 )
-def test_what_cannot_be(records: str, snapshot: str, reason: str) -> None:
-    """A hole, or epochs that fall within a log, is a loss and never passed over."""
+def test_an_inconsistent_log_is_corruption(records: str, snapshot: str, reason: str) -> None:
+    """A gap or a decreasing epoch in the log raises `CorruptionError`."""
     with pytest.raises(CorruptionError, match=reason) as caught:
         replayed(records, snapshot)
     assert caught.value.shard == SHARD
 
 
-def test_memory_is_for_what_counts() -> None:
+def test_entries_covered_by_the_snapshot_are_not_kept() -> None:
     """Bodies of entries that the snapshot covers are not kept."""
     replay = ShardReplay(SHARD, LogPosition(1, 3))
     for revision in range(1, 5):

@@ -1,4 +1,4 @@
-"""Snapshot files: whole or not there, and damage is never an empty state."""
+"""Snapshot files are written atomically, and damage is never read as an empty state."""
 
 from __future__ import annotations
 
@@ -59,8 +59,8 @@ def test_a_snapshot_survives_a_power_cut_and_replaces_the_older() -> None:
     assert len(image.names()) == 2
 
 
-def test_a_snapshot_that_is_gone_is_missed() -> None:
-    """What the disk lost, or a person removed, is damage and no empty shard."""
+def test_a_missing_snapshot_is_detected() -> None:
+    """A listed snapshot that is missing is corruption, not an empty shard."""
     image = DiskImage()
     for shard in (0, 7, 255):
         write(image, shard, AT, [b"one"])
@@ -89,7 +89,7 @@ def test_every_flipped_bit_is_noticed() -> None:
 
 
 def test_every_cut_or_grown_snapshot_is_noticed() -> None:
-    """A snapshot that lost its end, at any length, or has bytes behind it, is damaged."""
+    """A snapshot that is truncated or has trailing bytes is corrupt."""
     image = DiskImage()
     size = write(image, 7, AT, [b"one", b"three"])
     encoded = image.read(snapshot_name(7, AT))
@@ -110,7 +110,7 @@ def test_a_snapshot_under_another_name_is_refused() -> None:
 
 
 def test_snapshots_of_another_node_are_refused() -> None:
-    """A data directory that was mixed up is not taken over."""
+    """Loading snapshots that belong to another node fails."""
     image = DiskImage()
     write(image, 7, AT, [])
     with pytest.raises(ConfigError, match="belongs to another node"):
@@ -118,7 +118,7 @@ def test_snapshots_of_another_node_are_refused() -> None:
 
 
 def test_leftovers_are_removed_and_a_good_older_copy_is_kept_beside_a_damaged_newer() -> None:
-    """A second copy of the truth goes only when the first is known to be good."""
+    """Temporary files are removed, but an older snapshot only once the newer one verifies."""
     image = DiskImage()
     write(image, 7, AT, [b"new"])
     newer = image.read(snapshot_name(7, AT))
@@ -135,7 +135,7 @@ def test_leftovers_are_removed_and_a_good_older_copy_is_kept_beside_a_damaged_ne
 
 
 def test_a_full_disk_leaves_the_older_snapshot() -> None:
-    """A snapshot that does not fit leaves all as it was."""
+    """A snapshot that does not fit on disk leaves the older one in place."""
     image = DiskImage()
     write(image, 7, LogPosition(3, 9), [b"old"])
     image.capacity_bytes = image.used_bytes + 50

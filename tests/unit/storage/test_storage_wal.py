@@ -1,4 +1,4 @@
-"""The log on a disk without latency: what is durable, what is cut, what is refused."""
+"""The WAL on a disk without latency: durability, truncation and errors."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def damage(image: DiskImage, name: str, offset: int) -> None:
     image.flip_bit(name, offset, 0)
 
 
-def test_what_was_appended_comes_back_after_a_power_cut() -> None:
+def test_synced_batches_survive_a_power_cut() -> None:
     """Synced batches survive a power cut, with all their fields and in order."""
     image = DiskImage()
     wal, records = recover(image)
@@ -65,7 +65,7 @@ def test_what_was_appended_comes_back_after_a_power_cut() -> None:
 
 
 def test_unsynced_batches_may_vanish_and_synced_ones_not() -> None:
-    """Without sync nothing is promised until `sync` returned."""
+    """An unsynced append is durable only after `sync` returns."""
     image = DiskImage()
     wal, _ = recover(image)
     run(wal.append([entry(1, 1)], sync=False))
@@ -88,7 +88,7 @@ def test_a_killed_process_loses_nothing() -> None:
 
 @pytest.mark.parametrize("kept_bytes", range(RECORD_HEADER_BYTES + 4))
 def test_a_torn_tail_is_cut_silently(kept_bytes: int) -> None:
-    """A record cut at any byte was never acknowledged: it goes, what is before it stays."""
+    """Recovery drops a last record torn at any byte, and keeps the earlier ones."""
     image = DiskImage()
     wal, _ = recover(image)
     run(wal.append([entry(1, 1)]))
@@ -102,7 +102,7 @@ def test_a_torn_tail_is_cut_silently(kept_bytes: int) -> None:
 
 
 def test_damage_that_a_later_record_proves_is_refused_and_kept() -> None:
-    """A damaged acknowledged record stops recovery, names its place, and changes no byte."""
+    """A damaged durable record fails recovery with its location, and no file is modified."""
     image = DiskImage()
     wal, _ = recover(image)
     for revision in range(1, 4):
@@ -121,7 +121,7 @@ def test_damage_that_a_later_record_proves_is_refused_and_kept() -> None:
 
 
 def test_damage_to_a_header_names_no_shard() -> None:
-    """A shard is named only when the damaged record's header makes sense."""
+    """The error names no shard if the record's header is damaged."""
     image = DiskImage()
     wal, _ = recover(image)
     run(wal.append([entry(33, 1)]))
@@ -133,7 +133,7 @@ def test_damage_to_a_header_names_no_shard() -> None:
 
 
 def test_damage_to_the_last_batch_looks_torn_until_marked() -> None:
-    """The known gap: nothing proves the last batch durable, until a mark does."""
+    """Damage to the last batch looks like a torn tail unless a marker follows it."""
     for marked in (False, True):
         image = DiskImage()
         wal, _ = recover(image)
@@ -164,7 +164,7 @@ def test_marks_are_written_only_when_they_prove_something() -> None:
 
 
 def test_a_body_full_of_records_is_not_mistaken_for_the_log() -> None:
-    """Behind a torn record only records of this very place count as proof."""
+    """Records embedded in the body of a torn record are not mistaken for later records."""
     image = DiskImage()
     wal, _ = recover(image)
     for revision in range(1, 30):
@@ -178,7 +178,7 @@ def test_a_body_full_of_records_is_not_mistaken_for_the_log() -> None:
 
 
 def test_segments_roll_and_all_are_read_back() -> None:
-    """A full segment is followed by another; the log is the sum of them."""
+    """A full segment rolls over to a new one, and recovery reads them all."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=200)
     for revision in range(1, 21):
@@ -192,7 +192,7 @@ def test_segments_roll_and_all_are_read_back() -> None:
 
 @pytest.mark.parametrize("part", ["header", "record", "missing", "shorter"])
 def test_damage_to_an_earlier_segment_is_refused(part: str) -> None:
-    """Every segment but the last was synced: any damage there is a loss."""
+    """Any damage to a segment other than the last is corruption."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=200)
     for revision in range(1, 21):
@@ -212,7 +212,7 @@ def test_damage_to_an_earlier_segment_is_refused(part: str) -> None:
 
 
 def test_release_removes_leading_snapshotted_segments_only() -> None:
-    """A segment goes when all its shards are in snapshots, and all before it went."""
+    """A segment is deleted only when snapshots cover it and all earlier segments."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=200)
     for revision in range(1, 13):
@@ -229,8 +229,8 @@ def test_release_removes_leading_snapshotted_segments_only() -> None:
     assert recover(image)[0].segments[0].sequence == count
 
 
-def test_release_speaks_of_the_log_as_it_was_when_it_began() -> None:
-    """A shard that was gone for good then and comes back meanwhile loses nothing of its new log."""
+def test_release_ignores_concurrent_appends() -> None:
+    """A release keeps entries that a dropped shard appends while the release is running."""
     image = DiskImage()
     appending: list[LogEntry] = []
 
@@ -254,8 +254,8 @@ def test_release_speaks_of_the_log_as_it_was_when_it_began() -> None:
     assert recovered[-3:] == [1, 2, 3]
 
 
-def test_a_cut_lowers_what_a_segment_waits_for() -> None:
-    """A segment goes once its shard's log, as it was at the segment's end, is in a snapshot."""
+def test_truncated_entries_do_not_pin_a_segment() -> None:
+    """Entries truncated within a segment do not prevent its release."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=100)
     run(wal.append([entry(1, revision, epoch=5) for revision in (1, 2, 3)] + [cut_record(1, 5, 1)]))
@@ -267,8 +267,8 @@ def test_a_cut_lowers_what_a_segment_waits_for() -> None:
     assert [record.shard for record in recover(image)[1]] == [2]
 
 
-def test_an_entry_that_replaces_lowers_what_a_segment_waits_for() -> None:
-    """What was replaced within a segment does not hold it."""
+def test_overwritten_entries_do_not_pin_a_segment() -> None:
+    """Entries overwritten within a segment do not prevent its release."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=100)
     run(wal.append([entry(1, 1, epoch=5), entry(1, 2, epoch=5), entry(1, 1, epoch=4)]))
@@ -277,8 +277,8 @@ def test_an_entry_that_replaces_lowers_what_a_segment_waits_for() -> None:
     assert run(wal.release({1: LogPosition(4, 1)})) > 0
 
 
-def test_what_was_written_again_in_part_does_not_lower_what_a_segment_waits_for() -> None:
-    """A crash tore it: the log goes on behind it, and no snapshot of less stands for that."""
+def test_a_torn_rewrite_does_not_release_a_segment_early() -> None:
+    """After a torn rewrite, a segment is kept until a snapshot covers its highest entry."""
     image = DiskImage()
     wal, _ = recover(image)
     run(wal.append([entry(1, revision) for revision in (1, 2, 3, 4)]))
@@ -290,8 +290,8 @@ def test_what_was_written_again_in_part_does_not_lower_what_a_segment_waits_for(
     assert run(wal.release({1: LogPosition(1, 4)})) > 0
 
 
-def test_a_cut_never_goes_before_what_it_cut() -> None:
-    """A segment that holds a cut stays as long as one before it does, whatever is snapshotted."""
+def test_a_cut_outlives_the_entries_it_truncated() -> None:
+    """A segment with a cut record is not released before the earlier segments."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=100)
     run(wal.append([entry(1, 1), entry(1, 2), entry(2, 1)]))
@@ -303,7 +303,7 @@ def test_a_cut_never_goes_before_what_it_cut() -> None:
 
 
 def test_a_shard_that_begins_from_nothing_holds_no_segment() -> None:
-    """After a cut to the origin nothing of the shard has to be in a snapshot."""
+    """A shard truncated to the origin needs no snapshot for its segment to be released."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=100)
     run(wal.append([entry(1, 1), cut_record(1, 0, 0)]))
@@ -312,7 +312,7 @@ def test_a_shard_that_begins_from_nothing_holds_no_segment() -> None:
 
 
 def test_promises_outlive_the_segment_they_were_made_in() -> None:
-    """Releasing segments forgets no promise, though no snapshot has it."""
+    """Epoch promises survive the release of their segment."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=200)
     run(wal.append([epoch_promise(3, 9), entry(3, 1)]))
@@ -336,7 +336,7 @@ def test_recovering_again_and_again_does_not_grow_the_log() -> None:
 
 
 def test_a_large_last_segment_is_not_copied_at_restart() -> None:
-    """Only what is not proven is written anew, in a new segment, when there is much."""
+    """Recovery of a large segment rewrites only its unconfirmed tail, into a new segment."""
     image = DiskImage()
     wal, _ = recover(image)
     for revision in range(1, 41):
@@ -351,10 +351,10 @@ def test_a_large_last_segment_is_not_copied_at_restart() -> None:
 
 
 def test_a_full_disk_refuses_a_batch_and_goes_on_when_there_is_space() -> None:
-    """A refused batch is gone for good, whatever part of it had been written."""
+    """A batch rejected by a full disk leaves no partial data, and later appends succeed."""
     image = DiskImage()
     wal, _ = recover(image)
-    # Too little to reserve anything ahead, so that the disk is full when it is full.
+    # Leave too little space to preallocate, so the next batch hits the limit.
     image.capacity_bytes = image.used_bytes + RECORD_HEADER_BYTES + len(b"body") + 70
     run(wal.append([entry(1, 1)]))
     for _ in range(3):
@@ -368,7 +368,7 @@ def test_a_full_disk_refuses_a_batch_and_goes_on_when_there_is_space() -> None:
 
 
 def test_a_full_disk_at_a_segment_roll() -> None:
-    """The next segment does not fit: the batch is refused, the log stays as it was."""
+    """If a new segment does not fit, the batch is rejected and the log is unchanged."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=100)
     run(wal.append([entry(1, 1, bytes(100))]))
@@ -384,7 +384,7 @@ def test_a_full_disk_at_a_segment_roll() -> None:
 @pytest.mark.parametrize("segment_bytes", [100, 1 << 20])
 @pytest.mark.parametrize("sync_failed", [False, True])
 def test_a_disk_that_is_full_at_the_start(segment_bytes: int, sync_failed: bool) -> None:
-    """The log is read and durable; it refuses what is appended until there is space."""
+    """Recovery succeeds on a full disk, and appends are rejected until there is space."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=segment_bytes)
     run(wal.append([entry(1, 1), epoch_promise(2, 7)]))
@@ -414,7 +414,7 @@ def test_a_disk_that_is_full_at_the_start(segment_bytes: int, sync_failed: bool)
 
 
 def test_room_that_a_killed_process_had_reserved_is_there_for_the_next() -> None:
-    """A disk that others filled meanwhile has space for what a start writes."""
+    """Space preallocated before a crash is usable after a restart on a full disk."""
     image = DiskImage()
     wal, _ = recover(image)
     run(wal.append([entry(1, 1)]))
@@ -424,8 +424,8 @@ def test_room_that_a_killed_process_had_reserved_is_there_for_the_next() -> None
     assert revisions(recover(image)[1]) == [1, 2]
 
 
-def test_what_all_else_rests_on_is_written_first_when_there_is_space() -> None:
-    """A cut that does not fit at the start comes before the next batch; until then nothing goes."""
+def test_a_deferred_cut_is_written_before_the_next_batch() -> None:
+    """A cut that does not fit is written before the next batch, and blocks release until then."""
     image = DiskImage()
     wal, _ = recover(image, segment_bytes=100)
     for revision in (1, 2, 3):
@@ -441,7 +441,7 @@ def test_what_all_else_rests_on_is_written_first_when_there_is_space() -> None:
 
 
 def test_after_a_failed_sync_every_call_is_refused() -> None:
-    """A second sync would succeed and prove nothing, so there is none."""
+    """After a failed fsync every call fails, because a second fsync would prove nothing."""
     image = DiskImage()
     wal, _ = recover(image)
     image.fail_syncs = 1
@@ -460,7 +460,7 @@ def test_after_a_failed_sync_every_call_is_refused() -> None:
 
 
 def test_recovery_after_a_failed_sync_does_not_trust_the_cache() -> None:
-    """What only the page cache shows is written again, into a file that is synced."""
+    """After a failed fsync, recovery rewrites records that are only in the page cache."""
     image = DiskImage()
     wal, _ = recover(image)
     run(wal.append([entry(1, 1)]))
@@ -475,7 +475,7 @@ def test_recovery_after_a_failed_sync_does_not_trust_the_cache() -> None:
 
 
 def test_a_failed_sync_with_no_space_is_not_a_full_disk() -> None:
-    """Delayed allocation reports ENOSPC at the sync: bytes are lost, the log stops."""
+    """ENOSPC during fsync is a storage failure, because data may have been lost."""
 
     class FullAtSync(SimDisk):
         async def sync(self, name: str) -> None:
@@ -492,7 +492,7 @@ def test_a_failed_sync_with_no_space_is_not_a_full_disk() -> None:
 
 
 def test_a_cancelled_append_closes_the_log() -> None:
-    """Nobody knows how long the file is after a call was given up in the middle."""
+    """A cancelled append closes the log, because the file's length is then unknown."""
     image = DiskImage()
     recover(image)
 
@@ -518,7 +518,7 @@ class _Stuck:
 
 
 def test_too_large_an_entry_changes_nothing() -> None:
-    """A refused argument does not close the log."""
+    """A batch with an oversized entry is rejected, and the log stays usable."""
     image = DiskImage()
     wal, _ = recover(image)
     with pytest.raises(LimitExceededError):
@@ -528,7 +528,7 @@ def test_too_large_an_entry_changes_nothing() -> None:
 
 
 def test_the_log_of_another_node_is_refused() -> None:
-    """A data directory that was copied or mixed up is not taken over."""
+    """Recovering a log that belongs to another node fails."""
     image = DiskImage()
     recover(image)
     with pytest.raises(ConfigError, match="belongs to another node"):
@@ -538,7 +538,7 @@ def test_the_log_of_another_node_is_refused() -> None:
 
 
 def test_other_files_are_left_alone() -> None:
-    """Recovery removes what it left behind itself and nothing else."""
+    """Recovery removes its own temporary files and no others."""
     image = DiskImage()
     for name in ("notes.tmp", "wal-0000000000000001.log.tmp", "wal-1.log"):
         image.append(name, [b"x"])
@@ -546,8 +546,8 @@ def test_other_files_are_left_alone() -> None:
     assert image.names() == ["notes.tmp", "wal-0000000000000001.log", "wal-1.log"]
 
 
-def test_progress_is_told_once_per_chunk() -> None:
-    """Recovery stops between chunks, so that its loop can do other things."""
+def test_progress_is_reported_per_chunk() -> None:
+    """Recovery reports progress between chunks, which lets the caller yield to the loop."""
     image = DiskImage()
     wal, _ = recover(image)
     for revision in range(1, 11):

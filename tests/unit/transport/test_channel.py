@@ -1,4 +1,4 @@
-"""The asking end of a connection, against a peer that does what the test says."""
+"""The client end of a connection, tested against a scripted peer."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ GET = MessageType.GET
 
 
 class Peer(FrameConnection):
-    """Keeps what comes; answers when told to."""
+    """Records incoming frames and replies on demand."""
 
     def __init__(self, peers: list[Peer]) -> None:
         super().__init__()
@@ -90,7 +90,7 @@ def test_answers_find_their_requests_in_any_order() -> None:
 
 
 def test_an_answer_may_come_in_several_frames() -> None:
-    """Frames with MORE are put together, with other answers in between."""
+    """Frames flagged MORE are reassembled, even with other responses in between."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         long = channel.send_request(GET, b"long", now() + 5)
@@ -106,8 +106,8 @@ def test_an_answer_may_come_in_several_frames() -> None:
     play(body)
 
 
-def test_an_answer_that_comes_as_its_caller_gives_up_is_no_error_of_ours() -> None:
-    """Nobody is told of an exception that nobody asked for any more."""
+def test_a_response_to_a_cancelled_request_is_ignored() -> None:
+    """A response that races with cancellation does not reach the loop's exception handler."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         told: list[object] = []
@@ -144,7 +144,7 @@ def test_an_error_frame_raises_the_documented_error() -> None:
 
 
 def test_a_deadline_ends_a_request_and_its_late_answer_is_ignored() -> None:
-    """A request without an answer ends at its deadline, and the connection goes on."""
+    """A request times out at its deadline, and the connection remains usable."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         started = now()
@@ -159,7 +159,7 @@ def test_a_deadline_ends_a_request_and_its_late_answer_is_ignored() -> None:
 
 
 def test_a_cancelled_request_leaves_nothing_behind() -> None:
-    """A caller that gives up frees its place, and the late answer harms nobody."""
+    """A cancelled request frees its slot, and its late response is ignored."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         task = asyncio.ensure_future(channel.request(GET, b"", now() + 50))
@@ -175,8 +175,8 @@ def test_a_cancelled_request_leaves_nothing_behind() -> None:
     play(body)
 
 
-def test_a_lost_connection_fails_what_was_sent_and_refuses_what_was_not() -> None:
-    """Who was sent hears that its outcome is unknown, who was not that it surely had none."""
+def test_a_lost_connection_reports_whether_a_request_was_sent() -> None:
+    """`ConnectionLostError.sent` shows whether the request was sent before the loss."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         answer = channel.send_request(GET, b"", now() + 50)
@@ -193,8 +193,8 @@ def test_a_lost_connection_fails_what_was_sent_and_refuses_what_was_not() -> Non
     play(body)
 
 
-def test_giving_up_what_is_gone_is_harmless() -> None:
-    """Whoever notices a loss late may still give the connection up, on any kind of loop."""
+def test_closing_a_lost_connection_is_harmless() -> None:
+    """Failing or aborting a lost connection is harmless and keeps the original cause."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         peer.abort()
@@ -208,8 +208,8 @@ def test_giving_up_what_is_gone_is_harmless() -> None:
     play(body)
 
 
-def test_given_up_it_says_why() -> None:
-    """Pending requests are told the cause with which a connection was given up."""
+def test_fail_passes_its_cause_to_pending_requests() -> None:
+    """Pending requests raise the error passed to `fail`."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         answer = channel.send_request(GET, b"", now() + 50)
@@ -221,7 +221,7 @@ def test_given_up_it_says_why() -> None:
 
 
 def test_in_flight_is_bounded_and_waiting_has_the_deadline() -> None:
-    """The request beyond the bound is sent when one ends, or fails in its own time, unsent."""
+    """A request beyond the in-flight limit waits for a slot, or times out unsent."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         most = limits.IN_FLIGHT_PER_CONNECTION_MAX
@@ -265,7 +265,7 @@ def test_a_peer_that_does_not_read_holds_requests_back() -> None:
 
 
 def test_too_long_a_request_is_refused_before_it_is_sent() -> None:
-    """A body that no node takes is the caller's error, and the connection stays."""
+    """An oversized request fails locally, and the connection stays open."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         with pytest.raises(LimitExceededError):
@@ -276,7 +276,7 @@ def test_too_long_a_request_is_refused_before_it_is_sent() -> None:
 
 
 def test_pushes_are_handed_over_in_order() -> None:
-    """Pushes arrive in order, also those cut into frames."""
+    """Pushes are delivered in order, including those split over several frames."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         peer.send(encode_frame(Kind.PUSH, MessageType.DELTA, 0, b"1"))
@@ -299,8 +299,8 @@ def test_pushes_are_handed_over_in_order() -> None:
     ],
     ids=["http", "a request", "another type", "unreadable error"],
 )
-def test_what_is_not_the_protocol_ends_the_connection(garbage: bytes) -> None:
-    """Garbage closes this connection, and pending requests hear of it."""
+def test_a_protocol_error_closes_the_connection(garbage: bytes) -> None:
+    """A protocol error closes the connection and fails pending requests."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         answer = channel.send_request(GET, b"", now() + 50)
@@ -315,7 +315,7 @@ def test_what_is_not_the_protocol_ends_the_connection(garbage: bytes) -> None:
 
 
 def test_dialling_nobody_is_unavailable() -> None:
-    """A refused or unanswered dial raises UnavailableError within its deadline."""
+    """Dialling a closed port raises `UnavailableError`."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         with pytest.raises(UnavailableError):
@@ -325,7 +325,7 @@ def test_dialling_nobody_is_unavailable() -> None:
 
 
 def test_requests_that_wait_until_they_can_be_sent_keep_their_order() -> None:
-    """One that comes as the connection takes more again does not overtake those before it."""
+    """When writing resumes, a new request does not overtake those that were waiting."""
 
     async def body(channel: Channel, peer: Peer, pushes: list[bytes]) -> None:
         peer.echoes = True

@@ -1,4 +1,4 @@
-"""Dialling a name that stands for several addresses, one of which is silent."""
+"""Dialling a name that resolves to several addresses, some of them unresponsive."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ TIMEOUT_S = 3.0
 
 
 class Loop(asyncio.SelectorEventLoop):
-    """Knows one name, and an address behind which nobody answers."""
+    """An event loop with fake name resolution and one address that never responds."""
 
     addresses: tuple[str, ...] = ()
     names_hang = False
@@ -63,12 +63,12 @@ def play(*addresses: str, listening: bool) -> str:
 
 
 def test_a_name_is_reached_though_its_first_machine_has_no_power() -> None:
-    """Whoever starts with the name of all nodes finds one that lives, within one dial."""
+    """One dial reaches a live address even if earlier addresses do not respond."""
     assert play(SILENT, SILENT, "127.0.0.1", listening=True) == "127.0.0.1"
 
 
-def test_only_who_is_refused_everywhere_is_said_to_be() -> None:
-    """A process is taken for dead if all addresses say so, and for slow if one is silent."""
+def test_a_dial_is_refused_only_if_all_addresses_refuse() -> None:
+    """`DialRefusedError` is raised only if every address refuses the connection."""
     with pytest.raises(DialRefusedError):
         play("127.0.0.2", "127.0.0.1", listening=False)
     with pytest.raises(UnavailableError) as silent:
@@ -77,7 +77,7 @@ def test_only_who_is_refused_everywhere_is_said_to_be() -> None:
 
 
 def while_names_hang(act: Callable[[int], Coroutine[Any, Any, None]]) -> int:
-    """Dial a name that was reached once; return how many lookups there were since."""
+    """Dial once, then run `act` while lookups hang; return the number of hanging lookups."""
 
     async def main() -> int:
         loop = asyncio.get_running_loop()
@@ -97,8 +97,8 @@ def while_names_hang(act: Callable[[int], Coroutine[Any, Any, None]]) -> int:
         return runner.run(main())
 
 
-def test_a_name_that_is_not_found_out_keeps_nobody_else_waiting() -> None:
-    """A lookup holds one of a few threads until it ends, though nobody waits for it any more."""
+def test_dials_share_a_hanging_lookup() -> None:
+    """Repeated dials share one hanging lookup, so they do not exhaust the resolver threads."""
 
     async def act(port: int) -> None:
         for _ in range(5):
@@ -108,8 +108,8 @@ def test_a_name_that_is_not_found_out_keeps_nobody_else_waiting() -> None:
     assert while_names_hang(act) == 1
 
 
-def test_a_name_is_dialled_where_it_was_while_nobody_says_where_it_is() -> None:
-    """Whoever answers for names is slow, or down: nodes find each other all the same."""
+def test_a_hanging_lookup_falls_back_to_the_last_address() -> None:
+    """If name resolution hangs, the last known address is dialled."""
 
     async def act(port: int) -> None:
         assert await dial(port) == "127.0.0.1"
@@ -118,7 +118,7 @@ def test_a_name_is_dialled_where_it_was_while_nobody_says_where_it_is() -> None:
 
 
 def test_an_ipv6_address_is_written_so_that_it_can_be_dialled() -> None:
-    """Where its port begins can be told in what people read."""
+    """An IPv6 address appears in brackets in peer names and error messages."""
 
     async def main() -> None:
         loop = asyncio.get_running_loop()

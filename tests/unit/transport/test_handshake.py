@@ -1,4 +1,4 @@
-"""The handshake between nodes: who is let in, who is not, and what each is told."""
+"""The handshake between nodes: acceptance, rejection and error messages."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def shake(
     *,
     older: bool = False,
 ) -> tuple[PeerHello, PeerHello]:
-    """Shake hands; return what each heard of the other. `older`: as the first version did."""
+    """Run a handshake and return both hellos; `older` uses the first version's order."""
     target = acceptor.node_id if target is None else target
     request = handshake.hello_request(dialler, target, NONCE_1)
     request.proves_first = not older
@@ -50,8 +50,8 @@ def shake(
     return said, heard
 
 
-def test_both_hear_what_the_other_said() -> None:
-    """Whatever a node says of itself arrives, in both directions."""
+def test_both_sides_receive_the_others_hello() -> None:
+    """Each side receives the other's identity."""
     one = identity_of(1, cluster_id=A, candidates=THREE)
     two = replace(identity_of(2, candidates=THREE, boot_id=b"again"), single_node_cluster_id=B)
     said, heard = shake(one, two)
@@ -68,7 +68,7 @@ def test_both_hear_what_the_other_said() -> None:
         (identity_of(1, cluster_id=A), identity_of(2)),
         (identity_of(1, cluster_id=A, candidates=THREE), identity_of(4)),
         (identity_of(1, candidates=THREE), identity_of(2, candidates=THREE[::-1])),
-        # What the cluster decided since counts for more than what was configured once.
+        # Once the cluster is founded, the configured candidate lists may differ.
         (
             identity_of(1, cluster_id=A, candidates=THREE),
             identity_of(2, cluster_id=A, candidates=MOVED),
@@ -76,7 +76,7 @@ def test_both_hear_what_the_other_said() -> None:
     ],
 )
 def test_nodes_of_one_cluster_are_let_in(one: PeerIdentity, two: PeerIdentity) -> None:
-    """Each may dial the other, by its id or not."""
+    """Compatible nodes connect in both directions, with or without a target id."""
     for dialler, acceptor in ((one, two), (two, one)):
         for target in (acceptor.node_id, 0):
             for older in (False, True):
@@ -137,8 +137,8 @@ REFUSED = {
 
 
 @pytest.mark.parametrize("case", sorted(REFUSED))
-def test_a_stranger_is_refused_and_told_what_to_do(case: str) -> None:
-    """Each reason has its own message, which names the nodes and the setting."""
+def test_a_mismatched_peer_is_rejected_with_advice(case: str) -> None:
+    """Each kind of mismatch has its own error message, which never contains the secret."""
     dialler, acceptor, message = REFUSED[case]
     with pytest.raises(PeerRefusedError, match=message) as refused:
         shake(dialler, acceptor)
@@ -147,13 +147,13 @@ def test_a_stranger_is_refused_and_told_what_to_do(case: str) -> None:
 
 @pytest.mark.parametrize("case", sorted(REFUSED))
 def test_it_does_not_matter_who_dials(case: str) -> None:
-    """Two nodes that do not fit are refused in both directions."""
+    """Mismatched nodes are also rejected when the other one dials."""
     acceptor, dialler, _ = REFUSED[case]
     with pytest.raises(PeerRefusedError):
         shake(dialler, acceptor)
 
 
-def test_whoever_answers_must_be_the_one_that_was_dialled() -> None:
+def test_the_responder_must_be_the_dialled_node() -> None:
     """An address that leads to another node is refused by that node and by the dialler."""
     message = r"^node 2 was dialled and node 3 answered: correct the address of node 2"
     one, three = identity_of(1), identity_of(3)
@@ -166,8 +166,8 @@ def test_whoever_answers_must_be_the_one_that_was_dialled() -> None:
         handshake.check_response(one, asked, response)
 
 
-def test_no_common_version_is_said_with_both() -> None:
-    """A node of the future that has given up this version is told to whom it cannot talk."""
+def test_a_version_mismatch_names_both_ranges() -> None:
+    """Without a common protocol version, the error states both nodes' version ranges."""
     request = handshake.hello_request(identity_of(1), 2, NONCE_1)
     request.version_min, request.version_max = 5, 7
     message = r"node 1 speaks protocol versions 5 to 7, node 2 speaks 1 to 1: upgrade the older"
@@ -179,7 +179,7 @@ def test_no_common_version_is_said_with_both() -> None:
 
 
 def test_a_proof_is_good_once_in_one_direction_for_two_nodes() -> None:
-    """Change a nonce, an id or the role, and the proof is another one."""
+    """A proof depends on both nonces, both node ids, the role and the secret."""
     one, two = identity_of(1), identity_of(2)
     request = handshake.hello_request(one, 2, NONCE_1)
     _, response = handshake.answer_hello(two, request, NONCE_2)
@@ -210,7 +210,7 @@ def test_a_proof_is_good_once_in_one_direction_for_two_nodes() -> None:
 
 
 def test_without_a_secret_nothing_is_proved() -> None:
-    """Both proofs are empty, and one that is not is refused."""
+    """Without a secret both proofs are empty, and a non-empty proof is rejected."""
     one, two = identity_of(1, secret=b""), identity_of(2, secret=b"")
     request = handshake.hello_request(one, 2, NONCE_1)
     _, response = handshake.answer_hello(two, request, NONCE_2)
@@ -220,11 +220,11 @@ def test_without_a_secret_nothing_is_proved() -> None:
         handshake.answer_proof(two, challenge, peer_pb2.PeerProofRequest(proof=b"x"), NodeId(1))
 
 
-# --- who proves itself when ------------------------------------------------------------------
+# --- order of proofs -------------------------------------------------------------------------
 
 
 def test_a_stranger_that_dials_is_given_no_proof() -> None:
-    """It could try out secrets with one, as long as it likes."""
+    """A dialler without the secret gets no proof that it could brute-force offline."""
     request = handshake.hello_request(identity_of(1, secret=b"guessed"), 2, NONCE_1)
     two = identity_of(2)
     _, response = handshake.answer_hello(two, request, NONCE_2)
@@ -236,7 +236,7 @@ def test_a_stranger_that_dials_is_given_no_proof() -> None:
 
 
 def test_an_impostor_that_answers_cannot_prove_itself() -> None:
-    """It has the dialler's proof by then, which is worth nothing in its own role."""
+    """An acceptor without the secret cannot pass by echoing the dialler's proof."""
     one = identity_of(1)
     request = handshake.hello_request(one, 2, NONCE_1)
     _, response = handshake.answer_hello(identity_of(2, secret=b"guessed"), request, NONCE_2)
@@ -249,7 +249,7 @@ def test_an_impostor_that_answers_cannot_prove_itself() -> None:
 
 
 def test_a_recorded_handshake_is_refused_at_another_node_and_later() -> None:
-    """Whoever read all of one says the same again: the challenge is another one."""
+    """A replayed proof is rejected by another node or with another nonce."""
     one = identity_of(1)
     request = handshake.hello_request(one, 0, NONCE_1)
     for older in (False, True):
@@ -267,14 +267,14 @@ def test_a_recorded_handshake_is_refused_at_another_node_and_later() -> None:
 
 
 def test_the_first_version_is_refused_once_all_are_newer() -> None:
-    """It is told why; a node of today is taken as before."""
+    """With `accepts_older` off, the old handshake is rejected and the current one works."""
     two = replace(identity_of(2), accepts_older=False)
     shake(identity_of(1), two)
     with pytest.raises(PeerRefusedError, match=r"^node 1 runs an older version"):
         shake(identity_of(1), two, older=True)
 
 
-# --- while the secret is changed ----------------------------------------------------------------
+# --- secret rotation ----------------------------------------------------------------------------
 
 OLD, NEW = (b"the-old-one",), (b"the-new-one",)
 BOTH = OLD + NEW
@@ -287,8 +287,10 @@ BOTH = OLD + NEW
 def test_one_secret_in_common_is_enough(
     one: tuple[bytes, ...], two: tuple[bytes, ...], *, older: bool
 ) -> None:
-    """At each step of a change all nodes talk, in both directions. With a node of the first
-    version that holds until the old secret is gone."""
+    """Nodes that share one secret connect in both directions.
+
+    The old handshake also requires the dialler to have the acceptor's first secret.
+    """
     for mine, others in ((one, two), (two, one)):
         if not (older and others[0] not in mine):
             shake(
@@ -298,8 +300,8 @@ def test_one_secret_in_common_is_enough(
             )
 
 
-def test_a_secret_that_is_gone_lets_nobody_in() -> None:
-    """Nor does it keep anybody in who came by it."""
+def test_a_removed_secret_is_rejected() -> None:
+    """A removed secret is valid for neither new nor existing connections."""
     old, new = replace(identity_of(1), secrets=OLD), replace(identity_of(2), secrets=NEW)
     with pytest.raises(PeerRefusedError, match="another cluster secret"):
         shake(old, new)
@@ -307,8 +309,8 @@ def test_a_secret_that_is_gone_lets_nobody_in() -> None:
     assert "old" not in repr(handshake.Proven(OLD[0]))
 
 
-def test_many_proofs_are_no_way_to_guess() -> None:
-    """A node never has more than two secrets."""
+def test_too_many_proofs_are_rejected() -> None:
+    """A request with more than two proofs is a protocol error."""
     two = identity_of(2)
     request = handshake.hello_request(identity_of(1), 2, NONCE_1)
     _, response = handshake.answer_hello(two, request, NONCE_2)
@@ -318,7 +320,7 @@ def test_many_proofs_are_no_way_to_guess() -> None:
 
 
 def test_the_secret_is_not_shown() -> None:
-    """The `repr` of an identity, which may end in a log, is without it."""
+    """An identity's repr omits the secret."""
     assert "secret" not in repr(identity_of(1))
 
 
@@ -336,8 +338,8 @@ BROKEN: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.parametrize("case", sorted(BROKEN))
-def test_a_hello_that_makes_no_sense_is_no_hello(case: str) -> None:
-    """What no node sends closes the connection instead of being remembered."""
+def test_an_invalid_hello_is_rejected(case: str) -> None:
+    """A hello with a missing or oversized field is a protocol error."""
     fields = {"version_min": 1, "version_max": 1, "node_id": 1, "nonce": NONCE_1, **BROKEN[case]}
     request = peer_pb2.PeerHelloRequest(**fields)
     with pytest.raises(RemoteProtocolError):
@@ -345,8 +347,8 @@ def test_a_hello_that_makes_no_sense_is_no_hello(case: str) -> None:
 
 
 @pytest.mark.parametrize("fields", [{"nonce": b""}, {"version": 0}, {"version": 2}, {"node_id": 0}])
-def test_an_answer_that_makes_no_sense_is_no_answer(fields: dict[str, object]) -> None:
-    """The dialler checks what it is answered just as well."""
+def test_an_invalid_hello_response_is_rejected(fields: dict[str, object]) -> None:
+    """A hello response with an invalid field is a protocol error."""
     one = identity_of(1)
     request = handshake.hello_request(one, 0, NONCE_1)
     _, response = handshake.answer_hello(identity_of(2), request, NONCE_2)
@@ -366,12 +368,12 @@ def test_an_answer_that_makes_no_sense_is_no_answer(fields: dict[str, object]) -
     ],
 )
 def test_addresses_are_split(address: str, parts: tuple[str, int]) -> None:
-    """Host and port, with the usual port if there is none."""
+    """An address splits into host and port, and the port defaults to 7420."""
     assert handshake.split_address(address) == parts
 
 
 @pytest.mark.parametrize("address", ["", ":1", "n1:", "n1:0", "n1:65536", "n1:x", "::1:7420", "[]"])
-def test_what_is_no_address_is_refused(address: str) -> None:
-    """It is named in the message."""
+def test_an_invalid_address_is_rejected(address: str) -> None:
+    """An invalid address is rejected with the expected format."""
     with pytest.raises(InvalidArgumentError, match="expected host:port"):
         handshake.split_address(address)

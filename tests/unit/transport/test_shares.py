@@ -1,4 +1,4 @@
-"""What one may have of a room that many share."""
+"""Fair sharing of a limited capacity among clients."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ssgovern.transport.shares import Shares
 
 
 def filled(room: int, *everybody: str) -> Shares[str]:
-    """Return a room in which these took, in turns, as much as each may have."""
+    """Return shares after these clients took turns acquiring as much as allowed."""
     shares: Shares[str] = Shares(room)
     while wanting := [who for who in everybody if shares.may_acquire(who)]:
         for who in wanting:
@@ -22,7 +22,7 @@ def filled(room: int, *everybody: str) -> Shares[str]:
 
 @pytest.mark.parametrize("room", [72, 576, 100_000])
 def test_one_alone_leaves_room_for_others(room: int) -> None:
-    """It has eight ninths, and who comes next finds the rest."""
+    """A single client gets at most eight ninths of the capacity."""
     shares = filled(room, "greedy")
     assert shares.of("greedy") == -(-room * 8 // 9)
     with pytest.raises(OverloadedError, match="of them yours"):
@@ -30,16 +30,16 @@ def test_one_alone_leaves_room_for_others(room: int) -> None:
     shares.check("other", "requests wait")
 
 
-def test_several_have_as_much_each() -> None:
-    """The more want some, the less each has, and the less is left over."""
+def test_competing_clients_get_equal_shares() -> None:
+    """Competing clients get equal shares and still leave room for a new one."""
     shares = filled(576, "a", "b", "c")
     assert {shares.of(who) for who in "abc"} <= {184, 185}
     shares.check("d", "requests wait")
 
 
 @given(st.lists(st.tuples(st.sampled_from("abcd"), st.booleans())), st.integers(1, 30))
-def test_nothing_is_kept_of_who_has_nothing(steps: list[tuple[str, bool]], room: int) -> None:
-    """There are never more than the room holds, and what is given back is free for anybody."""
+def test_released_shares_leave_no_state(steps: list[tuple[str, bool]], room: int) -> None:
+    """Usage never exceeds the capacity, and no state remains after all is released."""
     shares: Shares[str] = Shares(room)
     held: list[str] = []
     for who, takes in steps:

@@ -1,4 +1,4 @@
-"""What waits for a signal, and for how long."""
+"""Waiting for a signal, with and without a timeout."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from ssgovern.sim.world.world import World
 from ssgovern.transport.signal import Signal
 
 
-def test_who_waits_is_woken_or_told_that_the_time_ran_out() -> None:
-    """All that wait are woken by `set`, whoever waited less long was told that nothing came."""
+def test_a_waiter_is_woken_or_times_out() -> None:
+    """`set` wakes all waiters, and a wait that times out first returns False."""
     answers: list[tuple[str, bool, float]] = []
 
     async def main(runtime: SimRuntime) -> None:
@@ -42,7 +42,7 @@ def test_who_waits_is_woken_or_told_that_the_time_ran_out() -> None:
     ]
 
 
-def test_who_is_cancelled_waits_no_more() -> None:
+def test_a_cancelled_waiter_is_removed() -> None:
     """A task that is cancelled while it waits leaves nothing behind in the signal."""
 
     async def main(runtime: SimRuntime) -> None:

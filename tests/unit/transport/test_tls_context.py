@@ -1,4 +1,4 @@
-"""Files of TLS: what cannot be used is told by name, with what to do about it."""
+"""TLS contexts, and the errors for unusable certificate and key files."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def fault(
 
 
 def test_contexts_demand_what_they_should(papers: Papers) -> None:
-    """A dialler checks names and wants TLS 1.2; a listener asks for certificates if told to."""
+    """Contexts require TLS 1.2, and verify names and certificates as configured."""
     dialling = dialling_context(str(papers.ca), papers.client)
     assert dialling.check_hostname
     assert dialling.verify_mode is ssl.CERT_REQUIRED
@@ -47,7 +47,7 @@ def test_contexts_demand_what_they_should(papers: Papers) -> None:
 
 
 def test_a_file_that_is_not_there_is_named(papers: Papers) -> None:
-    """Each of the three says which it is."""
+    """The error for a missing CA, certificate or key file names the path and the field."""
     nowhere = str(papers.directory / "nowhere.pem")
     for field, error in {
         "ca": fault(authority=nowhere),
@@ -58,14 +58,14 @@ def test_a_file_that_is_not_there_is_named(papers: Papers) -> None:
         assert error.fields["field"] == field
 
 
-def test_a_file_that_powershell_wrote_is_called_that(papers: Papers) -> None:
-    """OpenSSL would say that there is no start line."""
+def test_a_utf_16_file_is_recognised(papers: Papers) -> None:
+    """A UTF-16 PEM file gets a specific error instead of OpenSSL's generic one."""
     papers.ca.write_bytes(papers.ca.read_text().encode("utf-16"))
     assert "is UTF-16 text, as PowerShell writes it" in fault(authority=str(papers.ca)).message
 
 
 def test_files_of_another_kind_are_named(papers: Papers) -> None:
-    """A key where a certificate should be, and the other way round."""
+    """A key given as a certificate, or the reverse, is reported with the file name."""
     swapped = fault(OwnCertificate(str(papers.key), str(papers.cert)), str(papers.ca))
     assert swapped.message == f"{papers.key}: holds no certificate in PEM form (-----BEGIN …)"
     certificate = fault(OwnCertificate(str(papers.cert), str(papers.cert)), str(papers.ca))
@@ -74,7 +74,7 @@ def test_files_of_another_kind_are_named(papers: Papers) -> None:
 
 
 def test_damaged_files_are_named(papers: Papers) -> None:
-    """What looks like PEM and is not."""
+    """The error for a corrupt PEM file names the file."""
     for path in (papers.cert, papers.ca):
         lines = path.read_text().splitlines()
         path.write_text("\n".join([lines[0], "AAAA", lines[-1]]))
@@ -82,8 +82,8 @@ def test_damaged_files_are_named(papers: Papers) -> None:
     assert str(papers.ca) in fault(authority=str(papers.ca)).message
 
 
-def test_a_key_of_another_certificate_is_told(papers: Papers) -> None:
-    """Both files are named."""
+def test_a_mismatched_key_is_reported(papers: Papers) -> None:
+    """The error for a key that does not match its certificate names both files."""
     mixed = fault(OwnCertificate(str(papers.cert), str(papers.client_key)), str(papers.ca))
     assert "this is not the key of the certificate in" in mixed.message
     assert str(papers.cert) in mixed.message
@@ -92,7 +92,7 @@ def test_a_key_of_another_certificate_is_told(papers: Papers) -> None:
 
 
 def test_an_encrypted_key_is_refused_and_its_password_not_asked_for(papers: Papers) -> None:
-    """A node has no terminal."""
+    """An encrypted key is rejected without prompting for a password."""
     key = serialization.load_pem_private_key(node_certificate().key, None)
     papers.key.write_bytes(
         key.private_bytes(
@@ -105,15 +105,15 @@ def test_an_encrypted_key_is_refused_and_its_password_not_asked_for(papers: Pape
 
 
 def test_a_listener_checks_its_ca(papers: Papers) -> None:
-    """It is read when certificates are asked for."""
+    """A listener that requests client certificates validates its CA file."""
     papers.ca.write_bytes(ca().key)
     with pytest.raises(InvalidArgumentError, match="holds no certificate"):
         papers.listening(ssl.CERT_OPTIONAL)
     listening_context(papers.node, None)
 
 
-def test_marks_tell_of_changes(papers: Papers) -> None:
-    """A file that was replaced, or is gone, has other marks."""
+def test_marks_detect_changed_files(papers: Papers) -> None:
+    """`marks_of` changes when a file is modified or deleted."""
     paths = [str(papers.cert), str(papers.key)]
     before = marks_of(paths)
     assert marks_of(paths) == before

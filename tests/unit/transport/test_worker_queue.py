@@ -1,4 +1,4 @@
-"""What takes long is done beside the loop, for each who asks in turn."""
+"""Slow jobs run outside the event loop, round-robin among callers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ssgovern.transport.worker_queue import WorkerQueue
 
 
 class Held(RealRuntime):
-    """Does nothing until it is told to."""
+    """A runtime whose worker jobs run only when the test starts them."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -27,7 +27,7 @@ class Held(RealRuntime):
         return done
 
 
-def test_who_asks_for_much_waits_longest() -> None:
+def test_callers_are_served_round_robin() -> None:
     async def main() -> None:
         runtime, order = Held(), []
         worker_queue = WorkerQueue(runtime)
@@ -45,8 +45,8 @@ def test_who_asks_for_much_waits_longest() -> None:
     asyncio.run(main())
 
 
-def test_the_room_is_shared() -> None:
-    """Nobody fills it alone, and an error frees a place as an answer does."""
+def test_queue_capacity_is_shared() -> None:
+    """One caller cannot fill the queue, and a failed job frees its slot."""
 
     async def main() -> None:
         runtime = Held()

@@ -1,4 +1,4 @@
-"""One message of each kind that is about who may do what, for the golden bytes."""
+"""One access control message of each kind, for the golden bytes."""
 
 from __future__ import annotations
 

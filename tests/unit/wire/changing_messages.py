@@ -1,4 +1,4 @@
-"""Messages of changes that have a condition, or tell what was there before; see `test_golden`."""
+"""Messages for changes that have a condition or return the old value; see `test_golden`."""
 
 from __future__ import annotations
 

@@ -137,7 +137,7 @@ def position(epoch: int, revision: int) -> peer_pb2.Position:
 
 
 def filled(message: M, **given: object) -> M:
-    """Set every number and text of a flat message to something told by its own number."""
+    """Fill each scalar field of a message with a fixed value based on its type and number."""
     for field in message.DESCRIPTOR.fields:
         if field.name in given or field.message_type is not None:
             continue
@@ -171,7 +171,7 @@ COMMANDS = {
     "candidates": command(candidates=native_pb2.CandidateChange(add=300, remove=3)),
     "unclean": command(unclean=native_pb2.UncleanElection(shard=255, node_id=300)),
 }
-"""All but the first, which is in the golden bytes of every request."""
+"""Every command except `leave`, which is in `REQUESTS`."""
 
 REQUESTS: dict[MessageType, Message] = {
     MessageType.SHARD_MAP: native_pb2.ShardMapRequest(known_version=8, follow=True),
@@ -312,4 +312,4 @@ PUSHES: dict[MessageType, Message] = {
 OTHERS: dict[str, tuple[MessageType, Message]] = {
     f"command-{name}": (MessageType.CLUSTER_COMMAND, message) for name, message in COMMANDS.items()
 }
-"""Requests of a type that is above already, which show what else it can hold."""
+"""Further variants of request types that are already in `REQUESTS`."""

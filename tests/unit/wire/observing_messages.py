@@ -1,4 +1,4 @@
-"""One message of each kind for people who look on, for the golden bytes."""
+"""One monitoring message of each kind, for the golden bytes."""
 
 from __future__ import annotations
 

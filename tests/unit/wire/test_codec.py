@@ -1,4 +1,4 @@
-"""Between the model's values and messages, and errors across the wire."""
+"""Converting model values and errors to and from wire messages."""
 
 from __future__ import annotations
 
@@ -38,13 +38,13 @@ FULL = Instance(
 
 
 @pytest.mark.parametrize("instance", [FULL, Instance("a", "h", 1)])
-def test_instances_come_back_as_they_went(instance: Instance) -> None:
+def test_instances_round_trip(instance: Instance) -> None:
     """Every field of an instance survives the wire."""
     assert codec.instance_from_wire(codec.instance_to_wire(instance)) == instance
 
 
-def test_keys_and_patterns_come_back_as_they_went() -> None:
-    """All three parts survive the wire."""
+def test_keys_and_patterns_round_trip() -> None:
+    """Service keys and patterns round-trip through their wire form."""
     key, pattern = ServiceKey("n", "g", "s"), Pattern("n", "g", "p")
     assert codec.key_from_wire(codec.key_to_wire(key)) == key
     assert codec.pattern_from_wire(codec.pattern_to_wire(pattern)) == pattern
@@ -52,7 +52,7 @@ def test_keys_and_patterns_come_back_as_they_went() -> None:
 
 @pytest.mark.parametrize("status", [4, 99, -1])
 def test_a_status_of_a_newer_version_reads_as_down(status: int) -> None:
-    """What is not understood must not take traffic."""
+    """An unknown status decodes as DOWN, so the instance receives no traffic."""
     message = model_pb2.Instance(id="a", host="h", port=1, weight=1.0)
     message.status = status  # type: ignore[assignment]
     assert codec.instance_from_wire(message).status is Status.DOWN
@@ -66,8 +66,8 @@ def test_encoding_does_not_depend_on_the_order_of_metadata() -> None:
 
 
 @pytest.mark.parametrize("body", [b"\xff", b"\x0a\x05ab", b"\x0a\x02\xff\xfe", b"\x0b"])
-def test_what_is_no_message_is_an_invalid_argument(body: bytes) -> None:
-    """Truncated, mutated and not UTF-8: one documented error, which names the type."""
+def test_a_malformed_message_is_an_invalid_argument(body: bytes) -> None:
+    """A malformed body raises `InvalidArgumentError` with the message type."""
     with pytest.raises(InvalidArgumentError) as error:
         codec.decode(model_pb2.ServiceKey, body)
     assert error.value.fields == {"type": "ServiceKey"}
@@ -78,7 +78,7 @@ def _all_errors() -> list[type[SsGovernError]]:
 
 
 @pytest.mark.parametrize("kind", _all_errors(), ids=lambda kind: kind.__name__)
-def test_errors_come_back_as_they_went(kind: type[SsGovernError]) -> None:
+def test_errors_round_trip(kind: type[SsGovernError]) -> None:
     """Class, code, retry, message and fields of an error survive the wire."""
     error = (
         CorruptionError("m", segment="s", offset=1, shard=2)
@@ -94,21 +94,21 @@ def test_errors_come_back_as_they_went(kind: type[SsGovernError]) -> None:
 
 
 def test_codes_are_unique() -> None:
-    """A code names one kind of error."""
+    """Each error code belongs to exactly one error class."""
     codes = [kind.code for kind in _all_errors()]
     assert len(codes) == len(set(codes))
     assert set(codes) == set(ErrorCode)
 
 
 def test_an_error_of_a_newer_version() -> None:
-    """An unknown code keeps its number; an unknown retry means never."""
+    """An unknown error code is kept in the fields, and an unknown retry value becomes NEVER."""
     error = error_from_wire(999, 77, "new", {"a": "b"})
     assert error.fields == {"a": "b", "code": "999"}
     assert error.retry is Retry.NEVER
 
 
 def test_text_that_is_not_utf_8_is_refused_by_protobuf_in_pure_python_too() -> None:
-    """As it is installed where there is no compiled one, on Alpine for one."""
+    """Invalid UTF-8 is also rejected with pure-Python protobuf, as installed on Alpine."""
     said = (
         "from ssgovern.errors import InvalidArgumentError\n"
         "from ssgovern.wire.codec import decode\n"

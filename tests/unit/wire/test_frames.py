@@ -22,7 +22,7 @@ from ssgovern.wire.frames import (
 
 
 def test_the_longest_frame_passes_and_one_byte_more_does_not() -> None:
-    """The limit is on the header: no body of a frame that is too long is stored."""
+    """An oversized frame is rejected from its header, before its body is buffered."""
     reader = FrameReader()
     reader.receive_data(encode_frame(1, 2, 3, b"x" * limits.FRAME_BODY_BYTES_MAX))
     assert reader.next_frame() is not None
@@ -43,8 +43,8 @@ def test_the_longest_frame_passes_and_one_byte_more_does_not() -> None:
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\x00",
     ],
 )
-def test_what_is_no_frame(header: bytes) -> None:
-    """Lengths, kinds and flags that cannot be are a protocol error, as are other protocols."""
+def test_invalid_headers_are_rejected(header: bytes) -> None:
+    """An invalid length, kind or flag, or another protocol's bytes, is a protocol error."""
     reader = FrameReader()
     reader.receive_data(header)
     with pytest.raises(RemoteProtocolError):
@@ -74,7 +74,7 @@ def test_messages_are_cut_at_the_chunk(extra: int) -> None:
 
 
 def test_a_message_beyond_the_limit() -> None:
-    """Parts are not collected without end."""
+    """The assembler rejects partial messages beyond its byte limit."""
     assembler = MessageAssembler(bytes_max=100)
     assert assembler.add((4, FLAG_MORE, 40, 1, b"x" * 60)) is None
     with pytest.raises(RemoteProtocolError):
@@ -83,7 +83,7 @@ def test_a_message_beyond_the_limit() -> None:
 
 @pytest.mark.parametrize("record", [b"\x16\x03\x01\x02\x00", b"\x15\x03\x03\x00\x02"])
 def test_records_of_tls_are_recognised(record: bytes) -> None:
-    """Who mixes up ports with and without TLS is told so, and not that a frame is too long."""
+    """A TLS record on a plain connection is reported as TLS, not as an oversized frame."""
     reader = FrameReader()
     reader.receive_data(record + b"\x00" * 20)
     with pytest.raises(RemoteProtocolError, match="records of TLS"):
@@ -91,15 +91,15 @@ def test_records_of_tls_are_recognised(record: bytes) -> None:
 
 
 def test_an_answer_of_http_is_recognised() -> None:
-    """Who names the port of the console where the native one is meant is told so."""
+    """An HTTP response on a native connection is reported as HTTP."""
     reader = FrameReader()
     reader.receive_data(b"HTTP/1.1 400 Bad Request\r\n")
     with pytest.raises(RemoteProtocolError, match="speaks HTTP"):
         reader.next_frame()
 
 
-def test_no_turned_bit_passes_a_checked_frame() -> None:
-    """Whichever it is: the frame is refused, or the reader waits for a longer one."""
+def test_no_flipped_bit_passes_a_checked_frame() -> None:
+    """A checksummed frame with any bit flipped is never delivered."""
     sealed = encode_checked_frame(Kind.PUSH, 121, 7, b"register orders-1")
     reader = CheckedFrameReader()
     reader.receive_data(sealed)

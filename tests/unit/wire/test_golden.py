@@ -1,4 +1,4 @@
-"""The bytes of every message, for ever: what is on a wire or a disk somewhere must stay readable.
+"""Golden bytes of every message: data from earlier versions must stay readable.
 
 Each file under `golden/` holds one frame (or one log record, or one snapshot chunk) in hex. A
 change to an existing file is a change of the protocol or of the disk format.
@@ -171,7 +171,7 @@ RESPONSES: dict[MessageType, Message] = {
     **cluster_messages.RESPONSES,
     **access_messages.RESPONSES,
     **applied_messages.RESPONSES,
-    # The answer is the operation's own.
+    # The response type depends on the operation.
     MessageType.CAPABILITY: configuration_messages.ITEM,
     **observing_messages.RESPONSES,
     MessageType.NAMESPACES: native_pb2.NamespacesResponse(namespaces=["prod", "测试"], more=True),
@@ -197,7 +197,7 @@ OTHER_REQUESTS: dict[str, tuple[MessageType, Message]] = {
             service=KEY, known=[native_pb2.KnownService(service=KEY, epoch=1, revision=2)]
         ),
     ),
-    # What clients of a cluster say besides; the bytes of those before them stay as they were.
+    # Fields for clusters are separate cases, so the older golden files stay unchanged.
     "node-heartbeat-full": (
         MessageType.NODE_HEARTBEAT,
         peer_pb2.NodeHeartbeatRequest(node_id=3, session=17, disk_full=True),
@@ -225,7 +225,7 @@ OTHER_REQUESTS: dict[str, tuple[MessageType, Message]] = {
             pattern=native_pb2.Pattern(namespace="prod"), shards=cluster_messages.MAP_BITS
         ),
     ),
-    # What is asked on behalf of a lease.
+    # Requests on behalf of a lease.
     "register-lease": (
         MessageType.REGISTER,
         native_pb2.RegisterRequest(
@@ -273,7 +273,7 @@ CHUNK = log_pb2.SnapshotChunk(
 
 
 def _cases() -> dict[str, tuple[Message, bytes]]:
-    """Return, by file name, each message and its bytes as they go out."""
+    """Return each message and its encoded bytes, by file name."""
     cases: dict[str, tuple[Message, bytes]] = {}
     for kind, messages in (
         (Kind.REQUEST, REQUESTS),
@@ -333,8 +333,8 @@ def wrapped(data: bytes) -> str:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_bytes_are_what_they_were(name: str, pytestconfig: pytest.Config) -> None:
-    """A message is encoded to the very bytes that were checked in."""
+def test_messages_match_golden_bytes(name: str, pytestconfig: pytest.Config) -> None:
+    """Each message encodes to exactly its golden bytes."""
     _, data = CASES[name]
     path = GOLDEN / f"{name}.hex"
     if pytestconfig.getoption("--rewrite-golden"):
@@ -396,7 +396,7 @@ def _defined() -> dict[str, Descriptor]:
 
 
 def test_every_field_of_every_message_is_in_some_file() -> None:
-    """Nothing of the protocol, the log or the snapshots is without checked-in bytes."""
+    """Every field of every wire, log and snapshot message is set in some golden file."""
     found: dict[str, set[str]] = {}
     for message, _ in CASES.values():
         _reached(message, found)

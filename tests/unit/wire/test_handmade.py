@@ -1,4 +1,4 @@
-"""Encodings made by hand are those of protobuf."""
+"""The hand-written encoders agree with protobuf."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ INSTANCES = st.builds(
 
 @given(NUMBERS)
 def test_varint(number: int) -> None:
-    """A number reads as itself."""
+    """Protobuf decodes a hand-encoded varint to the same number."""
     encoded = b"\x18" + handmade.varint(number)
     assert native_pb2.RegisterResult.FromString(encoded).revision == number
 
@@ -45,7 +45,7 @@ def test_registered_record(
     instance: model_pb2.Instance,
     session_id: bytes,
 ) -> None:
-    """The body of a registration's log entry is that of the message, byte by byte."""
+    """A hand-encoded registration record has the same bytes as protobuf's encoding."""
     key = ServiceKey(namespace, group, service)
     message = log_pb2.Record(
         time_ms=time_ms,
@@ -61,7 +61,7 @@ def test_registered_record(
 def test_registered_instance(
     instance: model_pb2.Instance, revision: int, time_ms: int, out_of_service: bool
 ) -> None:
-    """What the node sets is set, whatever the client had put there; the rest is the client's."""
+    """Fields that the node sets override the client's values, and the rest are kept."""
     lie = model_pb2.Instance()
     lie.CopyFrom(instance)
     lie.unhealthy, lie.out_of_service = True, True
@@ -76,7 +76,7 @@ def test_registered_instance(
 
 @given(NAMES, POSITIVE, POSITIVE)
 def test_register_response(instance_id: str, epoch: int, revision: int) -> None:
-    """An answer is that of the message; answers joined are the answer of the batch."""
+    """A hand-encoded response matches protobuf, and concatenated ones form a batch response."""
     result = native_pb2.RegisterResult(instance_id=instance_id, epoch=epoch, revision=revision)
     made = handmade.register_response(instance_id, epoch, revision)
     assert made == encode(native_pb2.RegisterResponse(results=[result]))
@@ -94,7 +94,7 @@ def test_a_registration_is_read_back_as_it_was(
     session_id: bytes,
     condition: native_pb2.Condition | None,
 ) -> None:
-    """Who replays the log applies the very bytes that the primary applied."""
+    """A registration round-trips through the log, so replicas apply the same bytes."""
     record = InstanceToRegister(
         ServiceKey("n", "g", "s"),
         instance.id,
@@ -114,7 +114,7 @@ def test_a_registration_is_read_back_as_it_was(
 
 @pytest.mark.parametrize("kind", ["deregistered", "updated", "session_ended", "epoch_started"])
 def test_other_records_stay_messages(kind: str) -> None:
-    """Only registrations have a form of their own."""
+    """Records other than registrations decode to plain protobuf messages."""
     record = log_pb2.Record(time_ms=5)
     getattr(record, kind).SetInParent()
     assert decode_record(encode_record(record)) == record
@@ -143,7 +143,7 @@ def test_replication_batch(
     appends: list[tuple[int, int, tuple[int, int], int, list[bytes], list[int]]],
     appended: list[tuple[int, int, int, int]],
 ) -> None:
-    """A batch with its messages is that of the message, byte by byte."""
+    """A hand-encoded replication batch has the same bytes as protobuf's encoding."""
     message = peer_pb2.ReplicationBatch(
         node_epoch=node_epoch,
         appends=[

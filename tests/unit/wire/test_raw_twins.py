@@ -1,4 +1,4 @@
-"""Messages that carry encoded instances are, on the wire, those that carry instances."""
+"""Raw twins, which carry pre-encoded instances, are wire-compatible with the originals."""
 
 from __future__ import annotations
 
@@ -74,14 +74,14 @@ if hasattr(raw_pb2, "RawRecord"):
 
 @pytest.mark.parametrize(("original", "twin"), PAIRS)
 def test_twins_have_the_same_bytes(original: Message, twin: Message) -> None:
-    """Encoding a twin gives what encoding the original gives, and decodes as it."""
+    """A twin encodes to the original's bytes and decodes as the original."""
     assert encode(twin) == encode(original)
     assert type(original).FromString(twin.SerializeToString()) == original
 
 
 @pytest.mark.parametrize(("original", "twin"), PAIRS)
 def test_twins_have_the_same_fields(original: Message, twin: Message) -> None:
-    """Number, name, label and type are equal, but that some messages are bytes in the twin."""
+    """A twin's fields match the original's, except that some messages become bytes."""
     bytes_type = raw_pb2.RawSnapshot.DESCRIPTOR.fields_by_name["instances"].type
     theirs = original.DESCRIPTOR.fields_by_number
     for field in twin.DESCRIPTOR.fields:
@@ -90,8 +90,8 @@ def test_twins_have_the_same_fields(original: Message, twin: Message) -> None:
         assert (field.name, field.is_repeated) == (of.name, of.is_repeated)
         assert as_bytes or field.type == of.type
         assert as_bytes or of.message_type is not model_pb2.Instance.DESCRIPTOR
-    # A record has other kinds of entries besides, and of an instance few fields have to be known,
-    # which is only ever read; all other twins are complete.
+    # The record twin omits other kinds of entries, and the read-only instance twin omits most
+    # fields; all other twins are complete.
     left_out = sorted(set(theirs) - set(twin.DESCRIPTOR.fields_by_number))
     assert original.DESCRIPTOR is model_pb2.Instance.DESCRIPTOR or all(
         theirs[number].containing_oneof is not None for number in left_out
