@@ -34,7 +34,7 @@ from ssgovern.node.metrics.histogram import Histogram
 from ssgovern.registry.state import ShardState
 from ssgovern.replication.primary import NO_WAITER, Proposal, Waiter
 from ssgovern.replication.replicated import ReplicatedPrimary
-from ssgovern.storage.format import LogEntry, committed_record
+from ssgovern.storage.format import ENTRY, LogEntry, committed_record
 from ssgovern.storage.wal import Wal
 from ssgovern.wire.records import Record, encode_record
 
@@ -299,7 +299,11 @@ class LogDriver:
 
         Proposals that a full disk rejects are answered here.
         """
-        entries = [LogEntry(p.shard, p.epoch, p.revision, p.body) for p in batch.proposals]
+        # Hot path: skips the named tuple's constructor, which is written in Python.
+        new = tuple.__new__
+        entries = [
+            new(LogEntry, (p.shard, p.epoch, p.revision, p.body, ENTRY)) for p in batch.proposals
+        ]
         for write in batch.writes:
             entries += write.entries
         try:
