@@ -77,7 +77,7 @@ async def fan_out(bench: Bench) -> list[Result]:
     p99 = percentile(delays, 0.99)
     return [
         Result(
-            f"one change to {count:,} subscribers on as many connections, last one told: p99",
+            f"one change to {count:,} subscribers on as many connections, last one notified: p99",
             {OURS: Figure(p99, "s", delays[0], delays[-1])},
             wanted="≤ 300 ms",
             met=p99 <= 0.3,
@@ -284,7 +284,7 @@ async def crash(bench: Bench) -> list[Result]:
     delays.sort()
     return [
         Result(
-            "process killed, its watcher told: worst",
+            "process killed, its subscriber notified: worst",
             {OURS: Figure(delays[-1], "s", delays[0], delays[-1])},
             wanted="≤ 2 s",
             met=delays[-1] <= 2.0,

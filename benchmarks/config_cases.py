@@ -132,6 +132,7 @@ async def reads(bench: Bench) -> list[Result]:
                 body = _publish(_item(number), "1")
                 writer.send(encode_frame(Kind.REQUEST, MessageType.CAPABILITY, 2, body))
             await asyncio.sleep(0.5)
+            close_all([writer])
             measured = await drive(
                 [server.address],
                 lambda index, tally: Reading(index, tally, 16),
@@ -145,7 +146,6 @@ async def reads(bench: Bench) -> list[Result]:
                 ),
             )
             rates.append(measured.rate)
-            close_all([writer])
     rate = statistics.median(rates)
     return [
         Result(
@@ -175,7 +175,7 @@ async def followers(bench: Bench) -> list[Result]:
     p99 = percentile(delays, 0.99)
     return [
         Result(
-            f"configuration: one version of 1 KB to {count:,} followers, last one told: p99",
+            f"configuration: one version of 1 KB to {count:,} followers, last one notified: p99",
             {OURS: Figure(p99, "s", delays[0], delays[-1])},
             wanted="≤ 500 ms",
             met=p99 <= 0.5,

@@ -128,7 +128,7 @@ def test_a_new_primary_that_lacks_what_was_committed_is_found(cluster: Cluster) 
     assert cluster.violation() == "P5:"
 
 
-def test_a_gap_and_an_epoch_that_falls_are_found(cluster: Cluster) -> None:
+def test_a_gap_is_found(cluster: Cluster) -> None:
     """A gap in the revisions is a violation."""
     cluster.epoch(0, 1)
     cluster.start(0, 1, 1)
