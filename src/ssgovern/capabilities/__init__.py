@@ -1,1 +1,1 @@
-"""Capabilities: each is one folder, from what its log means to its page of the console."""
+"""Capabilities, one per folder: each has all its layers, from state machine to console pages."""

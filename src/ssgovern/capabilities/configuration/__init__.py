@@ -1,4 +1,4 @@
-"""The configuration centre: items with versions that programs follow."""
+"""The configuration centre: versioned items that programs subscribe to."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ def is_unchanged(new: pb.ConfigVersion, present: pb.ConfigVersion) -> bool:
 
 
 def counterpart_conflict(name: str, version: int) -> RevisionConflictError:
-    """Return the error for an item whose counterpart changed after validation."""
+    """Return the error for an item whose schema changed after validation, or vice versa."""
     other = "the item that it describes" if name.endswith(SCHEMA) else "its schema"
     return RevisionConflictError(
         f"{name}: {other} changed during validation: publish again", version=version

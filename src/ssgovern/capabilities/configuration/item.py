@@ -38,13 +38,17 @@ _UNENCRYPTED: Mapping[int, str] = MappingProxyType({})
 
 
 class Location(NamedTuple):
-    """The keys of an item. Its shard is not cached here: the simulator varies the mapping."""
+    """The keys of an item.
+
+    The shard is left out, because locations are cached and the simulator varies how keys map to
+    shards.
+    """
 
     topic: ServiceKey
     counterpart: ServiceKey
     """The topic of the item's schema; for a schema, the topic of the item that it describes."""
     name: ServiceKey
-    """As clients and access rules name the item."""
+    """The item's key as clients and access rules write it, without the capability prefix."""
 
 
 @lru_cache(maxsize=16_384)
@@ -57,7 +61,7 @@ def locate(namespace: str, group: str, name: str) -> Location:
 
 @lru_cache(maxsize=16_384)
 def topics_of(namespace: str, group: str, name: str) -> tuple[ServiceKey, ServiceKey]:
-    """Return the topic of an item and that of its counterpart, without validating the names."""
+    """Return an item's topic and its `Location.counterpart`, without validating the names."""
     namespace, group, _ = _group_topic(namespace, group)
     other = name.removesuffix(SCHEMA) if name.endswith(SCHEMA) else name + SCHEMA
     return ServiceKey(namespace, group, name), ServiceKey(namespace, group, other)
@@ -116,7 +120,7 @@ class Item(Topic[PushedVersion]):
 
     @property
     def newest(self) -> int:
-        """The version that a conditional publish must name; 0 if the item is deleted."""
+        """The number that a publish's `if_version` must match; 0 if the item is deleted."""
         return self.last if PRESENT in self.documents or TRIAL in self.documents else 0
 
     def number_of(self, document_id: str) -> int:
@@ -143,12 +147,12 @@ class Item(Topic[PushedVersion]):
             self.key_ids = {**self.key_ids, self.last: version.key_id}
 
     def replace(self, version: pb.ConfigVersion) -> None:
-        """Store a kept version again, encrypted with another key."""
+        """Replace a stored version with its re-encrypted copy."""
         self.stored[version.version - self.oldest] = encode(version)
         self.key_ids = {**self.key_ids, version.version: version.key_id}
 
     def restore(self, versions: Sequence[bytes]) -> int:
-        """Append at least one version from a snapshot; return the revision of the last."""
+        """Append versions from a snapshot (at least one); return the last version's revision."""
         for_all = None
         for encoded in versions:
             version = pb.ConfigVersion.FromString(encoded)
@@ -164,7 +168,11 @@ class Item(Topic[PushedVersion]):
         return version.revision
 
     def trim(self, kept: int, kept_after_ms: int) -> None:
-        """Drop old versions, except the last `kept`, those after a time, and the present one."""
+        """Drop old versions.
+
+        The newest `kept` versions, those published after `kept_after_ms` and the present version
+        are retained, up to `limits.CONFIG_VERSIONS_MAX` in total.
+        """
         versions = self.stored
         if TRIAL in self.documents and PRESENT in self.documents:
             kept = max(kept, self.last - self.number_of(PRESENT) + 1)
@@ -181,9 +189,9 @@ class Item(Topic[PushedVersion]):
             self.key_ids = {n: key_id for n, key_id in self.key_ids.items() if n >= oldest}
 
     def forget_superseded(self, document_id: str) -> None:
-        """Free the content of a document's last change in the history, before its next change.
+        """Drop the content from a document's last history entry, before a new change is added.
 
-        A follower that missed the older change only receives the newer one.
+        That content is no longer needed: a lagging follower receives only the newest change.
         """
         history = self.history
         index = len(history)
@@ -216,13 +224,13 @@ def clear_content(version: pb.ConfigVersion) -> None:
     """Remove the content of a version."""
     version.content = b""
     if version.secret:
-        # A checksum would confirm a guess at the secret.
+        # The checksum would let a reader verify a guess at the secret content.
         version.checksum = b""
         version.key_id = ""
 
 
 def restore_from(version: pb.ConfigVersion, before: pb.ConfigVersion) -> None:
-    """Give a version the content of an earlier one, unless it already carries it encrypted."""
+    """Copy the content of `before` into `version`, unless `version` already has ciphertext."""
     if version.key_id:
         return
     version.type = before.type

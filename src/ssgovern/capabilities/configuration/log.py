@@ -112,7 +112,7 @@ class Items(Part):
     def put(
         self, key: ServiceKey, revision: int, time_ms: int, entry: pb.ConfigPublished
     ) -> Outcome:
-        """Add a version that passed `refusal`, and trim old ones. Consumes `entry`."""
+        """Add a version that `refusal` did not reject, and trim old versions. Mutates `entry`."""
         item = self.topics.get(key) or self.get_or_create(key)
         documents, version = item.documents, entry.version
         document_id = version.id = TRIAL if version.HasField("audience") else PRESENT
@@ -129,7 +129,8 @@ class Items(Part):
             self.note(item, revision, document_id, pushed.encoded)
             documents[document_id] = pushed
         if pushed is None or (document_id == PRESENT and len(documents) > 1):
-            # A version for all programs ends a trial or a release; a deletion ends all documents.
+            # A non-trial version removes the trial document and the prepared marker. A deletion
+            # removes the present version's document too.
             for ended in [each for each in documents if each != PRESENT or pushed is None]:
                 item.forget_superseded(ended)
                 self.note(item, revision, ended, None)
@@ -165,11 +166,13 @@ class Items(Part):
         item = self.topics.get(key)
         if item is not None and item.stored:
             last = item.stored[-1]
-            # Searching for the checksum is cheaper than decoding, and usually settles it.
+            # Avoid decoding the last version: if its bytes do not contain the new checksum, the
+            # content has changed.
             if (version.restores or version.checksum in last) and item.newest:
                 existing = pb.ConfigVersion.FromString(last)
                 if is_unchanged(version, existing):
-                    # Checked before `if_version`, which a retry would no longer satisfy.
+                    # Succeed without checking `if_version`: this may be a retry of a publish that
+                    # already advanced the version.
                     encoded = encode(without_content(existing))
                     return Outcome(encoded=encoded, instance_revision=existing.revision)
             if PRESENT not in item.documents and version.deleted:
@@ -181,7 +184,10 @@ class Items(Part):
     def refusal(
         self, key: ServiceKey, counterpart: ServiceKey, entry: pb.ConfigPublished
     ) -> Outcome | None:
-        """Return why a version is rejected, or None. Fills in the content that it restores."""
+        """Return an error outcome if the entry's version must be rejected, else None.
+
+        For a restore, also copies the earlier version's content into the entry.
+        """
         item = self._item(key)
         version = entry.version
         if entry.HasField("if_version"):
@@ -265,7 +271,10 @@ class Items(Part):
         return Outcome(encoded=encode(without_content(version)), before=previous)
 
     def mark_prepared(self, key: ServiceKey, revision: int, marker: bytes | None) -> None:
-        """Set or clear an item's prepared marker. Revision 0, for a restore, pushes nothing."""
+        """Set or clear the marker that an item is prepared for a release.
+
+        `revision` is 0 while loading a snapshot; followers are then not notified.
+        """
         item = self.get_or_create(key)
         if revision:
             self.note(item, revision, PREPARED, marker)
@@ -325,7 +334,7 @@ class Items(Part):
         for new in resealed.versions:
             version = None if item is None else item.decoded(new.version)
             if item is None or version is None:
-                # Trimmed since it was re-encrypted.
+                # The version was trimmed after this entry was built.
                 continue
             _reseal(version, new)
             item.replace(version)

@@ -42,7 +42,10 @@ def published(proposal: Proposal, outcome: Outcome) -> bytes:
 
 
 def encoded_changes(changes: Iterable[Changed]) -> bytes:
-    """Return `changes`, to be appended to a PublishConfigResponse for a forwarding node's audit."""
+    """Encode the `changes` field, to be appended to an encoded PublishConfigResponse.
+
+    The node that forwarded the request needs the changes for its audit log.
+    """
     response, chars_max = pb.PublishConfigResponse(), limits.AUDIT_TEXT_CHARS_MAX
     for name, before, after in changes:
         response.changes.add(name=name, before=before[:chars_max], after=after[:chars_max])
@@ -87,7 +90,8 @@ def _validated(
     """Build the draft of a request, validate it, and pass it to `then`."""
     version = request.version
     if not call.is_node:
-        # Otherwise a publisher could have ciphertext from an old backup decrypted.
+        # Accept ciphertext only from nodes. Otherwise a client could submit ciphertext from an old
+        # backup and have this node decrypt it.
         version.key_id = ""
     author = version.author if call.is_node else call.name
     try:
@@ -103,7 +107,8 @@ def _validated(
         then(call, draft)
         return
     if validation.secret and not is_publish:
-        # Otherwise trial schemas could confirm guesses at a secret and leave no audit entry.
+        # In a dry run, do not check a schema against its secret item: a caller could probe the
+        # secret with crafted schemas and leave no audit entry.
         validation = validation._replace(present=None)
     call.compute(validate, validation, then=lambda _: then(call, draft), long=validation.is_long)
 

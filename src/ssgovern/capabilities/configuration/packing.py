@@ -1,8 +1,9 @@
 """Packs superseded versions into shared blocks, to limit heap fragmentation. Pure; memory only.
 
-A version is allocated among the short-lived buffers of requests, and leaves a hole beside it that
-is too small for the next version: a quarter of the heap with versions of 1 KB. Packing frees these
-allocations. In an item's list of versions, one block stands in the place of each of its members.
+A version is allocated among short-lived request buffers. Once freed, those buffers leave holes too
+small for the next version; with 1 KB versions the holes take a quarter of the heap. Packing copies
+several versions into one block and frees the originals. In an item's list of versions, the slot of
+each packed version then refers to that block.
 """
 
 from __future__ import annotations
@@ -15,13 +16,19 @@ BLOCK_VERSIONS = 4
 """A block holds versions 1 to 4, or 5 to 8, and so on."""
 
 _HEADER = Struct(f"<x{BLOCK_VERSIONS + 1}H")
-"""A zero byte, with which no protobuf message begins, and the offsets around the members."""
+"""A block's header: a zero byte, each version's start offset, and the end offset.
+
+No protobuf message starts with a zero byte, so that byte distinguishes a block from a version.
+"""
 _BLOCK_BYTES_MAX = 32 << 10
-"""Beside longer versions the holes are negligible."""
+"""Maximum block size. Larger versions stay unpacked, as they cause little fragmentation."""
 
 
 def pack_superseded(stored: list[bytes]) -> None:
-    """Pack the versions before the last one. The last one must be the first of a new block."""
+    """Pack the `BLOCK_VERSIONS` versions that precede the newest one.
+
+    Call this only when the newest version's number starts a new block (5, 9, and so on).
+    """
     members = stored[-1 - BLOCK_VERSIONS : -1]
     offsets = list(accumulate(map(len, members), initial=_HEADER.size))
     if len(members) == BLOCK_VERSIONS and offsets[-1] <= _BLOCK_BYTES_MAX:
@@ -30,7 +37,7 @@ def pack_superseded(stored: list[bytes]) -> None:
 
 
 def unpack(stored: bytes, number: int) -> bytes:
-    """Return an encoded version from its element of the list, whether that is a block or not."""
+    """Return version `number` from `stored`, which is a block or the encoded version itself."""
     if stored[0]:
         return stored
     offsets, index = _HEADER.unpack_from(stored), (number - 1) % BLOCK_VERSIONS

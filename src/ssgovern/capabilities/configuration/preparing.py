@@ -62,7 +62,7 @@ class PreparedItems:
         self._items = items
         self.releases = Releases()
         self.prepared: dict[ServiceKey, Prepared] = {}
-        """By item topic."""
+        """The prepared version of each item, by topic."""
 
     def __repr__(self) -> str:
         return f"<PreparedItems prepared={len(self.prepared)} {self.releases!r}>"

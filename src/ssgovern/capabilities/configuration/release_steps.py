@@ -94,7 +94,7 @@ def _shard_of(key: ServiceKey) -> ShardId:
 
 
 def _check(attempt: pb.ConfigAttempt, members: Collection[pb.ConfigMember]) -> None:
-    """Check the size and names of a release; they are pushed with each of its versions."""
+    """Check a release's item count and names, which are pushed with every version in it."""
     limit = limits.CONFIG_RELEASE_ITEMS_MAX
     if len(members) > limit:
         raise LimitExceededError(

@@ -1,12 +1,12 @@
 """The coordinator side of a release's two-phase commit: the releases decided in one shard.
 
-Pure. A release publishes versions of several items atomically, across shards. One entry in the
-shard of the release's name decides it. Each item is prepared before that entry and settled after it
-(see `preparing`).
+Pure. A release publishes versions of several items atomically, across shards. The decision is one
+log entry, in the shard that the release's name hashes to. Each item is prepared before that entry
+and settled (committed or rolled back) after it; see `preparing`.
 
-Invariants: a name has at most one attempt, identified by the log position where it began. A new
-attempt replaces an undecided one; a published one is kept forever. So if the log has reached an
-attempt's position and the attempt is not stored here, it is abandoned for good.
+Invariants: a release name has at most one attempt, identified by the log position where the attempt
+began. A new attempt replaces an undecided one; a published one is kept forever. So if the log has
+reached an attempt's position and the attempt is not stored here, it is abandoned for good.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.errors import InvalidArgumentError
 
 _ERRORS_MAX = 100
-"""The most relevant of this many errors is reported."""
+"""Maximum number of validation errors examined; only the most relevant one is reported."""
 _MESSAGE_CHARS_MAX = 300
 
 

@@ -1,7 +1,8 @@
 """Encrypts and decrypts the content of secret items.
 
-Invariants: the first key encrypts and every key decrypts; ciphertext is bound to its item and does
-not decrypt as another item's; checksums are keyed, so stored bytes cannot confirm a guess.
+Invariants: new content is encrypted with the first key, and the other keys only decrypt; ciphertext
+copied to another item does not decrypt; checksums are HMACs, so they cannot be used to verify a
+guess at the content.
 """
 
 from __future__ import annotations
@@ -103,7 +104,7 @@ class Keys:
                 f"{version.key_id}, which this node does not have: add it to config.keys_file",
                 key=version.key_id,
             )
-        # Deferred for the same reason as in `_Key`.
+        # Imported lazily: only nodes that have keys need the library.
         from cryptography.exceptions import InvalidTag
 
         nonce, sealed = version.content[:_NONCE_BYTES], version.content[_NONCE_BYTES:]

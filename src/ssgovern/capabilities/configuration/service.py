@@ -186,7 +186,7 @@ class ConfigService:
     def publish(
         self, request: pb.PublishConfigRequest, draft: VersionDraft, waiter: Waiter
     ) -> None:
-        """Propose a validated draft to the log; for a protected item, as awaiting approval."""
+        """Propose a validated draft to the log. A protected item's draft then awaits approval."""
         self._finish(request, draft)
         location, entry, _ = draft
         if self.is_protected(location.name):
@@ -238,7 +238,8 @@ class ConfigService:
         elif version.deleted:
             return
         newest = None if item is None else item.decoded(item.last)
-        # Checksum with the previous key, or unchanged content would look like a new version.
+        # Compute the checksum with the previous version's key. Otherwise, after a key rotation,
+        # unchanged content would get a different checksum and create a new version.
         self.keys.seal(key, version, "" if newest is None else newest.key_id)
 
     def changes_of(self, name: ServiceKey, outcome: Outcome) -> list[Changed]:
@@ -323,7 +324,7 @@ class ConfigService:
                 version = item.present
                 found = None
                 if version is not None and request.search:
-                    # Searching a secret would confirm guesses at it.
+                    # Never search secret content: a match would confirm a guess at the secret.
                     content = b"" if version.secret else version.content
                     searched_bytes += searching.ITEM_BYTES + len(content)
                     found = searching.find(content, request.search)
@@ -399,7 +400,7 @@ class ConfigService:
         )
 
     def has_proposed(self, request: pb.DecideConfigRequest, author: str) -> bool:
-        """Whether the person behind `author` made the proposal."""
+        """Whether the proposal was made by the user that `author` (a user or token) belongs to."""
         key = topic_of(CONFIG, checks.service_key(request.item))
         part = self._part(shard_of(*key))
         found = None if part is None else part.proposals.get(key, request.proposal)
@@ -428,10 +429,10 @@ class ConfigService:
         return {key_id: count for key_id, count in used.items() if key_id not in self.keys}
 
     def next_resealing(self, request: pb.RotateConfigKeyRequest) -> Resealing | None:
-        """Re-encrypt, with the first key, the next batch of versions that use another key.
+        """Re-encrypt the next batch of versions that do not use the current (first) key.
 
-        A batch belongs to one item. Returns None if none is left in the requested shards, which
-        this node must hold. Raises ConfigError if a version cannot be decrypted.
+        A batch belongs to one item. Returns None if no such version is left in the requested
+        shards, which this node must hold. Raises ConfigError if a version cannot be decrypted.
         """
         shards = mask_from_wire(request.shards) or ALL_SHARDS
         check_holds(self._registry.placement, shards)

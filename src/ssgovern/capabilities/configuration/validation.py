@@ -35,13 +35,13 @@ class Validation(NamedTuple):
     schema: Text | None = None
     """The schema that `text` must match."""
     present: Text | None = None
-    """If `text` is a schema, the present version that must match it."""
+    """If `text` is a schema: the present version of the item that the schema describes."""
     secret: bool = False
     """Whether to hide error details, which quote the content."""
 
     @property
     def is_long(self) -> bool:
-        """Whether it may be slow, and so must run off the event loop."""
+        """Whether the validation may be slow, and so must run off the event loop."""
         if self.schema is not None or self.text.name.endswith(SCHEMA):
             return True
         return len(self.text.content) > limits.CONFIG_INLINE_BYTES_MAX
@@ -102,7 +102,8 @@ def _check_fits(item: Text, schema: Text) -> None:
 
 
 def _schemas() -> ModuleType:
-    # Hide this optional package: jsonschema loads it for seconds, and we check no formats.
+    # Stop jsonschema from importing the optional rfc3987_syntax package. It takes seconds to load
+    # and is only needed for `format` checks, which are not used here.
     is_hidden = sys.modules.setdefault(_GRAMMAR, cast("ModuleType", None)) is None
     try:
         return import_module("ssgovern.capabilities.configuration.schema")

@@ -64,7 +64,10 @@ def _check_items(files: Mapping[str, str]) -> None:
 
 
 def _check_schemas(files: Mapping[str, str]) -> None:
-    """Validate files against their schemas if jsonschema is installed; nodes do it anyway."""
+    """Validate files against their schemas.
+
+    Skipped if jsonschema is not installed; nodes validate every publish in any case.
+    """
     if find_spec("jsonschema") is None:
         return
     for name, text in files.items():

@@ -45,7 +45,7 @@ def config_files(
 
 
 def write_file(path: Path, text: str, *, secret: bool = False) -> bool:
-    """Replace a file atomically if its content differs; return whether it did.
+    """Replace a file atomically if its content differs; return whether it was replaced.
 
     A new file with a secret is readable only by its owner.
     """

@@ -53,11 +53,15 @@ class PlannedChange(NamedTuple):
     wanted: DesiredItem | None
     present: ConfigVersion | None
     force: bool = False
-    """Set for a schema whose item changes too, so that the old item need not match it."""
+    """Whether to publish this schema without checking its item, which is about to be replaced."""
 
     @property
     def verb(self) -> str:
-        """The action's label. Whether a secret differs is known only after publishing it."""
+        """The label to print for this change.
+
+        A secret gets "compare secret": its checksum is hidden, so only publishing it shows whether
+        it differs.
+        """
         if self.wanted is None:
             return "delete"
         if self.present is None:
@@ -213,7 +217,7 @@ class ItemSync:
         )
 
     def _to_release(self, change: PlannedChange, content: bytes | None) -> ToRelease:
-        """Convert a change to a member of a release, with the same version condition."""
+        """Convert a change to a release member that is conditional on the compared version."""
         wanted, present = change.wanted, change.present
         number = 0 if present is None else present.version
         if wanted is None or content is None:

@@ -94,7 +94,7 @@ def _copied(source: Configuration, group: str, item: ConfigItem) -> DesiredItem:
         version.type,
         version.description,
         version.labels,
-        # An item that is secret at the destination stays secret.
+        # None rather than False, so that an item that is secret at the destination stays secret.
         True if version.secret else None,
     )
 

@@ -21,7 +21,7 @@ _LINE_CHARS_MAX = 1_000
 
 
 class DiffLine(NamedTuple):
-    """A diff line with its old and new line numbers; 0 where it is absent."""
+    """A diff line with its numbers in the old and new text; 0 if that text lacks the line."""
 
     sign: str
     """+, - or a space; @ stands for lines that are left out."""
@@ -37,7 +37,7 @@ class Diff(NamedTuple):
 
     lines: Sequence[DiffLine]
     more: int
-    """Lines that are not shown."""
+    """Number of lines that are not shown."""
 
 
 _Step = tuple[str, int, int, int, int]

@@ -1,8 +1,8 @@
 """The configuration pages: item list, versions, diffs and the editor.
 
-Reads and writes go through `configuration.http`. Invariants: a publication was first compared with
-the current version, and is rejected if that has changed since; syntax checks and diffs run outside
-the event loop.
+Reads and writes go through `configuration.http`. Invariants: the user reviews a diff against the
+current version before publishing an edit, and the edit is rejected if the item has changed since;
+syntax checks and diffs run outside the event loop.
 """
 
 from __future__ import annotations
@@ -317,7 +317,7 @@ class ConfigPages:
                 self._backend, call.scope, key, wanted, Condition(at), secret=secret
             )
         except RefusedError as refused:
-            # Unwrap it, so that the console translates it like other errors.
+            # Raise the inner error, so that the console translates it like other errors.
             raise refused.error from None
         call.queries.forget(of_versions(key))
         number = answer.version.version
@@ -372,7 +372,7 @@ class ConfigPages:
             self._access.check(call.who, action, *key)
 
     def _check_edit(self, call: ConsoleCall, key: ServiceKey) -> None:
-        """Require both rights, because the editor shows the current content."""
+        """Require read as well as publish rights, because the editor shows the current content."""
         self._check(call, "config-read", key)
         self._check(call, "config-publish", key)
 

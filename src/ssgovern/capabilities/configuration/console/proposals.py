@@ -28,7 +28,7 @@ class ProposalPreview(NamedTuple):
 
     @property
     def person(self) -> str:
-        """The proposing user, even if they used a token."""
+        """The user who made the proposal, directly or through one of their tokens."""
         return person_of(self.version.author)
 
 
@@ -40,7 +40,7 @@ def of_proposals(namespace: str, group: str, reach: Reach | None = None) -> tupl
 async def waiting_in(
     call: ConsoleCall, namespace: str, group: str, reach: Reach | None = None
 ) -> list[pb.ConfigProposal]:
-    """Return a group's proposals; empty on an error, which the rest of the page reports."""
+    """Return a group's proposals, or an empty list on error (the page shows errors elsewhere)."""
 
     async def ask() -> list[pb.ConfigProposal]:
         return await proposals_of(call.queries.gateway, namespace, group, reach)

@@ -7,7 +7,10 @@ from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _NAMES_SHOWN = 5
-"""Names shown per kind in an audience; a history page may list a hundred audiences."""
+"""Maximum number of zones, of names and of labels shown for one audience.
+
+Kept small, because a history page may list a hundred audiences.
+"""
 
 
 def template_globals(renderer: Renderer) -> dict[str, object]:

@@ -45,12 +45,12 @@ Form = Mapping[str, str]
 
 
 class ImportPreview(NamedTuple):
-    """A change that a file would make."""
+    """The change that importing an archive would make to one item."""
 
     key: ServiceKey
     item: Unpacked
     present: int
-    """The version that it would replace; 0: there is none."""
+    """The version that the import would replace; 0 for a new item."""
     compared: Diff | None = None
     fault: str = ""
     is_secret: bool = False
@@ -139,7 +139,10 @@ class Transfers:
     # --- planning an import ----------------------------------------------------------------
 
     async def _changes(self, call: ConsoleCall, form: Form) -> list[ImportPreview]:
-        """Return the archive's changed items, schemas first. Raises if any right is missing."""
+        """Return the items that the archive would change, schemas first.
+
+        Raises unless the caller may read and publish every item in the archive.
+        """
         try:
             raw = b64decode(form.get("file", ""), validate=True)
         except ValueError:

@@ -23,7 +23,7 @@ async def followers(context: ApiContext, request: ApiRequest) -> Answer:
 async def followers_of(
     gateway: Gateway, key: ServiceKey, listed_max: int
 ) -> bodies.ConfigFollowers:
-    """Count the followers by version, and list those first that need attention."""
+    """Count followers by version; list those with rejections first, then those on rare versions."""
     registry = await gateway.registry(key.namespace)
     found = await registry.configuration.followers(
         key.service, group=key.group, timeout=limits.HTTP_FORWARD_MS / 1000.0

@@ -1,9 +1,9 @@
 """Follows items over HTTP, by long poll or event stream.
 
-A prefix is followed in the same way as services. For a single item, the node's own client
-subscribes and rereads it from the primary on each change. HTTP clients never take part in trials.
-Invariant: a client that sends its last version always gets the newest one; versions published in
-quick succession may be coalesced.
+Following a prefix works as it does for services. For a single item, the node's own client
+subscribes and rereads the item from the primary on each change. HTTP clients never take part in
+trials. Invariant: a client that sends the last version number it saw always gets the newest
+version; versions published in quick succession may be coalesced.
 """
 
 from __future__ import annotations
@@ -126,7 +126,8 @@ async def _other_than(
     Returns None on timeout or shutdown.
     """
     while True:
-        # Clear before reading: the read covers earlier changes, the subscription later ones.
+        # Discard pending notifications before reading: the read includes those changes, and any
+        # later change triggers a new notification.
         notifications.take()
         try:
             number = (await items.versions_of(context.backend.gateway, key, before=1)).present
@@ -162,7 +163,7 @@ async def _events(
                 told = _change_body(topic_of(CONFIG, key), present)
                 yield event_bytes("item", told.model_dump(), str(known))
     except SsGovernError as error:
-        # The status is sent already, so the error is an event; the reader then connects again.
+        # The HTTP status was already sent, so send the error as an event; the client reconnects.
         yield failure(error)
     if context.watches.stopping:
         yield failure(ShuttingDownError("this node is stopping: try another"))

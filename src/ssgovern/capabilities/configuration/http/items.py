@@ -35,7 +35,10 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ANY = (1 << 64) - 1
-"""An unreachable version number. As a condition it fails, and the error has the actual one."""
+"""A version number higher than any real one.
+
+As `if_version` it always fails, with an error that carries the item's actual version.
+"""
 
 
 def item_of(request: ApiRequest) -> ServiceKey:
@@ -116,7 +119,8 @@ def _item_body(item: pb.ConfigItem) -> bodies.ConfigItem:
 async def item(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a version of an item with its content.
 
-    The ETag is the number to send in If-Match: the trial's version if there is one, else this one.
+    The ETag, for use in If-Match, is the number of the returned version. During a trial it is the
+    number of the trial version, unless a specific version was requested.
     """
     query = request.query
     assert isinstance(query, parameters.ConfigQuery), "parsed as the operation declares"
@@ -283,7 +287,7 @@ class Condition(NamedTuple):
     """The precondition of a change."""
 
     version: int | None = None
-    """The required newest version; 0 requires that there is none, None accepts any."""
+    """The version that the item must be at; 0: the item must not exist; None: any version."""
     any: bool = False
     """Whether the item must exist."""
 
@@ -437,7 +441,7 @@ async def seal_if_secret(
 
 
 async def _is_secret(gateway: Gateway, key: ServiceKey) -> bool:
-    """Whether an item's newest version is secret, which the next one inherits by default."""
+    """Whether an item's newest version is secret. New versions inherit this by default."""
     try:
         found = await versions_of(gateway, key, size=1)
     except NotFoundError:

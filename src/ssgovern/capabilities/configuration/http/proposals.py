@@ -37,7 +37,10 @@ async def proposals(context: ApiContext, request: ApiRequest) -> Answer:
 async def proposals_of(
     gateway: Gateway, namespace: str, group: str, reach: Reach | None
 ) -> list[pb.ConfigProposal]:
-    """Return a group's proposals, sorted by item. If there are too many, later shards are cut."""
+    """Return a group's proposals, sorted by item.
+
+    Only one page is read from each primary, so a very long list is incomplete.
+    """
     if reach is not None:
         reach = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
 

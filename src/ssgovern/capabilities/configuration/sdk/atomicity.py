@@ -1,8 +1,9 @@
 """Makes releases atomic for a program: it uses all versions of a release or none. Pure.
 
 Each version of a release lists all member items, with the log position at which each was prepared.
-A member is missing if the client's state of it is older than that position, or is still prepared
-for the release. Any other state, including a deletion, is the release's or a later one.
+A member is missing if the client's copy of that item is older than that position, or is still
+marked as prepared for the release. Otherwise the copy, even a deletion, comes from the release or
+from a later change.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ def usable(
     pending: Mapping[str, ItemState],
     is_followed: Callable[[str], bool],
 ) -> dict[str, ItemState]:
-    """Return the pending states that can replace the used ones without splitting a release.
+    """Return the pending states that a program can switch to without seeing a partial release.
 
     Members of a release for which `is_followed` is false are not waited for.
     """
@@ -40,7 +41,7 @@ def usable(
         return is_new and any(missing_members(state, used, candidates, is_followed))
 
     while incomplete := [name for name in candidates if is_incomplete(name)]:
-        # Dropping these can make another release incomplete.
+        # Holding back these items can make another release incomplete, so check again.
         for name in incomplete:
             del candidates[name]
     return candidates

@@ -42,7 +42,10 @@ T = TypeVar("T")
 _CAPABILITY = "config"
 _NEWEST = (1 << 64) - 1
 _UNREADABLE = LogPosition(_NEWEST, _NEWEST)
-"""Position of an item that the client may not read, so that no release waits for it."""
+"""The position assigned to an item that the client may not read.
+
+It is later than any real position, so the client never waits for that item to complete a release.
+"""
 
 
 class Configuration(Approving, ReleaseCalls):
@@ -358,7 +361,7 @@ class Configuration(Approving, ReleaseCalls):
         )
 
     async def _find(self, key: ServiceKey, timeout: float | None) -> ItemState | None:
-        """Return the state of a deleted or unreadable item; None for any other."""
+        """Return an empty state if the item is deleted or the client may not read it, else None."""
         request = pb.ReadConfigRequest(item=key_to_wire(key), before=1)
         try:
             found = await self._read(key, request, timeout)
@@ -410,7 +413,7 @@ class Configuration(Approving, ReleaseCalls):
 
 
 class ConfigCalls(RegistryBase):
-    """The part of `Registry` that knows the configuration."""
+    """The configuration methods of `Registry`."""
 
     @property
     def configuration(self) -> Configuration:

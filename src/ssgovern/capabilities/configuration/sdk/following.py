@@ -46,7 +46,10 @@ _RELEASE_POLL_S = 0.5
 
 
 Find = Callable[[str], Awaitable[ItemState | None]]
-"""Asks the primary about an item that was not pushed; None if it exists or is prepared."""
+"""Asks the primary about an item that was not pushed.
+
+Returns an empty state if the item is deleted or the client may not read it, else None.
+"""
 
 
 class ItemSource(NamedTuple):
@@ -81,7 +84,10 @@ class ItemFollower:
         self._is_open = False
         self._used: dict[str, ItemState] = {}
         self._absent: dict[str, None] = {}
-        """The most recent entries of `_used` without a version. Kept: a release may name them."""
+        """Names in `_used` whose item does not exist, oldest first.
+
+        Up to `_ABSENT_MAX` are remembered, because a release may list a deleted item as a member.
+        """
         self._pending: dict[str, ItemState] = {}
         """Received states that wait for the rest of their release."""
         self._unfetched: dict[str, ServiceView] = {}
@@ -145,11 +151,12 @@ class ItemFollower:
         if received is None or received.version == usage.version:
             return Usage(usage.version)
         if received.content is None and isinstance(self._targets[0], Pattern):
-            # Another program's secret that happens to match the prefix.
+            # The prefix matches a secret that this program may not read: report no rejection.
             return Usage(usage.version)
         reason = usage.rejection
         if received.secret or not reason:
-            # An error may quote the content, and reports are shown without the right to secrets.
+            # Send a generic reason: the error may quote secret content, and users can see these
+            # reports without the right `config-read-secret`.
             reason = f"version {received.version}: see the program's log"
         return Usage(usage.version, reason, received.revision)
 
@@ -212,7 +219,7 @@ class ItemFollower:
         self._pending[name] = ItemState(version, view.position, prepared_in(documents))
 
     def _newest(self, name: str) -> ConfigVersion | None:
-        """Return the newest version of an item that needs no fetch."""
+        """Return the item's pending version, or else the version in use."""
         state = self._pending.get(name) or self._used.get(name)
         return None if state is None else state.version
 
@@ -306,7 +313,7 @@ class ItemFollower:
                 # The view's position can advance without a change event.
                 self._receive(view)
             elif (found := await self._find(name)) is not None:
-                # Deleted long ago: a prefix subscription only receives existing items.
+                # The item is deleted or unreadable, so a prefix subscription will not deliver it.
                 self._pending.setdefault(name, found)
 
     def _view_of(self, name: str) -> ServiceView | None:
@@ -342,7 +349,8 @@ class ItemFollower:
             is_prefix = any(isinstance(each, Pattern) for each in self._targets)
             if not (self._is_open or is_prefix):
                 raise
-            # Use an unreadable secret without its content, so that it does not block other items.
+            # This program may not read the secret. Continue with the version's metadata only, so
+            # that other items are not blocked.
             version = pushed.version
         if self._unfetched.get(name) is view:
             self._receive(view, version)

@@ -66,7 +66,7 @@ class _Layer:
 def scoped_items(
     names: Sequence[str], group: str, service: str, instance: str
 ) -> Iterator[tuple[str, str, str]]:
-    """Yield scope, group and name of each layer of a service's instance, the widest first."""
+    """Yield (scope, group, item name) for each layer of an instance, widest scope first."""
     scopes = (
         ("namespace", DEFAULT_GROUP, ""),
         ("group", group, ""),
@@ -87,7 +87,10 @@ class ConfigLayers(Generic[T]):
         scopes: Mapping[ServiceKey, str],
         model: type[T] | None,
     ) -> None:
-        """`scopes` has the topic of each layer, lowest first; `source_of` takes a group."""
+        """`scopes` maps each layer's topic to its scope, lowest precedence first.
+
+        `source_of` returns the item source for a group name.
+        """
         self._layers = [_Layer(topic, scope) for topic, scope in scopes.items()]
         self._in_use: dict[ServiceKey, _Layer] | None = None
         """The layers as they were merged into `value`; None before the first merge."""
@@ -171,7 +174,7 @@ class ConfigLayers(Generic[T]):
             merged = _merged(merged, layer.value)
         value = cast("T", merged) if self._model is None else converted(merged, self._model)
         self._in_use = {layer.topic: replace(layer) for layer in self._layers}
-        # A change of one layer can make a rejected version of another acceptable.
+        # Report all layers: a change to one can make another's rejected version valid.
         for follower, layers in self._followers.items():
             follower.report(layers)
         return value
@@ -180,7 +183,8 @@ class ConfigLayers(Generic[T]):
         if self._in_use is None:
             return None
         layer = layers[name]
-        # The error of a merge is left out: it may quote an item with other readers.
+        # Report only this layer's error. A merge error may quote another item, which the readers of
+        # this item may not be allowed to see.
         return Usage(self._in_use[layer.topic].version, layer.fault)
 
     def _on_versions(
@@ -192,7 +196,8 @@ class ConfigLayers(Generic[T]):
         for name, version in versions.items():
             layer = layers[name]
             layer.fault = ""
-            # Deleting an override means falling back; a listed item is expected to exist.
+            # A deleted scoped layer falls back to the wider scopes. An unscoped layer was named
+            # explicitly by the program, so its deletion is a fault.
             if version is None and not layer.scope:
                 self._on_fault(layer, "it was deleted")
                 continue

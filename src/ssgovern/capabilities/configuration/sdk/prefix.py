@@ -44,7 +44,7 @@ class ConfigPrefix(Generic[T]):
         self.versions: Mapping[str, ConfigVersion] = MappingProxyType({})
         """The versions that `values` come from."""
         self.faults: Mapping[str, str] = MappingProxyType({})
-        """By item name, why its newest version is not in use."""
+        """Maps an item's name to the reason why its newest version is not in use."""
         self.fault = ""
         """Why updates cannot be received; empty if they can."""
         self._model = model

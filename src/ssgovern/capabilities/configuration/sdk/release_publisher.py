@@ -138,7 +138,7 @@ class ReleasePublisher:
         await self._send("decide_release", self._key, decided)
 
     async def _is_published(self, attempt: pb.ConfigAttempt) -> bool:
-        """Abandon an attempt that failed, unless it turns out to be published."""
+        """Try to abandon a failed attempt; return True if it turns out to be published already."""
         try:
             abandoned = pb.ConfigReleaseDecided(release=self._wire_key, attempt=attempt)
             await self._send("decide_release", self._key, abandoned)

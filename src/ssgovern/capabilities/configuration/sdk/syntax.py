@@ -139,7 +139,7 @@ def _yaml(text: str, *, several: bool) -> Iterator[Any]:
         raise InvalidArgumentError(
             "reading YAML requires a library: pip install 'ss-govern[yaml]'", field="content"
         ) from None
-    # CSafeLoader is libyaml, several times as fast and not in every build of PyYAML.
+    # Prefer CSafeLoader (libyaml): it is several times faster, but some PyYAML builds lack it.
     load = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
     try:
         loader = load(text)
@@ -175,7 +175,7 @@ def _expanded_length(node: Any, known: dict[int, int]) -> int:
     length = known.get(id(node))
     if length is not None:
         return length
-    # A node that contains itself reads this value and exceeds the limit.
+    # Store the limit as a placeholder, so that a YAML node that contains itself is rejected.
     known[id(node)] = CONFIG_WRITTEN_OUT_MAX
     length = 1
     if isinstance(node.value, str):

@@ -149,7 +149,11 @@ class Publisher(RawClient):
                 )
 
     def _check_atomic(self) -> None:
-        """W3: if one item shows a release, all its members show that release or a later version."""
+        """Check that releases appear atomically (W3).
+
+        If the client sees one item of a release, it must see every other item at that release's
+        version or later.
+        """
         assert self._all is not None, "the prefix is open"
         if self.checker.ledger.losses:
             return
@@ -182,7 +186,7 @@ class Publisher(RawClient):
     def _check_published(
         self, name: str, content: str, version: ConfigVersion, condition: int | None
     ) -> None:
-        """D1: an acknowledged version is in the log, directly after its `if_version`."""
+        """Check that an acknowledged version is in the log, right after its `if_version` (D1)."""
         versions = self._items(name).items.get(_key(name), [])
         found = versions[version.version - 1] if version.version <= len(versions) else None
         if found is None or found.content != content.encode():
@@ -203,7 +207,7 @@ class Publisher(RawClient):
         return ledger
 
     def check_converged(self) -> None:
-        """W2: the client uses the newest version of every item that is not deleted."""
+        """Check that the client has converged (W2) and that no release is left unfinished (W4)."""
         for shard in self.checker.ledger.shards:
             ledger = shard.parts.get("config")
             if isinstance(ledger, ItemsLedger):
