@@ -75,7 +75,7 @@ def govern(
     If `lifespan` is disabled in the server, nothing is registered.
     """
     if unknown := sorted(set(options) - Options.__optional_keys__):
-        # Fail now: later this would only be a log line of a running server.
+        # Fail now: after startup, the mistake would only show up in the server's log.
         raise TypeError(f"govern() got an unexpected keyword argument {unknown[0]!r}")
     return Governed(app, service, port, listen, drain_timeout, grace, options)
 
@@ -106,7 +106,7 @@ class Governed:
 
     def __getattr__(self, name: str) -> Any:
         if name == "_app":
-            # The attribute is missing while the object is copied.
+            # `_app` is not set yet while the object is being copied: avoid infinite recursion.
             raise AttributeError(name)
         return getattr(self._app, name)
 
@@ -150,7 +150,8 @@ class Governed:
             except Exception as error:
                 if answered:
                     raise
-                # Per the ASGI specification, this only means that lifespan is unsupported.
+                # Per the ASGI specification, an exception before the first reply only means that
+                # the application does not support lifespan.
                 _logger.info("the application does not support lifespan: %r", error)
             if not answered:
                 if not received:
@@ -205,7 +206,7 @@ class _Lifespan:
         task, self._task = self._task, None
         if task is not None:
             await cancelled(task)
-            # A task that was cancelled before its first step has not done this itself.
+            # A task that was cancelled before it started never runs its own `release`.
             self._stopping.release()
 
     async def _run(self) -> None:
@@ -218,11 +219,11 @@ class _Lifespan:
                 await self._stop_requested.wait()
                 await presence.drain(timeout=self._drain_s, grace=self._grace_s)
                 if presence.registration is None:
-                    # Another worker on this port may be registered, and its callers reach this
-                    # worker too.
+                    # This worker is not registered, but another worker on the same port may be, so
+                    # requests may still arrive here.
                     await asyncio.sleep(self._grace_s)
                 self._stopping.release()
-                # It is out of traffic, and stays registered until the server has finished.
+                # Keep the drained instance registered until `end` cancels this task.
                 await asyncio.get_running_loop().create_future()
         except Exception:
             # A bug in the SDK must not crash the application.

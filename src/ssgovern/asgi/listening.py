@@ -1,6 +1,6 @@
 """Finds out from this process's own sockets whether it listens at a port.
 
-It does not connect to the port, where another program may answer.
+Connecting to the port would prove nothing, because another program may be listening there.
 """
 
 from __future__ import annotations
@@ -35,5 +35,5 @@ def listening_at(place: int | str) -> str | None:
 
 
 def is_reached(host: str, address: str) -> bool:
-    """Return whether a call to a host reaches a server that listens at an address."""
+    """Return whether connections to `host` reach a server that is bound to `address`."""
     return is_loopback(host) or not is_loopback(address)

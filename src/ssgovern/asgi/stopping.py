@@ -21,8 +21,10 @@ from typing import Any
 
 _ENDING = (signal.SIGTERM, signal.SIGINT)
 ECHO_S = 1.0
-"""A terminal and systemd signal each process of a group, and then a supervisor signals its workers
-again: signals within this time count as one."""
+"""Signals within this time count as one.
+
+A worker may be signalled twice for one stop: by the terminal or systemd, and by its supervisor.
+"""
 
 
 class Stopping:
@@ -49,7 +51,7 @@ class Stopping:
     def hold(self) -> None:
         """Start intercepting. The server must have installed its handlers already."""
         if self._event is not None:
-            # The worker's loop calls it ten times a second.
+            # hypercorn's worker polls `is_set` ten times a second to learn when to stop.
             self._event.is_set = self._is_event_due
         if threading.current_thread() is not threading.main_thread():
             # A server in another thread gets no signals; the code that started it stops it.
@@ -60,7 +62,8 @@ class Stopping:
                 self._handlers[number] = handler
         if not self._handlers:
             return
-        # Event loops learn of signals by bytes that the interpreter writes to a socket.
+        # The loop receives signals as bytes on its wakeup socket. Substitute our own socket, so
+        # that the stop signals can be filtered out.
         self._ours = reader, writer = socket.socketpair()
         reader.settimeout(0.0)
         writer.settimeout(0.0)
@@ -92,7 +95,7 @@ class Stopping:
             signal.raise_signal(self._signal)
 
     def _on_bytes(self) -> None:
-        """Pass on to the loop the numbers of signals that are not held."""
+        """Forward the signals that are not intercepted to the loop's own wakeup socket."""
         assert self._ours is not None, "the reader is removed when the sockets close"
         numbers = self._ours[0].recv(4096)
         others = bytes(number for number in numbers if number not in self._handlers)

@@ -53,7 +53,7 @@ class LoopThread:
     def call(self, coroutine: Coroutine[Any, Any, T], timeout: float | None = None) -> T:
         """Run a coroutine on the loop and return its result; TimeoutError cancels it."""
         try:
-            # Check before locking: another thread may have held the lock at a fork.
+            # Check before locking: a forked child may inherit the lock held, and would deadlock.
             self.check_caller()
         except BaseException:
             coroutine.close()
@@ -93,7 +93,7 @@ class LoopThread:
     def end(self) -> None:
         """Cancel the remaining tasks, stop the loop and join the thread."""
         with self._lock:
-            # Calls submitted earlier are already on the loop, which cancels them.
+            # Calls that got the lock earlier are already scheduled; `_cancel_all` cancels them.
             if not self._ending:
                 self._ending = True
                 self._loop.call_soon_threadsafe(self._loop.stop)

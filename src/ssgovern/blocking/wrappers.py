@@ -48,7 +48,10 @@ class Wrapper(Generic[I]):
         return self._thread, self._inner
 
     def _wait(self, wait: Callable[[], Coroutine[Any, Any, T]], timeout: float | None) -> T:
-        """Wait with the timeout applied on the loop, so that a dequeued item cannot be lost."""
+        """Run `wait` with a timeout that is enforced on the loop.
+
+        A timeout in the calling thread could lose an item that the loop has just dequeued.
+        """
 
         async def bounded() -> T:
             async with asyncio.timeout(timeout):

@@ -92,7 +92,7 @@ def texts(name: str, value: object) -> list[str]:
 
 
 def choice(name: str, kind: type[E], value: object) -> E:
-    """Return a member of an enumeration, given as it is or by its value."""
+    """Return an enum member, given either the member or its value."""
     try:
         if not isinstance(value, bool):
             return kind(value)

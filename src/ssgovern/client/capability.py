@@ -68,7 +68,7 @@ class CapabilityClient:
         return ServiceKey(self.namespace, group, name)
 
     def topic(self, key: ServiceKey) -> ServiceKey:
-        """Return the topic key under which a key is routed and subscribed to."""
+        """Return the topic of `key`: the name used to route its requests and to subscribe to it."""
         return topic_of(self.name, key)
 
     def seconds(self, timeout: float | None) -> float:
@@ -174,7 +174,7 @@ class CapabilityClient:
         timeout: float | None = None,
         on_progress: OnDelivery | None = None,
     ) -> Delivery:
-        """Wait until every live follower has applied a position, or the time is up."""
+        """Wait until every live subscriber has applied a position, or until the timeout."""
         deadline = self._client._deadline(timeout)
         return await wait_for_delivery(
             self._client._session, self.topic(key), position, deadline, on_progress

@@ -155,7 +155,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         Subscribed lists stay readable; pending calls raise ClosedError.
         """
         if self._upkeep is not None and self._upkeep.get_loop().is_closed():
-            # Its connections ended with their loop.
+            # The client's event loop is closed, so there is nothing left to shut down.
             return
         if self._closed is not None:
             await self._closed.wait()
@@ -422,8 +422,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         repeatable: bool = True,
     ) -> native_pb2.DeregisterResponse:
         if not if_revision:
-            # Before the request is sent: even if that fails, a lost session must not register
-            # the instance again.
+            # Forget the instance before sending: even if the request fails, the instance must not
+            # be registered again after a lost session.
             self._holdings.drop(key, instance_id)
             self._own_host.forget(key, instance_id)
         request = native_pb2.DeregisterRequest(
@@ -464,10 +464,10 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         """Change the given fields of an instance and return the updated instance.
 
         `metadata` replaces all pairs; `metadata_remove` and `metadata_set` change some. `enabled`
-        is the operator's switch. It survives a new registration, as do a weight and metadata set by
-        a non-owner; `reset` reverts those two. `any_owner` and `if_revision` are as in
-        `deregister`. For another client's instance, a caller without read permission gets only
-        `id`, `revision` and `lease_ms`.
+        lets an operator take the instance out of traffic. That setting survives re-registration, as
+        do a weight and metadata set by a non-owner; `reset` discards that weight and metadata.
+        `any_owner` and `if_revision` are as in `deregister`. For another client's instance, a
+        caller without read permission gets only `id`, `revision` and `lease_ms`.
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
@@ -509,8 +509,8 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
             held = self._holdings.held(key, request.instance_id)
             if held is None or request.if_revision or self._session.map.is_single:
                 raise
-            # The session expired on an unreachable primary, and the instance is not restored yet.
-            # Restore it now instead of failing.
+            # Our session expired while the primary was unreachable, and the instance has not been
+            # registered again yet. Register it now and retry the update.
             [outcome] = await self._register([(key, held)], deadline)
             if isinstance(outcome, SsGovernError):
                 raise outcome from None
@@ -603,7 +603,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         registered again in the meantime.
 
         For an owner, this sets the status to stopping until the next registration. With `any_owner`
-        it sets the operator's switch, which lasts until `update(enabled=True)` or a removal with
+        it sets `enabled=False`, which lasts until `update(enabled=True)` or a removal with
         `any_owner`.
         """
         key = self._key(service, group)
@@ -646,11 +646,12 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
 
         async def remove(revision: int) -> native_pb2.DeregisterResponse | None:
             if any_owner:
-                # Safe to retry: no other instance will ever have this revision.
+                # This conditional delete is safe to retry, because revisions are never reused.
                 return await self._deregister(
                     key, instance_id, after_grace, any_owner=True, if_revision=revision
                 )
-            # An owner needs no revision: it knows whether it has registered the id again.
+            # An owner needs no revision check: its holdings show whether it registered the id again
+            # during the drain.
             held = self._holdings.held(key, instance_id)
             if held is not None and held.status in (Status.UP, Status.STARTING):
                 return None

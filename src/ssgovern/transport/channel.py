@@ -189,7 +189,7 @@ class Channel(FrameConnection):
 
     def _allocate_id(self) -> int:
         request_id = self._next_id
-        # After 2**32 requests an old one may still be waiting for its answer.
+        # Ids wrap around at 2**32: skip any that a pending request still uses.
         while request_id in self._pending:
             request_id = request_id % (_REQUEST_IDS - 1) + 1
         self._next_id = request_id % (_REQUEST_IDS - 1) + 1

@@ -100,7 +100,7 @@ class FrameConnection(asyncio.Protocol):
             self.transport.abort()
 
     def hand_over(self, successor: FrameConnection) -> None:
-        """Transfer the connection to another protocol. This one sees it as lost.
+        """Transfer the connection to `successor`, then call `connection_lost` on this protocol.
 
         Raises RemoteProtocolError if the peer sent more data without waiting for the response.
         """

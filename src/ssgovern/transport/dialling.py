@@ -32,7 +32,7 @@ class _DnsCache:
 
     def __init__(self) -> None:
         self.lookups: WeakValueDictionary[str, asyncio.Task[list[str]]] = WeakValueDictionary()
-        """The latest lookup of each name. The resolver keeps pending ones alive."""
+        """The latest lookup of each name. Held weakly: the resolver references pending lookups."""
         self.addresses: dict[str, list[str]] = {}
 
 

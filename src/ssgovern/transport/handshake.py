@@ -66,7 +66,7 @@ class PeerIdentity:
 
 
 class PeerHello(NamedTuple):
-    """A peer's identity as of its hello. `cluster_id` stays empty even if it joins later."""
+    """A peer's identity from its hello; not updated if the peer joins a cluster later."""
 
     node_id: NodeId
     name: str

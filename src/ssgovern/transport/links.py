@@ -177,8 +177,8 @@ class PeerLinks:
     def is_refused(self, node: NodeId) -> bool:
         """Whether the last dial was refused, which means that the node is dead, not slow.
 
-        False if any of its addresses timed out. Also false if the node has an incoming link to us:
-        then a firewall or a wrong address caused the refusal.
+        False if any of the node's addresses timed out. Also false if the node is connected to us:
+        then it is alive, and a firewall or a wrong address caused the refusal.
         """
         link = self._links.get(node)
         return link is not None and link.is_refused and not self._has_incoming_link(node)

@@ -48,7 +48,7 @@ async def listen(
             try:
                 server = await loop.create_server(make, each, port, backlog=backlog)
             except OSError as error:
-                # Without IPv6, 0.0.0.0 covers all addresses.
+                # IPv6 is unavailable: skip `::`, since 0.0.0.0 is bound as well.
                 if each == "::" and error.errno not in _TAKEN:
                     continue
                 raise

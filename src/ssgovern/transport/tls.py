@@ -59,7 +59,7 @@ class _Stage(Enum):
     SHAKING = auto()
     OPEN = auto()
     CLOSING = auto()
-    """This side closed it."""
+    """This side has closed the connection."""
     FAILED = auto()
 
 
@@ -317,7 +317,8 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._stage = _Stage.CLOSING
         self._stop_timer()
         if was_open:
-            # `unwrap` raises to wait for the peer's close_notify, which we do not need.
+            # `unwrap` sends our close_notify, then raises because the peer's has not arrived. We do
+            # not wait for the peer's.
             with contextlib.suppress(ssl.SSLError):
                 self._ssl.unwrap()
             self._flush()
@@ -499,7 +500,7 @@ class TlsListener:
         self._handshakes_max = handshakes_max
         self._handshake_ms = handshake_ms
         self._handshaking: dict[TlsStream, str] = {}
-        """Handshakes in progress, with the address that each counts against."""
+        """Handshakes in progress, each with the client address whose quota it uses."""
         self._shares: Shares[str] = Shares(handshakes_max)
         self._logged: dict[tuple[str, str], None] = {}
         self.handshakes = 0

@@ -30,7 +30,7 @@ Marks = tuple[tuple[int, int, int] | None, ...]
 
 
 def marks_of(paths: Iterable[str]) -> Marks:
-    """Return the marks of files as they are now."""
+    """Return the current (mtime, inode, size) of each file."""
     found: list[tuple[int, int, int] | None] = []
     for path in paths:
         try:

@@ -51,8 +51,8 @@ class Credential:
     async def show(self, channel: Channel, expected_node: int, deadline: float) -> str:
         """Return the token to send in the hello of a new connection.
 
-        `expected_node` is 0 if unknown. Raises UnavailableError if another node
-        sends the challenge, because it could relay the response.
+        `expected_node` is 0 if unknown. Raises UnavailableError if the challenge names a different
+        node: the peer could be relaying it, to authenticate to that node with our response.
         """
         if isinstance(self._source, ChallengeResponder):
             return await self._answer(self._source, channel, expected_node, deadline)

@@ -4,9 +4,9 @@ Handles dialling, hellos, heartbeats and backoff. The owner decides which connec
 prepares them for use. All connections share one session.
 
 Invariants: while no connection is open, all known addresses, including the caller's, are tried in
-turn; there is always a pause between two rounds; at most one task dials a node; a hello whose
-response was lost is remembered, because it may have opened an empty session that the next hello
-would resume.
+turn; there is always a pause between two rounds; at most one task dials a node; after a hello goes
+unanswered, the next hello's `resumed` flag is not trusted, because the first hello may have created
+the session, with no registrations.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class NodeLink:
         """When the connection became ready."""
         self.reason = "no connection yet"
         self.unsure = False
-        """A hello may have opened a new session, and registrations are not fully restored yet."""
+        """The node may lack our registrations, because a hello may have opened a new session."""
         self.follows = False
         """The node pushes changes of the shard map."""
         self.lost_s = -math.inf
@@ -264,7 +264,7 @@ class NodeLinks:
         return [channel for channel in found if channel is not None and channel.is_open]
 
     def leave(self) -> None:
-        """Stop dialling and sending heartbeats: after the goodbye they would revive the session."""
+        """Stop dialling and sending heartbeats, which would revive the session after goodbye."""
         self._closing.set()
 
     def close(self, error: SsGovernError) -> None:
@@ -324,8 +324,8 @@ class NodeLinks:
             if within_s and link.open is None:
                 await self._until_urgent(link, self._runtime.rng.uniform(0.0, within_s))
             if loop.time() - link.lost_s < REDIAL_FIRST_S:
-                # Do not redial immediately: a dying process may still accept a hello and never
-                # respond, which would force all registrations to be restored.
+                # Do not redial immediately: a dying node may accept the hello and never respond,
+                # and after an unanswered hello all registrations must be restored.
                 await self._sleep(backoff.next_pause_s())
             while not self._closing.is_set() and self._owner.is_needed(link):
                 if link.open is not None:
@@ -361,7 +361,7 @@ class NodeLinks:
     async def _serve(self, address: Address, expected: NodeLink | None) -> bool:
         """Dial an address and run the connection until it is lost.
 
-        Return whether it was stable. Only the time after it became ready counts.
+        Return whether the connection stayed ready for at least `STABLE_AFTER_S`.
         """
         owner = self._owner
         forwarder = _PushForwarder(owner)
@@ -399,8 +399,8 @@ class NodeLinks:
                 raise ClosedError("the client was closed")
             link = forwarder.link = self._adopt(channel, address, expected, hello)
             if hello.wants_applied:
-                # Announce applied-position reports before subscribing: the node relies on them from
-                # then on.
+                # Announce that this client reports applied positions. Do so before subscribing,
+                # because the node waits only for subscribers that have announced it.
                 channel.send(link.feeder.applied.begin())
             interval_s = max(hello.heartbeat_interval_ms, 10) / 1000.0
             async with TaskGroup() as group:
@@ -431,8 +431,8 @@ class NodeLinks:
             channel, meant_for or self._owner.node_at(address), deadline
         )
         lost = self._unanswered.get(address)
-        # If the response is lost, this hello may still have opened the session, and the next hello
-        # would resume it empty. Remember it until a response arrives.
+        # Track this hello until it is answered: if its response is lost, the next hello may report
+        # an empty session as resumed.
         if lost is not None and lost[0] != meant_for:
             meant_for = NodeId(0)
         self._unanswered[address] = meant_for, channel
@@ -441,7 +441,7 @@ class NodeLinks:
         hello = decode_or_fail(channel, native_pb2.HelloResponse, body)
         latest = self._unanswered.get(address)
         if lost is None and latest is not None and latest[1] is channel:
-            # Otherwise another task has dialled the same address and may still be waiting.
+            # Remove the entry only if no other hello to this address is unanswered.
             del self._unanswered[address]
         return hello
 
@@ -456,8 +456,8 @@ class NodeLinks:
         node_id = NodeId(hello.node_id)
         if expected is not None and expected.node_id != node_id:
             if expected.open is None and expected.address == address:
-                # The address resolves to several nodes. Forget it: each hello there would replace
-                # the connection to one of them.
+                # The address leads to several nodes. Stop using it for this link: a hello that
+                # reaches the wrong node replaces our existing connection to that node.
                 expected.address = None
             raise UnavailableError(
                 f"expected node {expected.node_id} at {address}, but node {node_id} answered"
@@ -566,7 +566,7 @@ def decode_or_fail(channel: Channel, kind: type[M], body: bytes) -> M:
 
 
 def _first_of(errors: ExceptionGroup[SsGovernError]) -> SsGovernError:
-    """Return the first error of a group: the cause, of which later ones are consequences."""
+    """Return the first error of a group, which is the root cause of the others."""
     found: BaseException = errors
     while isinstance(found, BaseExceptionGroup):
         found = found.exceptions[0]

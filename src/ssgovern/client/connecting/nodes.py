@@ -166,8 +166,8 @@ class Nodes:
             link.follows = link.follows or follow
             update = decode_or_fail(channel, native_pb2.ShardMapUpdate, body)
             if not update.rows and not known and not self.map.version:
-                # A standalone node, or one whose cluster is not founded yet; the latter pushes the
-                # map later.
+                # The node has no map: it is standalone, or its cluster is not founded yet. In the
+                # second case it pushes the map after founding.
                 self._assume_single(link)
                 return
             outcome = self._apply_update(link, update)
@@ -201,7 +201,7 @@ class Nodes:
         self.changed.set()
 
     def _schedule_claims(self) -> None:
-        """Connect, with jitter, to the primaries of our instances and wake their due claims."""
+        """Connect, with jitter, to the primaries of our instances, and trigger pending claims."""
         for node in dict.fromkeys(map(self.map.primary_of, self._holdings_of().shards())):
             if node:
                 link = self.links.of(node)
@@ -211,7 +211,11 @@ class Nodes:
                     link.claims_due.set()
 
     def on_acknowledged(self, key: ServiceKey, position: LogPosition) -> None:
-        """Note that a change was committed; if its epoch has ended, claim the shard's instances."""
+        """Record a committed write.
+
+        If the shard has since moved to a newer epoch, schedule a claim, to check that the current
+        primary has our instances.
+        """
         self._watches.on_acknowledged(key, position)
         if not self.map.is_single:
             shard = shard_of(*key)
@@ -287,7 +291,8 @@ class Nodes:
         """Fetch the map and restore this client's registrations before requests are sent."""
         home = self.home
         if home is None or not self.map or hello.map_version > self.map.version:
-            # Use the longer timeout: giving up early would only send a busy node another hello.
+            # Use the longer hello timeout: a timeout here causes a reconnect, which would only add
+            # load to a busy node.
             await self._fetch_map(link, channel, follow=home is None, timeout_s=HELLO_TIMEOUT_S)
         await self._claims.restore(link, channel, resumed=hello.resumed)
 
@@ -308,7 +313,7 @@ class Nodes:
             await link.feeder.run(channel)
 
     def on_lost(self, link: NodeLink, address: Address, cause: SsGovernError | None) -> None:
-        """Move the home role and subscriptions to other nodes; redial if still needed."""
+        """Replace a lost home node, move the node's subscriptions, and redial if still needed."""
         link.reason = "not needed" if cause is None else str(cause)
         if self.home is link:
             self.home = None
@@ -339,7 +344,7 @@ class Nodes:
                 self._watches.on_rejected_everywhere(
                     UnavailableError(f"no node at {address}: {cause}")
                 )
-        # Meanwhile it may have been reached at another address.
+        # Leave the link alone if its node has meanwhile been reached at another address.
         if link is not None and link.open is None:
             known = link.reason == str(cause)
             link.reason = str(cause)
@@ -363,8 +368,8 @@ class Nodes:
             # Another client removed the instance: a later claim must not bring it back.
             removed = decode(native_pb2.DeregisterRequest, body)
             key = key_from_wire(removed.service)
-            # Deferred: the registration's response may have just arrived, and its task has yet to
-            # record the instance.
+            # Drop the instance on the next loop iteration: if the response to its registration has
+            # just arrived, the registering task has not added it to the holdings yet.
             drop = self._holdings_of().drop
             asyncio.get_running_loop().call_soon(drop, key, removed.instance_id)
             _logger.info("%s of %s was deregistered by another client", removed.instance_id, key)

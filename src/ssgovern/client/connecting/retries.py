@@ -50,7 +50,7 @@ class RetrySchedule:
             except TimeoutError:
                 pass
             else:
-                # The new primary needs at most a moment to start serving.
+                # The map changed, so a new primary should be serving soon: retry quickly.
                 backoff.reset()
         else:
             await asyncio.sleep(pause_s)

@@ -93,7 +93,7 @@ class ClientSession:
             addresses,
             hello,
             runtime=runtime,
-            # Looked up on each use, because the simulator replaces the object.
+            # A callable, because the simulator replaces `_holdings` after construction.
             holdings=lambda: self._holdings,
             watches=watches,
             on_state=on_state,
@@ -304,8 +304,8 @@ class ClientSession:
     def _target_of(self, key: ServiceKey | None) -> NodeId | None:
         """Return the node that must serve a request; None: the home node; 0: currently none.
 
-        The only node is always reached as the home node: its advertised address may be unreachable
-        from here, and it may restart with another id.
+        With a single node, requests always use the home connection and not the map: the node's
+        advertised address may be unreachable from here, and it may restart with another id.
         """
         if key is None or self.map.is_single:
             return None
@@ -418,7 +418,7 @@ class ClientSession:
         return self._nodes.state
 
     def on_acknowledged(self, key: ServiceKey, epoch: int, revision: int) -> None:
-        """Note that a change was committed: older lists are out of date."""
+        """Record a committed write, so that new subscriptions wait for a list that includes it."""
         self._nodes.on_acknowledged(key, LogPosition(epoch, revision))
 
     async def run(self) -> None:

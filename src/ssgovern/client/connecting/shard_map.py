@@ -153,7 +153,7 @@ class ClientMap:
         return NOBODY if row is None else row.primary
 
     def is_live(self, node: NodeId) -> bool:
-        """Return whether a node is in the map and live. The only node always counts as live."""
+        """Return whether a node is in the map and live. In a one-node map, it is always live."""
         known = self.nodes.get(node)
         return known is not None and (known.live or self.is_single)
 
@@ -169,7 +169,7 @@ class ClientMap:
 
 
 def mask_of(shards: list[ShardId]) -> bytes:
-    """Return the mask of shards as requests carry it: bit i of byte i/8."""
+    """Encode shards as a request's bit mask: shard i is bit i % 8 of byte i // 8."""
     mask = 0
     for shard in shards:
         mask |= 1 << shard

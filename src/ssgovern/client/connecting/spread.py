@@ -24,7 +24,7 @@ class Spread:
         self._map = shard_map
         self._ranks: dict[NodeId, bytes] = {}
         self._avoided: dict[NodeId, tuple[float, float]] = {}
-        """Per node, the end and the start of the avoidance, in loop time."""
+        """Per node, in loop time: (avoid until, failed at)."""
 
     def avoid(self, node: NodeId, now_s: float, until_s: float) -> None:
         """Avoid a node until `until_s`."""

@@ -1,7 +1,7 @@
 """The positions at which this client's own changes were committed, by service.
 
-Pure. A copy that lags may send this client a list from before its own change; the position shows
-that the list is too old. A position is kept for as long as a copy may lag.
+Pure. A lagging replica may send a list that predates this client's own write. Comparing the list's
+position with the write's position detects that.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from ssgovern.model import ORIGIN, LogPosition, Pattern, ServiceKey
 
 KEPT_S = 600.0
-"""Longer than the lag of any copy that clients read from."""
+"""How long a position is kept; longer than the lag of any replica that clients read from."""
 
 
 class Acknowledged:
@@ -21,7 +21,7 @@ class Acknowledged:
 
     def __init__(self) -> None:
         self._positions: dict[ServiceKey, tuple[LogPosition, float]] = {}
-        """Positions with the times of their acknowledgements, the latest last."""
+        """Per service, the position and the time it was acknowledged; oldest first."""
 
     def __repr__(self) -> str:
         return f"<Acknowledged services={len(self._positions)}>"

@@ -62,7 +62,8 @@ class Applied:
                 break
             applied_s = self._pending.pop(view)
             if view.has_gap or view.position == ORIGIN or usage is None:
-                # The awaited snapshot, or the undecided reader, will queue the view again.
+                # Nothing to report yet. The view is queued again when its snapshot arrives, or when
+                # its readers have accepted or rejected the version.
                 continue
             report.services.add(
                 service=key_to_wire(view.key),
@@ -71,7 +72,7 @@ class Applied:
                 age_ms=min(int((now_s - applied_s) * 1000.0), _AGE_MS_MAX),
                 version=usage.version,
                 rejected_revision=usage.rejected_revision,
-                # A reason may quote a lone surrogate, which protobuf cannot encode.
+                # The rejection text may contain a lone surrogate, which protobuf cannot encode.
                 rejection=rejection.encode(errors="replace").decode(),
             )
         if not report.services:

@@ -124,13 +124,14 @@ class Balancer:
         failed_s = {
             instance_id: f.at_s
             for instance_id, f in self._failures.items()
-            # Ignore old failures, or a single instance would end up with all calls.
+            # Ignore old failures, or the one instance that never failed would get every call.
             if now_s <= f.avoid_until_s + AVOID_MOST_S
         }
         chosen = self._far.weighted_random(failed_s.keys())
         if chosen is not None or not self._far.instances:
             return chosen
-        # One instance could not carry all calls. Widen the choice as time passes without a failure.
+        # All instances have failed. Choose among several that failed earliest, because one alone
+        # could not carry the load. The longer ago the last failure, the more instances qualify.
         at_s = [failed_s[instance.id] for instance in self._far.instances]
         until_s = min(at_s) + max(SAME_MOMENT_S, now_s - max(at_s))
         return self._far.weighted_random({i for i, at in failed_s.items() if at >= until_s})
@@ -164,7 +165,7 @@ class _Pool:
 
     def _draw(self, instances: Sequence[Instance], sums: list[float]) -> Instance:
         index = bisect_right(sums, self._rng.random() * sums[-1])
-        # Rounding may lead one past the end.
+        # Floating-point rounding can put the index one past the end.
         return instances[min(index, len(instances) - 1)]
 
     def next_in_turn(self, avoided: set[str]) -> Instance | None:
@@ -187,7 +188,7 @@ class _Pool:
             passed_over.append((usage, instance_id, instance))
         now = schedule[0][0] if schedule else 0.0
         for usage, instance_id, instance in passed_over:
-            # No credit for missed calls, or the instance would get all traffic on its return.
+            # Advance a skipped instance's counter, or it would get every call until it caught up.
             heapq.heappush(schedule, (max(usage, now), instance_id, instance))
         return chosen
 

@@ -172,7 +172,7 @@ class Cache:
         written = False
         whole = [name for name, is_noted in self._whole.items() if not is_noted]
         try:
-            # Changes made meanwhile wait for the next flush, or this one might never end.
+            # Iterate over a copy of the keys, so that constant changes cannot prolong the flush.
             for key in list(self._dirty):
                 listed = self._dirty.pop(key)
                 try:
@@ -193,8 +193,8 @@ class Cache:
                 await self._disk.append(name, [b"\n"], sync=True)
                 self._whole[name] = True
         except OSError as error:
-            # Not fatal: the lists in memory are authoritative. Retry, because no further change may
-            # come for a long time.
+            # Not fatal: the lists in memory are authoritative. Schedule a retry, because the next
+            # change, which would also trigger a flush, may be far off.
             self._wakeup.set()
             self._warn_once("lists cannot be kept on disk: %s", error)
 
@@ -232,7 +232,8 @@ class Cache:
             await self._disk.append(aside, [content], sync=True)
             await self._disk.rename(aside, name)
         except OSError:
-            # If this fails too, the next write yields a bad checksum, and readers ignore the file.
+            # If the temporary file cannot be removed, the next write appends to it. Readers ignore
+            # the result, because its checksum is wrong.
             with contextlib.suppress(OSError):
                 await self._disk.remove(aside)
             raise

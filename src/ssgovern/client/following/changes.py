@@ -30,7 +30,7 @@ class MergedChange:
         """Merge in the next change."""
         added, changed, removed = self._added, self._changed, self._removed
         for new in change.added:
-            # Removed and added again merges into a change.
+            # An instance that was removed and then added again counts as changed.
             if removed.pop(new.id, None) is None:
                 added[new.id] = new
             else:
@@ -38,7 +38,7 @@ class MergedChange:
         for new in change.changed:
             (added if new.id in added else changed)[new.id] = new
         for gone in change.removed:
-            # Added and then removed cancels out.
+            # An instance that was added and then removed is not reported at all.
             if added.pop(gone.id, None) is None:
                 changed.pop(gone.id, None)
                 removed[gone.id] = gone

@@ -37,7 +37,7 @@ class FeedOwner(Protocol):
     """Assigns feeds to nodes and holds their views; implemented by `Watches`."""
 
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
-        """Return the positions to resume from, and the services that exceed the request size."""
+        """Return the resume positions that fit in one request, and the services left out."""
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
         """Return the feed's services that have a list or an acknowledged write."""
@@ -233,7 +233,7 @@ class Feeder:
             response = decode(native_pb2.SubscribeResponse, await requested.answer)
             feed.subscription_id = response.subscription_id
             if not feed.wanted:
-                # Removed while the request was in flight: there are no shards left to list.
+                # The feed was removed while the request was in flight: schedule its unsubscribe.
                 self.ask(feed)
                 return True
             for key in requested.left_out:
@@ -262,8 +262,8 @@ class Feeder:
         """Determine which services of a pattern the node has yet to send.
 
         The node pushes services one by one with no end marker, so list them and wait for those not
-        yet received. A service that is neither listed nor named in the request is empty and will
-        not be pushed; if another node has sent it in the meantime, fetch it explicitly.
+        yet received. The node will not push a service that is empty there, unless the subscribe
+        request named it. If another node has sent us such a service since, fetch it explicitly.
         """
         listed = dict.fromkeys(await self._list(channel, pattern, self._mask(feed)))
         while feed.received is not None:
@@ -279,8 +279,8 @@ class Feeder:
         if feed.received is None:
             # The feed was stopped for a resubscription in the meantime.
             return
-        # If the cluster shrank to one node, the request had no mask and lists other feeds' shards
-        # too.
+        # A request to a single node has no shard mask, so the response may include other feeds'
+        # shards.
         mine = (key for key in listed if shard_of(*key) in feed.shards)
         expected = (*mine, *self._owner.loaded_of(feed))
         feed.awaited = {key: None for key in expected if key not in feed.received}

@@ -36,7 +36,7 @@ class _Following(Generic[T]):
         self._watches = watches
         self._target: T = target
         self._runtime = runtime
-        # Its clock is read even after the loop stops, because lists outlive the client.
+        # Keep the loop for its clock: `choose` must still work after the loop has stopped.
         self._loop = asyncio.get_running_loop()
         self._timeout_s = timeout_s
         self._watch: Watch | None = None
@@ -212,7 +212,7 @@ class Subscription(_Following[ServiceKey]):
         return self.position.revision
 
     def choose(self, strategy: Strategy | str | None = None) -> Instance:
-        """Return the instance for the next call, by the subscription's strategy or this one.
+        """Return the instance for the next call; `strategy` overrides the subscription's default.
 
         If no instance is available, fall back to one that is only unhealthy. Raises NotFoundError
         if there is none of those either.

@@ -81,7 +81,11 @@ class ServiceView:
         return self._gap
 
     def usage(self) -> Usage | None:
-        """Return the usage to report, a rejection first; None while a reader has yet to decide."""
+        """Return the version that the readers use, for reporting to the node.
+
+        A rejection by any reader takes precedence. None: a reader has not yet accepted or rejected
+        the latest version.
+        """
         worst = UNVERSIONED
         for user in self.users:
             usage = user(self.key.service)
@@ -96,8 +100,8 @@ class ServiceView:
     def on_snapshot(self, position: LogPosition, instances: Iterable[Instance]) -> Change | None:
         """Replace the list and return the difference. An older snapshot is ignored."""
         if self.loaded and position < self.position:
-            # The node lags, so keep our list. Its deltas will show that it has caught up, or reveal
-            # the gap again.
+            # The node lags, so keep our list. Stop waiting for a snapshot: if a change is still
+            # missing, a later delta will reveal the gap again.
             self._gap = False
             return None
         fresh = {instance.id: instance for instance in instances}
@@ -118,7 +122,7 @@ class ServiceView:
     ) -> Change | Gap | None:
         """Apply a delta; return the difference, or GAP if an earlier change is missing."""
         if self._gap or (self.loaded and self.position != ORIGIN and not position > self.position):
-            # Already known, or waiting for a snapshot that will hold it.
+            # The delta is already applied, or the snapshot that we are waiting for will include it.
             return None
         if since > self.position.revision or position.revision <= self.position.revision:
             self._gap = True
@@ -140,11 +144,12 @@ class ServiceView:
     def on_current(self, position: LogPosition) -> Gap | None:
         """Note that the list is still the same at `position`."""
         if not self.loaded or self.known == ORIGIN:
-            # The node confirms a position that we did not send.
+            # The node reports "unchanged", but we have no list at a known position to confirm.
             self._gap = True
             return GAP
         if position > self.position and position.revision < self.position.revision:
-            # Since we subscribed, another node sent entries that were later truncated.
+            # A newer epoch with a lower revision: our list includes entries, received from another
+            # node, that have since been truncated.
             self._gap = True
             return GAP
         self.position = max(self.position, position)
@@ -225,7 +230,7 @@ class PositionView(ServiceView):
         upserted: Iterable[Instance],
         removed_ids: Iterable[str],
     ) -> Change | Gap | None:
-        """Note that the list changed; an empty one comes as a snapshot."""
+        """Advance the position. A delta implies instances: an empty list arrives as a snapshot."""
         outcome = super().on_delta(since, position, (), ())
         if isinstance(outcome, Change):
             self._is_empty = False

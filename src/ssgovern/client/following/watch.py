@@ -63,16 +63,16 @@ class Watch:
             else [shard_of(*target)]
         )
         self.serving: dict[ShardId, Feed] = {}
-        """The feed each shard relies on."""
+        """Per shard, the feed that currently supplies its updates."""
         self.coming: dict[ShardId, Feed] = {}
-        """The feed that is to take over when it is current."""
+        """Per shard, a new feed that will replace the serving one once it has caught up."""
         self.readers: list[Reader] = []
         self.refused_by: dict[NodeId, None] = {}
         """Nodes that denied permission since the watch was last fully current."""
         self.stale_since_ms: int | None = now_ms
         self.error: SsGovernError | None = None
         self.was_whole = False
-        """For a pattern: all services were once loaded, in this run or (on disk) an earlier one."""
+        """For a pattern: whether all its services were ever loaded, from nodes or the cache."""
         self.settled = asyncio.Event()
         """Set while the watch is current, and permanently once it has failed."""
 
@@ -178,7 +178,7 @@ class Feed:
         self.behind: dict[ShardId, tuple[LogPosition, ServiceKey]] = {}
         """Shards in which the node lags: the position it must reach, and a service to poll."""
         self.outdated: dict[ServiceKey, None] = {}
-        """Services received without one of this client's acknowledged writes."""
+        """Services for which the node's list lacks one of this client's acknowledged writes."""
         self.is_current = False
         self.wanted = True
 
@@ -208,7 +208,7 @@ class Feed:
         self.awaited = self.received = None
 
     def narrow(self) -> bool:
-        """Stop waiting for shards that moved to other feeds; return whether that settles it."""
+        """Stop waiting for shards that moved to other feeds; return True if the feed settles."""
         if self.is_current or not (self.awaited or self.behind or self.outdated):
             return False
         shards = self.shards
@@ -243,7 +243,8 @@ class Feed:
             self.behind[shard] = known, key
             self.feeder.lags(self)
         elif self.is_overtaken(shard, at):
-            # Any list of the shard may contain truncated entries: resubscribe.
+            # The epoch changed, so our lists of this shard may include truncated entries:
+            # resubscribe.
             self.feeder.ask(self)
         elif target is not None and at >= target[0]:
             # Revisions are per shard, so any service shows how far the node has caught up.
@@ -258,8 +259,8 @@ class Feed:
     def is_overtaken(self, shard: ShardId, at: LogPosition) -> bool:
         """Whether a node that lagged behind the view now reports a newer epoch.
 
-        Its log may never have had the entries that the view has seen, and deltas would not undo
-        them.
+        The new epoch's log may lack entries that the view has already applied, and deltas would not
+        undo those entries.
         """
         target = self.behind.get(shard)
         return target is not None and at.epoch > target[0].epoch

@@ -48,7 +48,7 @@ _logger = logging.getLogger("ssgovern.client")
 KNOWN_BYTES_MAX = 512 << 10
 """Size limit of the resume positions in one request; other services are fetched one by one."""
 EMPTY_KEPT_S = 600.0
-"""A pattern evicts a service that has been empty this long, which exceeds any copy's lag."""
+"""Pattern watches evict a service after it has been empty this long; exceeds any replica's lag."""
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
 """Range of the random delay before moving back to a recovered node, to avoid a stampede."""
@@ -180,7 +180,7 @@ class Watches:
             self.cache.mark(entry.view, self._cluster_id)
 
     def report_again(self, topic: ServiceKey) -> None:
-        """Queue a new report of a topic, because its usage has changed without a push."""
+        """Report a topic to nodes again, because its readers accepted or rejected a version."""
         entry = self._entries.get(topic)
         if entry is None:
             return
@@ -447,7 +447,7 @@ class Watches:
         ]
 
     def known_of(self, feed: Feed) -> tuple[list[native_pb2.KnownService], list[ServiceKey]]:
-        """Return the positions to resume from, and the services that exceed the request size.
+        """Return the resume positions that fit in one request, and the services left out.
 
         For a pattern, services without a position are included too. That makes the node send their
         lists even if they have become empty.

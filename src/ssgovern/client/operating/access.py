@@ -31,7 +31,10 @@ class TokenUses(NamedTuple):
 
     by_token: dict[str, TokenUse]
     minutes: int
-    """The period that all nodes cover; unlisted tokens were not used in it. 0: unknown."""
+    """How far back the records of all nodes reach; 0: unknown.
+
+    Tokens missing from `by_token` were not used in that period.
+    """
 
 
 def merged_uses(answers: Iterable[native_pb2.AccessResponse], *, is_whole: bool) -> TokenUses:
@@ -47,8 +50,8 @@ def merged_uses(answers: Iterable[native_pb2.AccessResponse], *, is_whole: bool)
             named.update(dict.fromkeys(use.session_ids))
             found[use.token_id] = TokenUse(
                 min(before.minutes_ago, use.minutes_ago),
-                # A session may be connected to several nodes, and nodes omit the ids if there are
-                # many.
+                # Count distinct ids, because a session may be connected to several nodes. A node
+                # with many sessions omits the ids, so each node's own count is a lower bound.
                 max(before.sessions, use.sessions, len(named)),
             )
     return TokenUses(found, min(known, default=0) if is_whole else 0)

@@ -85,7 +85,8 @@ def merged(
         reverse=True,
     )
     page = [(node, entry) for _, node, entry in in_time][:limit]
-    # Pin the cursor of a node with no entry on this page, to exclude its later writes.
+    # Set a cursor even for a node with no entry on this page, so that later pages exclude the
+    # entries it writes from now on.
     places = {
         **{node: entries[0].number + 1 if entries else 1 for node, entries in by_node.items()},
         **places,

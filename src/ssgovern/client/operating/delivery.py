@@ -44,17 +44,18 @@ OnDelivery = Callable[[Delivery], None]
 CONFIRM_S = 1.0
 """All nodes must confirm within this time.
 
-It must not exceed the close grace, for which a node remembers a subscriber that has left.
+A node remembers a disconnected subscriber only for the close grace period. If this time were
+longer, a subscriber that moves between two nodes could be missed by both.
 """
 ROUND_S = 0.8
 """How long a node waits for its subscribers before it reports progress."""
 ANSWER_S = 2.0
-"""Time for a node to respond, in addition to that wait."""
+"""Time allowed for a node's response, on top of the time it waits for subscribers."""
 MARGIN_S = 0.3
 """Nodes are asked to respond this long before the caller's deadline."""
 PAUSE_S = 0.1
 REJECTED_S = 1.5
-"""A rejection ends a wait no earlier than this: the next heartbeat may withdraw it."""
+"""Minimum wait before returning a rejection, which the subscriber's next heartbeat may withdraw."""
 
 
 def queried_nodes(session: ClientSession) -> list[NodeId]:
@@ -182,7 +183,7 @@ def _delivery(
         and all(each.applied for each in responses.values()),
         subscribers=sum(each.subscribers_total for each in responses.values()),
         lacking=merged(lacking),
-        # Count a subscriber on two nodes once, as far as the samples reveal it.
+        # A subscriber may be counted by two nodes: subtract the duplicates found in the samples.
         lacking_total=sum(each.lacking_total for each in responses.values())
         - (len(lacking) - len(named)),
         silent=merged(silent),

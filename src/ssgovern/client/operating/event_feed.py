@@ -149,7 +149,10 @@ class EventFeed:
     # --- reading ---------------------------------------------------------------------------
 
     async def next_event(self) -> Event:
-        """Wait for the next event. Raises ClosedError, or the error if all nodes reject it."""
+        """Wait for the next event.
+
+        Raises ClosedError once the feed is closed, or a node's error if all nodes reject the feed.
+        """
         while not self._queue:
             if self._refusal is not None:
                 raise self._refusal

@@ -77,7 +77,7 @@ async def list_all(session: ClientSession, listed: Listed[P, L], timeout_s: floa
         return asyncio.get_running_loop().time() + timeout_s
 
     async def read(node: NodeId | None, shards: list[ShardId]) -> list[L]:
-        """Read all pages of some shards from their primary; None: all shards, from any node."""
+        """Read all pages of `shards` from `node`; if `node` is None, all shards from any node."""
         kind, answer = listed.kind, listed.answer
         lines: list[L] = []
         token = ""

@@ -95,7 +95,7 @@ class EventPage:
 
 @dataclass(frozen=True, slots=True)
 class SessionAtNode:
-    """One node's view of a session. Times are ages; `closed_ms` 0: not closed."""
+    """One node's view of a session. Times are milliseconds ago; `closed_ms` 0: not closed."""
 
     node_id: int
     client_name: str
@@ -250,7 +250,7 @@ class EventFilter:
 
 
 class SeenEvents:
-    """The events seen so far: the newest position of each shard, and the events at it."""
+    """Detects duplicates by remembering each shard's newest position and that position's events."""
 
     __slots__ = ("_places",)
 
@@ -266,7 +266,7 @@ class SeenEvents:
         if event.position < position:
             return False
         if event.position > position:
-            # Includes a lower revision in a newer epoch, after the log was truncated.
+            # A newer epoch counts as later even with a lower revision, as after log truncation.
             self._places[place] = event.position, {which: None}
             return True
         if which in seen:

@@ -38,7 +38,7 @@ class ActivityCalls(RegistryBase):
     """Filters `events`, when a node queries for its console."""
 
     def _scoped(self, namespace: str, reach: Reach | None) -> Self:
-        """Return a view for another namespace and reach that shares this client's session."""
+        """Return a copy that shares this session, with another namespace and allowed services."""
         view = copy.copy(self)
         view.namespace, view._reach = namespace, reach
         return view

@@ -14,8 +14,8 @@ def merge_pages(
 ) -> tuple[list[T], K | None]:
     """Return up to `size` rows in key order, and the key to resume after; None: the last page.
 
-    `rows` come from pages that start at the same key. `ends` holds the last key scanned by each
-    node that has more. The merged page stops at the lowest of them, because that node's later
+    `rows` come from pages that start at the same key. For each node with more pages, `ends` holds
+    the last key it scanned. The merged page stops at the lowest such key, because that node's later
     rows are still missing.
     """
     end = min(ends, default=None)

@@ -4,9 +4,9 @@ There are two paths. If a node opened a new session, the instances it lacks are 
 before any other request, unless its disk is full. If a shard has a new primary, the client sends a
 claim: the node lists the missing instances, and only those are registered.
 
-Invariants: a shard stays due until its current primary has responded; an instance that the caller
-removed, or that another client has since replaced, is never registered again; claims are jittered
-across the clients of a failed node.
+Invariants: a shard stays due (in need of a claim) until its current primary has responded; an
+instance that the caller removed, or that another client has since replaced, is never registered
+again; claims are jittered across the clients of a failed node.
 """
 
 from __future__ import annotations
@@ -40,9 +40,12 @@ SPREAD_S = 1.0
 RETRY_FIRST_S = 0.05
 RETRY_MOST_S = 1.0
 RESTORE_TIMEOUT_S = 2.0
-"""How long other requests wait while a node rejects the restoring registrations."""
+"""How long re-registration is retried on a new connection before other requests may proceed."""
 CONFLICT_RETRY_S = 30.0
-"""How long to keep claiming an instance that another session owns; a dead one expires by then."""
+"""How long to keep claiming an instance that another session owns.
+
+If that session's client is dead, the session expires within this time.
+"""
 MOVED = (
     ErrorCode.SHARD_MOVED,
     ErrorCode.SHARD_UNAVAILABLE,
@@ -51,7 +54,7 @@ MOVED = (
 )
 """Errors that mean that our shard map is out of date."""
 REFUSED = (ErrorCode.PERMISSION_DENIED, ErrorCode.INVALID_ARGUMENT, ErrorCode.LIMIT_EXCEEDED)
-"""Errors with which one unacceptable item fails the whole request."""
+"""Errors that fail a whole batch even if only one of its items is at fault."""
 
 
 class ShardClaims:
@@ -69,7 +72,11 @@ class ShardClaims:
         self._runtime = runtime
         self._want_map = want_map
         self._due: dict[ShardId, object] = {}
-        """Each due shard has a marker, to detect that it became due again during a claim."""
+        """Shards that need a claim.
+
+        The value is replaced whenever a shard becomes due, so a running claim can detect that
+        another one is needed.
+        """
         self._conflicts: dict[ShardId, float] = {}
         """Shards in which another session owns one of our instances, and when to stop claiming."""
         self._restored_in = b""
@@ -83,7 +90,7 @@ class ShardClaims:
         return self._holdings_of()
 
     def on_led(self, shards: Iterable[ShardId]) -> bool:
-        """Note that shards have another primary or epoch; return whether any is due."""
+        """Record that shards changed primary or epoch; return whether any shard needs a claim."""
         found = [shard for shard in shards if self._holdings.has_shard(shard)]
         if not self._map.is_single:
             self._make_due(found)
@@ -132,7 +139,7 @@ class ShardClaims:
             # Bound the wait: a disk may stay full for long, and the node can still serve reads.
             until_s = asyncio.get_running_loop().time() + RESTORE_TIMEOUT_S
             if claim_first:
-                # The node may have lost only some, and the rest may have been updated since.
+                # Re-register only missing instances, so later updates to the others are kept.
                 for claimed in _in_claims(held):
                     try:
                         await self._claim_batch(channel, claimed, until_s)
@@ -183,7 +190,8 @@ class ShardClaims:
             settled = [await self._claim(channel, [shard]) for shard in shards]
             return all(settled)
         for shard, cause in due.items():
-            # Otherwise it became due again: its primary changed, or a registration failed.
+            # A different marker means that the shard became due again during the claim, because its
+            # primary changed or a registration failed.
             if self._due.get(shard) is cause:
                 self._due.pop(shard, None)
                 self._conflicts.pop(shard, None)
@@ -228,7 +236,7 @@ class ShardClaims:
     async def _register(
         self, channel: Channel, held: list[Held], until_s: float = math.inf
     ) -> None:
-        """Register instances again until `until_s`; mark the shards of the rest as due."""
+        """Re-register instances, retrying until `until_s`; leave failures to a later claim."""
         loop = asyncio.get_running_loop()
         backoff = Backoff(self._runtime.rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
         try:
@@ -251,7 +259,8 @@ class ShardClaims:
             if wanted:
                 again.update(dict.fromkeys(await self._register_batch(channel, wanted)))
             for each in map(_held, wanted):
-                # This registration may have overwritten a concurrent update: send it again.
+                # The caller updated the instance meanwhile, and our request may have overwritten
+                # that update: register the new value.
                 if self._holdings.held(*each) not in (None, sent[each]):
                     again[each] = None
         return list(again)
@@ -260,8 +269,8 @@ class ShardClaims:
         self, channel: Channel, batch: list[native_pb2.Registration]
     ) -> list[Held]:
         for item in batch if self._restored_in == self._map.cluster_id else ():
-            # Do not overwrite a later registration: it may be this process's successor. A
-            # persistent instance always exists, so it gets no condition.
+            # Register conditionally: the process that replaces this one may already have registered
+            # the same id. Persistent instances outlive their session, so they get no condition.
             if not item.instance.persistent:
                 item.condition.none = item.condition.or_joins = True
         request = native_pb2.RegisterRequest(registrations=batch)
@@ -306,7 +315,11 @@ class ShardClaims:
         return again + await self._register_once(channel, held[half:])
 
     def _on_conflict(self, shard: ShardId) -> None:
-        """Claim again after a conflict: the owner may be us, a dead process or a successor."""
+        """Schedule another claim after a conflict, for up to `CONFLICT_RETRY_S`.
+
+        The conflicting instance may belong to this session, to a dead process whose session will
+        expire, or to the process that replaced this one.
+        """
         now_s = asyncio.get_running_loop().time()
         if now_s < self._conflicts.setdefault(shard, now_s + CONFLICT_RETRY_S):
             self._make_due([shard])

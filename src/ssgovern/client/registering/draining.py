@@ -35,7 +35,7 @@ class DrainSteps(NamedTuple):
     wait: Callable[[LogPosition], Awaitable[Delivery]]
     """Waits until subscribers have applied a position, or time is up."""
     remove: Callable[[int], Awaitable[native_pb2.DeregisterResponse | None]]
-    """Removes the instance if it still has this revision; None: it must stay."""
+    """Removes the instance if it still has this revision; None: it must not be removed."""
     read: Callable[[], Awaitable[Instance | None]]
     """Reads the instance from its primary."""
 
@@ -45,7 +45,8 @@ async def drain_instance(
 ) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
     """Drain an instance; return the delivery of that change, and the removal if there was one."""
     if as_owner:
-        # An owner sets the status: the operator's switch would also apply to the next process.
+        # An owner sets the status instead of `out_of_service`, which survives re-registration and
+        # would keep the restarted process out of traffic too.
         change = native_pb2.InstanceChange(status=model_pb2.STATUS_STOPPING)
     else:
         change = native_pb2.InstanceChange(out_of_service=True)

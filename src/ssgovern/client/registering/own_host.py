@@ -32,7 +32,7 @@ Deregister = Callable[[ServiceKey, str], Awaitable[object]]
 
 
 class OwnHost:
-    """The registrations of one client that follow its address."""
+    """Tracks the registrations that must move when the client's local address changes."""
 
     def __init__(
         self, holdings: Holdings, runtime: Runtime, register: Register, deregister: Deregister
@@ -47,7 +47,7 @@ class OwnHost:
         self._left: dict[tuple[ServiceKey, str], None] = {}
         """Instances to remove at an old address: they are registered at the new one."""
         self._tried: dict[tuple[ServiceKey, str], str] = {}
-        """Instances whose move is unacknowledged but may have succeeded, with their new ids."""
+        """The new id of each instance whose move was sent but not acknowledged."""
         self.task: asyncio.Task[None] | None = None
 
     def __repr__(self) -> str:
@@ -126,7 +126,7 @@ class OwnHost:
         self._tried[key, name] = moved.id
         made = await self._register(key, moved)
         if (key, name) not in self._following:
-            # Deregistered by the caller, who knew it by its old id.
+            # The caller deregistered the old id during the move: remove the new one too.
             self._left[key, moved.id] = None
             return
         self._tried.pop((key, name), None)
@@ -137,7 +137,10 @@ class OwnHost:
             self._left[key, name] = None
 
     def _leave_tried(self, key: ServiceKey, name: str, id_: str) -> None:
-        """Schedule the removal of an earlier attempt's instance, unless it has one of these ids."""
+        """Schedule the removal of the instance that an unacknowledged move may have registered.
+
+        The instance is kept if its id is `name` or `id_`.
+        """
         tried = self._tried.pop((key, name), name)
         if tried not in (name, id_):
             self._left[key, tried] = None

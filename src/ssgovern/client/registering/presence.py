@@ -22,7 +22,7 @@ from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, Status, check_ke
 from ssgovern.runtime.tasks import cancelled
 
 DRAIN_S = 5.0
-"""Time for slow subscribers. Docker kills a container 10 s after it asked it to stop."""
+"""How long a drain waits for subscribers; below the 10 s that Docker allows for stopping."""
 GRACE_S = 1.0
 """Time for calls that were in flight when the last subscriber applied the change."""
 _PAUSE_S = 2.0
@@ -177,7 +177,7 @@ class Presence:
             try:
                 await held.update(status=status)
             except NotFoundError:
-                # An operator removed it. The program's change of status registers it again.
+                # An operator removed the instance: register it again below, with the new status.
                 held = self._registration = None
         if held is None:
             self._registration = held = await self._registry.register(

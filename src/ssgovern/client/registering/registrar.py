@@ -124,7 +124,7 @@ class Registrar:
         lease: LeaseGrant | None,
         condition: native_pb2.Condition | None = None,
     ) -> native_pb2.RegisterResult:
-        """Register an instance, replacing one with the same id; the result has that as `before`.
+        """Register an instance. One with the same id is replaced, and returned as `before`.
 
         Only a persistent instance may have no lease. Raises RevisionConflictError if the condition
         does not hold.
@@ -147,7 +147,7 @@ class Registrar:
         return result
 
     async def renew(self, key: ServiceKey, lease: LeaseGrant) -> int:
-        """Restart a lease's time to live and return it, in milliseconds.
+        """Renew a lease and return its time to live, in milliseconds.
 
         0: the lease has expired or has no instances left; the owner must register again.
         """
@@ -179,7 +179,8 @@ class Registrar:
                     outcomes[index] = error
 
         remote: list[_Renewals] = []
-        # Outside the task group, which would wrap a local error in an exception group.
+        # Renew locally before entering the task group, which would wrap an error in an exception
+        # group.
         for batch in _batched(leases):
             local = self._renew_locally(batch.key, batch.request) if self._renew_locally else None
             if local is None:
@@ -225,7 +226,8 @@ class Registrar:
             lease=None if target.lease is None else target.lease.to_wire(),
             tell_before=True,
         )
-        # A revision alone is safe to retry: no other instance will ever have it.
+        # A delete conditional only on a revision is safe to retry, because revisions are never
+        # reused.
         response = await self._call(
             target.key,
             MessageType.DEREGISTER,

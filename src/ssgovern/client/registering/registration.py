@@ -42,7 +42,7 @@ _logger = logging.getLogger("ssgovern.client")
 
 
 CONNECT_S = 86_400.0
-"""The wait for the first connection is unbounded: it is retried after this timeout."""
+"""Timeout of one wait for a connection. A background registration repeats the wait forever."""
 RETRY_FIRST_S = 0.1
 RETRY_MOST_S = 3.0
 
@@ -90,8 +90,8 @@ class _Owner(Protocol):
 class Registration:
     """One instance that this client registered and keeps registered.
 
-    As a context manager it deregisters the instance at the end. If another process has its id by
-    then, that is no error. An exception that ended the block is not replaced by a failure here.
+    As a context manager it deregisters the instance on exit. It is not an error if another process
+    has taken over the id by then. A failure to deregister never masks an exception from the block.
 
     With `wait=False`, the instance may not be registered yet: see `is_registered` and `error`.
     """
@@ -131,7 +131,7 @@ class Registration:
         return None if self._pending is None else self._pending.error
 
     async def wait_registered(self, *, timeout: float | None = None) -> None:
-        """Wait until it is registered. Raises `error`; UnavailableError if that takes too long."""
+        """Wait until the instance is registered. Raises `error`, or UnavailableError on timeout."""
         if self._pending is not None:
             await self._pending.wait(self._registry._seconds(timeout))
 
@@ -240,7 +240,7 @@ class Registration:
 
 
 Register = Callable[[ServiceKey, Instance, float], Awaitable[Registration]]
-"""Registers an instance until a deadline. Raises SsGovernError."""
+"""Registers an instance, retrying until the deadline. Raises SsGovernError."""
 
 
 class Pending:
