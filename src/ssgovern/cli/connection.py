@@ -50,7 +50,7 @@ class ConnectionReport:
 
     @contextmanager
     def while_needed(self) -> Iterator[None]:
-        """Stop reporting after this block, when the command closes the connection itself."""
+        """Stop reporting when this block ends, so that a normal close is not shown as an outage."""
         try:
             yield
         finally:

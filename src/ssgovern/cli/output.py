@@ -150,7 +150,7 @@ def _encodable(text: str, encoding: str | None) -> bool:
 
 
 def counted(count: int, noun: str) -> str:
-    """Return `1 segment`, `1,234 segments`."""
+    """Format a count with its noun: `1 segment`, `1,234 segments`."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 

@@ -1,8 +1,8 @@
-"""Operators' decisions about an instance, and the instance that results from them.
+"""Operators' decisions: overrides of an instance's weight, metadata or `out_of_service` flag.
 
-Pure. An owner's document is the instance as the owner registered it; a decision belongs to the id
-and outlives owners. Subscribers get the document with the decision applied to it. The owner's own
-values are kept in `own`, so that a decision can be taken back.
+Pure. An owner's document is the instance as the owner registered it. A decision is stored under the
+instance id, so it outlives the owners. Subscribers get the document with the decision applied. The
+overridden values are kept in the document's `own` field, so that a decision can be undone.
 """
 
 from __future__ import annotations
@@ -63,7 +63,10 @@ def apply_decision(document: model_pb2.Instance, decision: OperatorDecision | No
 def decide(
     before: OperatorDecision, change: native_pb2.InstanceChange, document: model_pb2.Instance
 ) -> OperatorDecision | SsGovernError:
-    """Return the decision after an operator's change, or an error. `document` is the owner's."""
+    """Merge an operator's change into a decision; return the new decision, or an error.
+
+    `document` is the instance as its owner registered it.
+    """
     decision = before
     if change.reset:
         decision = decision._replace(weight=None, metadata_set=(), metadata_removed=())

@@ -31,7 +31,7 @@ class Directory:
         self._parts.clear()
 
     def part(self, reach: Reach | None) -> Directory:
-        """Return the directory filtered by `reach`, or this one if `reach` is None.
+        """Return a directory of only the services in `reach`, or `self` if `reach` is None.
 
         Filtered copies are cached (LRU) and kept up to date, so the keys are scanned once rather
         than for every page.
@@ -111,7 +111,7 @@ class Directory:
             start = f"{namespace}\0"
 
     def groups(self, namespace: str) -> Iterator[str]:
-        """Yield the groups of a namespace, as `namespaces` does."""
+        """Yield the groups of a namespace. The directory must not change meanwhile."""
         keys, start = self._keys, ""
         while (index := bisect_left(keys, ServiceKey(namespace, start, ""))) < len(keys):
             key = keys[index]

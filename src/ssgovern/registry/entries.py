@@ -21,8 +21,9 @@ NO_SESSION = SessionId(b"")
 class StoredInstance:
     """One registered instance. Immutable, so that snapshots can share it.
 
-    It holds its service's key instead of a reference, to avoid a cycle: the garbage collector does
-    not scan long-lived objects, so reference counting alone must free a replaced state.
+    It holds its service's key instead of the `Service` object, to avoid a reference cycle. The
+    garbage collector does not scan long-lived objects, so a cycle would leak when a shard's state
+    is replaced.
     """
 
     __slots__ = (
@@ -118,7 +119,8 @@ class Service(Topic[StoredInstance]):
             return None
         most = limits.ADMIN_STATES_PER_SERVICE_MAX
         if instance_id not in decisions and len(decisions) >= most:
-            # Evict the decision of an unregistered instance: operators never undo a final drain.
+            # Evict the decision of an instance that is no longer registered. Such decisions pile
+            # up, because nobody re-enables an instance that was drained and then retired.
             gone = next((name for name in decisions if name not in self.instances), None)
             if gone is None:
                 return LimitExceededError(
@@ -146,7 +148,7 @@ def entry_of(
 
 
 def is_available(instance: model_pb2.Instance) -> bool:
-    """Whether callers should send traffic to it."""
+    """Whether callers should send traffic to the instance."""
     return (
         instance.status == model_pb2.STATUS_UP
         and not instance.unhealthy
@@ -175,7 +177,10 @@ def undecided(instance: model_pb2.Instance) -> model_pb2.Instance:
 
 
 def owned_by(session_id: bytes, owners: tuple[StoredInstance, ...]) -> StoredInstance | None:
-    """Return a session's or lease's registration, if any; `NO_SESSION` finds the ownerless one."""
+    """Return the registration that a session or lease made, if any.
+
+    Pass `NO_SESSION` to find the registration that has no owner.
+    """
     return next((each for each in owners if each.session_id == session_id), None)
 
 
@@ -183,12 +188,12 @@ def adds_owner(registered: InstanceToRegister, existing: StoredInstance) -> bool
     """Whether a registration adds an owner to an instance instead of replacing it."""
     incoming = model_pb2.Instance.FromString(registered.instance)
     old = model_pb2.Instance.FromString(existing.encoded)
-    # An unhealthy instance has lost its last owner.
+    # An unhealthy instance has no owner left, so a new registration replaces it.
     return (incoming.host, incoming.port) == (old.host, old.port) and not old.unhealthy
 
 
 def visible_owner(owners: tuple[StoredInstance, ...]) -> StoredInstance:
-    """Return the owner whose document subscribers get: the newest that is up, else the newest."""
+    """Return the registration that subscribers see: the newest with status UP, else the newest."""
     if len(owners) > 1:
         for each in reversed(owners):
             if model_pb2.Instance.FromString(each.encoded).status == model_pb2.STATUS_UP:
@@ -207,7 +212,7 @@ def same_content(document: model_pb2.Instance, old: model_pb2.Instance) -> bool:
 
 
 def repeats(entry: StoredInstance, before: StoredInstance) -> bool:
-    """Whether an owner repeats its registration unchanged, as it does to renew it."""
+    """Whether `entry` repeats the registration `before` unchanged, as a renewal does."""
     return same_content(own_document(entry), own_document(before))
 
 

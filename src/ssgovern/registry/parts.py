@@ -29,9 +29,9 @@ class Described(NamedTuple):
     """A human-readable description of a log entry."""
 
     key: ServiceKey
-    """The affected key, as the capability names it."""
+    """The affected key, without the capability prefix in its group."""
     story: str
-    """The action, without the key."""
+    """A short description of what the entry does, without the key."""
 
 
 class Part(Topics[Topic[Any]]):
@@ -56,7 +56,7 @@ class Part(Topics[Topic[Any]]):
 
 
 def is_known(capability: str) -> bool:
-    """Whether a capability of this name is installed and has a part."""
+    """Whether a capability of this name is installed and stores state in shards."""
     known = capabilities().get(capability)
     return known is not None and bool(known.part)
 

@@ -40,19 +40,22 @@ from ssgovern.registry.sessions import ServerSession, SessionCounts, count_shard
 _CONNECTED_SHARE = 1 / 8
 """Share of instance-owning clients that must be connected for the node to count as reachable."""
 _RECONNECTS_IN_GRACE_MAX = 1_000
-"""Above this many disconnected clients, reconnecting outlasts the close grace, at any share."""
+"""More disconnected clients than this always count as a mass disconnect.
+
+So many cannot all reconnect within `close_grace_ms`, even if they are a small share of all clients.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class ProtectionPolicy:
-    """When protection begins and ends. `share` is 0 to 1; 1 turns it off."""
+    """When protection begins and ends. `share` ranges from 0 to 1; 1 disables protection."""
 
     share: float = 0.5
     sessions_min: int = 32
     hold_ms: float = 30_000
     window_ms: float = 5_000
     lease_window_ms_max: float = 60_000
-    """Cap on the window for leases, however long their TTL."""
+    """Upper limit on how long an expired lease counts towards a mass expiry, whatever its TTL."""
 
 
 class Protection:
@@ -106,9 +109,8 @@ class Protection:
     ) -> tuple[list[ServerSession], list[ServerSession]]:
         """Split due sessions into those that end now and those held back.
 
-        Sessions beyond the budget of one event loop iteration are held until the next call.
-
-        `counts` covers all live sessions, including the due ones.
+        Only a limited number end per call, so as not to stall the event loop; the rest are held
+        until the next call. `counts` covers all live sessions, including the due ones.
         """
         self._forget_ended(now_ms)
         of_sessions, of_leases = self._protected_shards(due, counts)
@@ -136,9 +138,10 @@ class Protection:
         return ending, holding
 
     def _is_held(self, session: ServerSession, now_ms: float) -> bool:
-        """Whether a session is held: it is protected now, or was within the last TTL.
+        """Whether a session's expiry is delayed: it is protected now, or was within the last TTL.
 
-        A shard's protection ends when half its clients have reconnected; the rest still need time.
+        A shard's protection ends once enough of its clients (by default half) have reconnected. The
+        extra TTL gives the remaining clients time to reconnect too.
         """
         since_ms = session.held_since_ms
         return (
@@ -158,7 +161,10 @@ class Protection:
         )
 
     def _is_surely_gone(self, session: ServerSession, now_ms: float) -> bool:
-        """Whether the peer closed the connection and then missed a full TTL to reconnect."""
+        """Whether the peer closed the connection and has not reconnected for a full TTL.
+
+        The TTL counts only from when this node was evidently reachable.
+        """
         closed_ms, reachable_ms = session.closed_at_ms, self._reachable_since_ms
         if closed_ms is None or reachable_ms is None or not session.closed_by_peer:
             return False
@@ -191,8 +197,8 @@ class Protection:
             return 0, 0
         going = self._ended_per_shard.copy()
         leases_going = self._leases_ended_per_shard.copy()
-        # Held sessions are due again on every tick, and copies of one program share a shard mask,
-        # so each distinct mask is walked only once.
+        # Group sessions by shard mask to save time: held sessions are recounted on every tick, and
+        # copies of one program have the same mask.
         for shards, sessions in Counter([session.shards for session in due]).items():
             count_shards(going, shards, sessions)
         for shards, sessions in Counter([s.shards for s in due if s.is_lease]).items():
@@ -207,7 +213,7 @@ class Protection:
             too_many_leases = self._too_many(leases, leases_total)
             too_many_sessions = self._too_many(count - leases, total - leases_total)
             if not too_many_leases and not too_many_sessions and self._too_many(count, total):
-                # Neither kind reaches the threshold alone, but together they do.
+                # Neither sessions nor leases reach the threshold alone, but together they do.
                 too_many_leases = too_many_sessions = True
             of_sessions |= too_many_sessions << shard
             of_leases |= too_many_leases << shard

@@ -21,7 +21,10 @@ def refused_by_limit(what: str, most: int) -> Outcome:
 def refusal(
     entry: StoredInstance, mine: StoredInstance | None, *, any_owner: bool, if_revision: int
 ) -> Outcome | None:
-    """Return the rejection of a change, or None. `mine` is the requester's own registration."""
+    """Return an error outcome if the ownership or revision check fails, else None.
+
+    `mine` is the requester's own registration of the instance, if it has one.
+    """
     if not any_owner and mine is None:
         return Outcome(
             error=NotOwnerError(
@@ -30,7 +33,7 @@ def refusal(
                 instance_id=entry.id,
             )
         )
-    # An owner may also pass the revision of its own registration.
+    # `if_revision` may match either the visible instance or the requester's own registration.
     if if_revision and (mine is None or revision_in(mine) != if_revision):
         error = other_revision(entry, if_revision)
         if error is not None:

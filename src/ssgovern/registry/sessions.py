@@ -26,7 +26,10 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
 
 _HELD_PER_TICK = 20_000
-"""When no session expires, one tick is skipped per this many held sessions, to save rescans."""
+"""After a tick that expires nothing, one tick is skipped for every this many held sessions.
+
+Each tick rescans all held sessions, so skipping limits the CPU time spent on them.
+"""
 
 
 class Connection(Protocol):
@@ -83,13 +86,14 @@ class ServerSession:
         self.protected_at_ms = 0.0
         """When the session last qualified for protection."""
         self.ended = False
-        """The session has ended, but not every shard's log accepted that. It must not resume."""
+        """The session has ended and must not resume, but a shard's log rejected its end record."""
         self.incomplete = False
         """Registrations may be missing: its client has to register again."""
         self.shards = 0
         """Bit i is set if the session may own instances in shard i, which this node leads.
 
-        A bit is cleared only when another node takes over the shard, and expiry with it.
+        The bit is cleared when another node takes over the shard, or when a lease has no instances
+        left in it. A client session keeps the bit after deregistering its instances.
         """
         self.in_flight = 0
         """Leases only: registrations that are proposed but have no outcome yet."""
@@ -131,7 +135,10 @@ class SessionCounts:
     connected: int = 0
     """Owners that have a connection."""
     closed: int = 0
-    """Owners that lost their connection and have not reconnected. A node restart does not count."""
+    """Owners that lost their connection and have not reconnected.
+
+    Excludes sessions recovered after a restart, which have not had a connection to this process.
+    """
 
     def __repr__(self) -> str:
         return (
@@ -139,9 +146,10 @@ class SessionCounts:
         )
 
     def add(self, session: ServerSession, shards: int, by: int = 1) -> None:
-        """Count a session in `shards`, and as an owner if those are all of its shards.
+        """Add a session to the counts of the shards in the mask `shards`.
 
-        `by=-1` subtracts it; do that before changing the session.
+        If the mask covers all of the session's shards, the node-wide owner counts change too.
+        `by=-1` subtracts the session; do that before modifying it.
         """
         if not shards:
             return
@@ -203,11 +211,11 @@ class SessionTable:
         self._next_slot: int | None = None
         self._held: dict[ServerSession, None] = {}
         self._ticks_to_skip = 0
-        """Ticks left to skip because no held session can expire yet."""
+        """Ticks left to skip before sessions are scanned again; see `_HELD_PER_TICK`."""
         self._last_tick_ms: float | None = None
         self._stalled_ms = 0.0
         self._latest_ms = math.inf
-        """Upper bound on the running time until the next tick."""
+        """Cap on `_running_ms` until the next tick; any time beyond it is treated as a stall."""
         self.counts = SessionCounts()
 
     def __len__(self) -> int:
@@ -218,7 +226,7 @@ class SessionTable:
 
     @property
     def held(self) -> int:
-        """Sessions that protection keeps from expiring."""
+        """Number of sessions that protection keeps from expiring."""
         return len(self._held)
 
     @property
@@ -345,9 +353,10 @@ class SessionTable:
     def detach(
         self, session: ServerSession, connection: Connection, now_ms: float, by_peer: bool = False
     ) -> None:
-        """Start the close grace if the session's current connection closed without a goodbye.
+        """Handle a connection that closed without a goodbye: allow `close_grace_ms` to reconnect.
 
-        `by_peer`: it was closed neither by this node nor by a timeout.
+        Does nothing unless it is the session's current connection. `by_peer` means that neither
+        this node nor a timeout closed it.
         """
         if session.connection is not connection:
             return
@@ -446,7 +455,7 @@ class SessionTable:
         return deadline
 
     def _schedule(self, session: ServerSession, after: int | None = None) -> None:
-        # The slot in which a tick first finds the deadline passed.
+        # Use the first slot that begins after the deadline.
         slot = int(self._deadline(session) // self._timing.tick_ms) + 1
         if after is None:
             after = -1 if self._next_slot is None else self._next_slot - 1

@@ -105,8 +105,9 @@ def encode_chunks(captured: Captured) -> Iterator[bytes]:
 def _add_decisions(service: log_pb2.SnapshotService, decisions: dict[str, OperatorDecision]) -> int:
     """Add operator decisions to a chunk; return their approximate size in bytes."""
     for instance_id, decision in decisions.items():
-        # Order decides eviction, and the short form is restored first. So only a leading run of
-        # decisions may use the short form.
+        # Decisions are evicted oldest first, so their order must survive a restore. The compact
+        # `out_of_service` list is restored first, so use it only while `service.decisions` is
+        # empty.
         if decision == OUT_OF_SERVICE and not service.decisions:
             service.out_of_service.append(instance_id)
         else:
@@ -194,7 +195,7 @@ def _restored(
         if owned is None:
             owned = state.owned[session_id] = {}
         else:
-            # One id object per session, however many instances it has.
+            # Save memory by sharing one id object among all of a session's instances.
             entry.session_id = next(iter(owned)).session_id
         owned[entry] = None
     return entry

@@ -102,8 +102,8 @@ class ShardState(Topics[Service]):
                 incoming = record.capability
                 return self.part(incoming.name).apply(self.position, record.time_ms, incoming.body)
             case _:
-                # A record type of a newer version, which must not be written until all nodes know
-                # it.
+                # A newer version wrote this record. That is a bug: a record type must not be
+                # written until all nodes support it.
                 raise AssertionError(f"{self!r}: record {epoch}/{revision} of an unknown kind")
 
     def take_changes(self) -> list[TopicChange]:
@@ -194,15 +194,18 @@ class ShardState(Topics[Service]):
         mine = owned_by(entry.session_id, before)
         condition = registered.condition
         comes_back = condition is not None and condition.or_joins
-        # Always bump the revision, so that only one of two conditional writes succeeds.
+        # A conditional write bumps the revision even if nothing changes, so that a second write
+        # conditional on the same revision fails.
         always = condition is not None and not comes_back
         if mine is not None and not always and repeats(entry, mine):
-            # Ignore an unchanged renewal, or the instance would flap between differing owners.
+            # Ignore an unchanged renewal. Otherwise each renewal would make its owner the newest,
+            # and subscribers would see the owners' registrations alternate.
             return Outcome(before=old.encoded, instance_revision=revision_in(old))
         # At the limit, a new owner evicts the oldest.
         others = tuple(each for each in before if each is not mine)
         others = others[1 - limits.OWNERS_PER_INSTANCE_MAX :]
-        # A returning owner counts as the oldest, so the newer owners' registration stays visible.
+        # An owner that restores a lost registration is inserted as the oldest, so that it does not
+        # hide the registration of a newer owner.
         owners = (entry, *others) if comes_back else (*others, entry)
         shown = self._recompute(service, old, owners, revision, always=always)
         if shown.encoded is old.encoded:
@@ -226,7 +229,8 @@ class ShardState(Topics[Service]):
         if refused is not None:
             return refused
         if change.any_owner:
-            # An operator removed it, so a later instance with this id starts without the decision.
+            # Removal by an operator also clears the operator decision, so that a later instance
+            # with this id does not inherit it.
             service.decisions.pop(entry.id, None)
         elif len(owners) > 1:
             assert mine is not None, "a non-owner was rejected above"
@@ -264,8 +268,9 @@ class ShardState(Topics[Service]):
             operators.out_of_service = wanted.out_of_service
         has_owner = any(each.session_id for each in owners) or own_document(entry).unhealthy
         if mine is None and change.any_owner and self._rules and has_owner:
-            # Store an operator's change as a decision, so that it survives re-registration. A
-            # change by an owner whose session has just ended must not survive.
+            # Store an operator's change as a decision, so that it survives re-registration. Only
+            # `any_owner` marks an operator: `mine` is also None for an owner whose session has just
+            # ended, and that owner's change must not become a decision.
             own, operators = native_pb2.InstanceChange(), wanted
             if wanted.HasField("status"):
                 own.status = wanted.status
@@ -286,7 +291,8 @@ class ShardState(Topics[Service]):
         if error is not None:
             return Outcome(error=error)
         owners = tuple(changed.get(each, each) for each in owners)
-        # Bump the revision on a conditional write, so that only one of two succeeds.
+        # A conditional write always bumps the revision, so that a second write conditional on the
+        # same revision fails.
         always = mine is None or change.if_revision > 0 or visible_owner(owners) is changed[mine]
         shown = self._recompute(service, entry, owners, revision, always=always)
         if self.events is not None and shown.encoded is not entry.encoded:
@@ -481,7 +487,7 @@ class ShardState(Topics[Service]):
     def lease_ms(self, session_id: SessionId) -> int:
         """Return the lease TTL of a session that owns instances here; 0 if it is not a lease."""
         owned = self.owned[session_id]
-        # Every instance of a lease has `lease_ms` set, so checking one rules out a lease.
+        # All instances of a lease have `lease_ms` set, so if the first lacks it, this is no lease.
         if not next(iter(owned)).lease_ms:
             return 0
         return max(entry.lease_ms for entry in owned)
@@ -489,8 +495,9 @@ class ShardState(Topics[Service]):
     def catch_up(self, key: ServiceKey, known: LogPosition) -> CatchUp:
         """Return the update needed by a subscriber that has a topic at position `known`.
 
-        A position is trusted only if it lies on this log: an older epoch's position beyond
-        where the next epoch started was never committed here (KIP-320).
+        A position is trusted only if it is part of this log. If its revision lies beyond the end of
+        its epoch here, the subscriber saw entries that this log never committed (as in Kafka's
+        KIP-320), and it gets a snapshot.
         """
         topics = self.topics_like(key)
         if topics is None:

@@ -1,8 +1,8 @@
 """An index of subscriptions, by exact key and by prefix pattern.
 
-Pure. A subscriber is any object. It appears once in a service's audience, however many of its
-subscriptions match. A pattern can be limited to some shards (the client subscribes to the rest on
-other nodes) and to a reach (the services that the client may read).
+Pure. A subscriber is any object. It is listed once among a service's subscribers (the audience),
+however many of its subscriptions match. A pattern can be limited to some shards (the client
+subscribes to the rest on other nodes) and to a reach (the services that the client may read).
 """
 
 from __future__ import annotations
@@ -63,7 +63,10 @@ class SubscriptionTable(Generic[S]):
         self._masked: _Patterns[S, list[int]] = {}
         """Each inner list holds a subscriber's shard masks, followed by their union."""
         self._within: dict[Reach, SubscriptionTable[S]] = {}
-        """One nested table per reach; its subscriptions are stored without the reach."""
+        """One nested table per reach (set of readable services).
+
+        Subscriptions in a nested table are stored with `reach=None`.
+        """
         self._covering: dict[ServiceKey, list[SubscriptionTable[S]]] = {}
         """Cache: for each service, the nested tables whose reach covers it."""
         self.count = 0

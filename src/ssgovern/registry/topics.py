@@ -132,7 +132,7 @@ class Topics(Generic[T]):
     def missing(self, key: ServiceKey, known: int, now: int) -> CatchUp:
         """Return the update for a subscriber that has a topic at revision `known` of this log.
 
-        `known` is 0 if it has nothing. `now` is the shard's revision.
+        `known` is 0 if the subscriber has no copy of the topic. `now` is the shard's revision.
         """
         topic = self.topics.get(key)
         if known and topic is not None:

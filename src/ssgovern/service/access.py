@@ -46,7 +46,7 @@ _SECRET_BYTES = 32
 TOKEN = "token:"
 """Prefix of a token's credential; the token id follows."""
 INTERNAL = "node"
-"""The credential of every node, and the id part of node tokens."""
+"""The `credential` of all node principals. Node tokens carry it in place of a token id."""
 _UNKNOWN_HASH = bytes(32)
 _NO_TOKEN = (
     "access control is on and no token was sent: pass one (SDK token=, command line --token, "
@@ -269,7 +269,7 @@ class Access:
     # --- nodes -----------------------------------------------------------------------------
 
     def node_of(self, token: str, session_id: bytes, nonce: bytes) -> VerifiedNode | None:
-        """Return the node that a token proves, if any, even while access control is off."""
+        """Return the node that a token authenticates, if any. Works with access control off too."""
         return None if self.nodes is None else self.nodes.check(token, session_id, nonce)
 
     def _authenticate_node(self, token: str, session_id: bytes, nonce: bytes) -> Principal:
@@ -309,7 +309,8 @@ class Access:
     def is_granted(self, action: str, key: ServiceKey) -> bool:
         """Whether any custom role grants an action for a service.
 
-        The role need not be assigned: defining it declares where the action is required.
+        The role need not be assigned to anyone. Callers use this to find out whether a service
+        requires the action at all, such as the approval of changes.
         """
         return self.enforced and any(
             action in grant.actions and Reach([_services_of(grant)]).matches(key)
@@ -326,7 +327,10 @@ class Access:
     def reach_like(
         self, principal: Principal | None, group: str, asked: Reach | None = None
     ) -> Reach | None:
-        """Like `reach`, for reading the topics of the capability that `group` belongs to."""
+        """Return the topics that a principal may read, or None for all.
+
+        Covers only the capability that `group` belongs to. See `reach` for `asked`.
+        """
         capability, _ = split_group(group)
         reach = self.reach(principal, TO_READ.get(capability, ADMIN), asked)
         if not capability or reach is None or reach is asked:
@@ -354,9 +358,9 @@ class Access:
     ) -> Reach | None:
         """Return the services for which an action is allowed, or None for all.
 
-        `asked` is the reach that a node sends on behalf of its own client. It is honoured even if
-        this node has not yet learned that access control is on, and ignored from any other
-        principal. Raises like `check_somewhere`.
+        A node that forwards a request sends the services that its own client may access as `asked`.
+        That restriction applies even if this node has not yet learned that access control is on.
+        `asked` is ignored if a user or token sends it. Raises like `check_somewhere`.
         """
         self.check_somewhere(principal, action)
         if principal is None or principal.credential == INTERNAL:
@@ -365,7 +369,7 @@ class Access:
 
 
 def person_of(name: str) -> str:
-    """Return the owner if a principal's name is that of an owned token, else the name itself."""
+    """Return USER for a principal named "token ID of USER"; return other names unchanged."""
     token, of, owner = name.partition(" of ")
     return owner if of and token.startswith("token ") else name
 

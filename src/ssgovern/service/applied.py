@@ -33,7 +33,7 @@ from ssgovern.wire.pb import applied_pb2
 _REPUSH_S = 0.5
 """Push a service again if a subscriber has not reported on it this long after being asked."""
 _UINT32_MAX = (1 << 32) - 1
-"""As milliseconds, about 50 days."""
+"""The largest lag that fits into the `behind_ms` field: about 50 days."""
 _REPORT_REQUEST = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
 
 Answer = Callable[[applied_pb2.AwaitAppliedResponse], None]
@@ -106,7 +106,7 @@ class Wait:
         self.asked: dict[PushReceiver, float] = {}
         """When each subscriber was asked to report; infinity once the service was re-pushed."""
         self.reported: dict[PushReceiver, None] = {}
-        """Subscribers that reported the target, even if their report was evicted since."""
+        """Subscribers that reported reaching `target`. Kept here because reports can be evicted."""
         self.is_over = False
 
     def __repr__(self) -> str:
@@ -124,11 +124,14 @@ class AppliedPositions:
         self._asking: dict[PushReceiver, None] = {}
         self._departed: dict[PushReceiver, _Departed] = {}
         self._usages: dict[PushReceiver, dict[ServiceKey, Usage]] = {}
-        """For topics with versions. An entry is evicted together with its applied position."""
+        """The version that each subscriber uses or has rejected, for topics that have versions.
+
+        An entry is evicted together with the subscriber's applied position for that topic.
+        """
         self._recent: OrderedDict[ServiceKey, list[tuple[LogPosition, float]]] = OrderedDict()
         """Recently pushed positions of each service, with the time each was queued."""
         self.wake: Callable[[], None] = _nothing
-        """Called when a wait needs checking or a subscriber needs asking."""
+        """Called when a pending wait must be rechecked or a subscriber polled for its position."""
         self.on_delay: Callable[[float], None] = _ignore
         """Receives the delay in seconds from a commit until a subscriber applied it."""
 
@@ -218,7 +221,10 @@ class AppliedPositions:
         self.wake_waits()
 
     def gone(self, subscriber: PushReceiver, targets: Iterable[Target], now_s: float) -> None:
-        """Remember a disconnected subscriber: it uses its cached lists until its session ends."""
+        """Remember a disconnected subscriber, so that waits still count it for a while.
+
+        The client may keep routing by its cached instance lists while its session is alive.
+        """
         self._asking.pop(subscriber, None)
         self._usages.pop(subscriber, None)
         for departed in list(islice(self._departed, 64)):
@@ -276,7 +282,10 @@ class AppliedPositions:
         return [wait for waits in self._waits.values() for wait in waits]
 
     def check_wait(self, wait: Wait, now_s: float) -> None:
-        """Answer a finished wait, or prompt its lagging subscribers; linear in their number."""
+        """Answer a wait that has succeeded or timed out; else ask lagging subscribers to report.
+
+        Takes time linear in the number of subscribers.
+        """
         if not wait.is_over and (self._is_applied(wait, now_s) or now_s >= wait.deadline_s):
             self._end(wait)
             wait.answer(self._answer(wait, now_s))
@@ -309,8 +318,8 @@ class AppliedPositions:
     def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
         """Return the position a subscriber must have applied to be current as of `position`.
 
-        It is earlier than `position` if the service last changed earlier, since nothing later was
-        pushed. Returns None if this node has not applied `position` yet.
+        If the service last changed before `position`, this is the position of that change, because
+        nothing later was pushed. Returns None if this node has not applied `position` yet.
         """
         if not self._registry.placement.holds(shard_of(*key)):
             return position
@@ -343,7 +352,10 @@ class AppliedPositions:
     def _still_away(
         self, departed: list[_Departed], key: ServiceKey, now_s: float
     ) -> list[_Departed]:
-        """Keep the disconnected subscribers that are recent, alive and not resubscribed here."""
+        """Return the disconnected subscribers that a wait must still count.
+
+        These disconnected recently, have a live session, and have not resubscribed on this node.
+        """
         if not departed:
             return departed
         # Build the set once: thousands of subscribers may have disconnected together.
@@ -361,7 +373,7 @@ class AppliedPositions:
     def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
         for subscriber in [each for each in laggards.connected if not self._follows(each, key)]:
             del laggards.connected[subscriber]
-            # If it disconnected while lagging, `_lacking` finds it in `_departed`.
+            # A subscriber that disconnected still counts: `_lacking` finds it in `_departed`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         return self._push.subscriptions.audience(key)
@@ -383,8 +395,8 @@ class AppliedPositions:
             known = (subscriber.applied or {}).get(key)
             if now_s - asked_s < _REPUSH_S or (exists and known is not None):
                 continue
-            # The subscriber's report was evicted or is inconclusive. A new push makes it report a
-            # position at least as new as the previous one.
+            # The subscriber's position is unknown (its report may have been evicted), or the
+            # service no longer exists. Push the service again to get a fresh report.
             asked[subscriber] = math.inf
             push.resend(subscriber, key, known or ORIGIN)
             self._asking[subscriber] = None
@@ -394,7 +406,7 @@ class AppliedPositions:
         asked = 0
         for subscriber in list(self._asking):
             if subscriber.behind:
-                # Its pending pushes must be sent first.
+                # Ask this subscriber later, once the pushes it missed have been sent.
                 continue
             del self._asking[subscriber]
             if subscriber.can_push:
@@ -411,7 +423,8 @@ class AppliedPositions:
         audience = self._audience(key)
         silent = [each for each in audience if each.applied is None]
         laggards = self._lacking(wait, now_s)
-        # The rejection of an earlier version does not count, as when its fix is on trial elsewhere.
+        # Count only rejections of the awaited revision or a later one. A subscriber may still be
+        # rejecting an earlier version while the fix is rolled out only to other subscribers.
         awaited = max(1, (wait.target or wait.position).revision)
         rejected = [
             each for each in audience if self._usage(each, key).rejected_revision >= awaited
@@ -478,7 +491,7 @@ class AppliedPositions:
     def _lacks_since(self, key: ServiceKey, applied: dict[ServiceKey, LogPosition]) -> float | None:
         has = applied.get(key)
         if has is None and len(applied) >= limits.APPLIED_SERVICES_MAX:
-            # Its report on this service may have been evicted.
+            # The lag is unknown: the subscriber's report on this service may have been evicted.
             return None
         for position, offered_s in self._recent.get(key, ()):
             if position > (has or ORIGIN):
@@ -488,8 +501,8 @@ class AppliedPositions:
     def longest_lag_s(self, now_s: float) -> float:
         """Return the longest time that any subscriber has lagged behind a recent change.
 
-        Scans a bounded number of subscribers, oldest changes first. A service that all have applied
-        is skipped until it changes again.
+        Scans a bounded number of subscribers, oldest changes first. Once all subscribers of a
+        service are up to date, the service is skipped until it changes again.
         """
         longest_s, room = 0.0, limits.APPLIED_SCAN_MAX
         for key in list(self._recent):
@@ -536,8 +549,8 @@ def _ignore(_delay_s: float) -> None:
 def position_at(state: ShardState, revision: int) -> LogPosition:
     """Return the position of a revision, with the epoch in which it was written.
 
-    The shard may be in a newer epoch by now, but that epoch with an older revision would look like
-    a position from another log.
+    The shard's current epoch may be newer. Pairing it with an older revision would give a position
+    that never existed in this log.
     """
     for start in reversed(state.epoch_starts):
         if start.revision <= revision:

@@ -31,12 +31,12 @@ def is_anonymous_failure(entry: native_pb2.AuditEntry) -> bool:
 
 
 class _RateLimit:
-    """Limits the entries of one minute, by address and in total."""
+    """Limits the audit entries per minute, for each client address and in total."""
 
     def __init__(self) -> None:
         self._minute = 0
         self._written: Counter[str] = Counter()
-        """Entries by address. The total limit bounds its size."""
+        """Entries in this minute, by address. The total limit bounds the number of keys."""
         self._total = 0
         self.dropped = 0
         """Entries dropped since the last recorded one."""

@@ -1,9 +1,9 @@
 """Reads the changes to the topics that match a pattern, since a position in each shard.
 
-Serves polling clients and keeps no state for them. A shard's changes come from its history; if that
-is too short, its full content is returned. Invariants: a client that applies each response and
-continues from the returned positions misses nothing; a response ends after the shard that takes it
-over the size or scan limit.
+Serves polling clients and keeps no state for them. A shard's changes come from its history; if the
+history does not reach back far enough, the shard's full content is returned. Invariants: a client
+that applies each response and continues from the returned positions misses nothing; the size and
+scan limits are checked only between shards, so a shard is never split across responses.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ class ChangeBatch(NamedTuple):
     """The result of `read_changes`."""
 
     told: dict[ShardId, LogPosition]
-    """The new position of each shard covered; other requested shards were not read."""
+    """The new position of each shard that was read. Shards cut off by a limit are absent."""
     whole: list[ShardId]
-    """The covered shards that are returned in full."""
+    """The shards whose full content is returned instead of their changes."""
     services: list[TopicDelta]
 
 
@@ -44,14 +44,18 @@ def read_changes(
     known: Mapping[ShardId, LogPosition],
     reach: Reach | None,
 ) -> ChangeBatch:
-    """Return the changes within `reach` since `known`. This node must hold those shards."""
+    """Return the changes within `reach` since the positions in `known`.
+
+    This node must hold every shard in `known`.
+    """
     found = ChangeBatch({}, [], [])
     instances = looked_at = 0
     for shard, position in known.items():
         if instances >= limits.CHANGES_INSTANCES_MAX or looked_at >= limits.CHANGES_SCAN_MAX:
             break
         state = registry.state_at(shard)
-        # Treat a missing part as empty: any topics the client has came from another log.
+        # If the capability has no state in this shard, treat it as having no topics. Any topics
+        # that the client has cached then came from a different log.
         topics = state.topics_like(pattern) or Topics[Topic[Any]]()
         changed = state.changed_since(topics, position)
         if changed is None:
@@ -63,7 +67,8 @@ def read_changes(
             if pattern.matches(topic.key) and (reach is None or reach.matches(topic.key)):
                 change = _change_of(state, topic.key, position)
                 found.services.append(change)
-                # Count by KiB too: another capability's document can be as large as many instances.
+                # Count each KiB as one more instance, because a document of another capability can
+                # be as large as many instances.
                 instances += 1 + sum(1 + (len(each) >> 10) for each in change.upserted)
         found.told[shard] = max(position, state.position)
     return found

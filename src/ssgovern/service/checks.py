@@ -68,7 +68,7 @@ def pattern(message: native_pb2.Pattern) -> Pattern:
 
 
 def reach(patterns: Sequence[model_pb2.ServiceKey]) -> Reach | None:
-    """Return the reach that a node sent on behalf of its client; None means unrestricted."""
+    """Return the services that a forwarding node's client may access; None means all."""
     if len(patterns) > limits.REACH_PATTERNS_MAX:
         raise LimitExceededError(
             f"a reach of {len(patterns)} patterns: at most {limits.REACH_PATTERNS_MAX} are allowed",
@@ -89,8 +89,8 @@ def registered(
 ) -> InstanceToRegister:
     """Validate an instance and return its registration record.
 
-    Fills in a missing id and overwrites `lease_ms`. The `hosts` module checks that the host is
-    callable, because that depends on existing state.
+    Fills in a missing id and overwrites `lease_ms`. Unusable hosts such as 0.0.0.0 are left to the
+    `hosts` module, because they are rejected only if the instance is new.
     """
     host = message.host
     if host[:1] == "[":
@@ -113,7 +113,7 @@ def registered(
     encoded = encode(message)
     size_bytes = len(encoded)
     check_metadata(message.metadata, size_bytes)
-    # Unknown fields would not show in the checks above.
+    # Limit the total size too, because the checks above do not see unknown protobuf fields.
     if size_bytes > limits.INSTANCE_BYTES_MAX:
         raise LimitExceededError(
             f"the instance is longer than {limits.INSTANCE_BYTES_MAX} bytes",
@@ -121,7 +121,7 @@ def registered(
             limit=limits.INSTANCE_BYTES_MAX,
         )
     in_traffic = status == model_pb2.STATUS_UP and weight > 0.0
-    # Positional: keywords would build a dict for every registration.
+    # Use positional arguments: keywords would build a dict for every registration.
     return InstanceToRegister(
         key,
         name,
@@ -139,8 +139,9 @@ def registered(
 def condition(registration: native_pb2.Registration, *, by_client: bool) -> native_pb2.Condition:
     """Return a registration's condition in the form written to the log.
 
-    `by_client`: the owner is a client session, not a lease. Clients send the `none` condition only
-    when they re-register, and released SDKs do not set `or_joins`, so it is implied.
+    `by_client` means that the owner is a client session, not a lease. Clients send `none` (the
+    instance must not exist) only when they re-register, and must then be able to join its other
+    owners. Released SDKs do not set `or_joins` for that, so it is set here.
     """
     requested = registration.condition
     match requested.WhichOneof("there_is"):
@@ -175,8 +176,8 @@ def change(message: native_pb2.InstanceChange) -> None:
             field="metadata_remove",
             limit=limits.METADATA_PAIRS_MAX,
         )
-    # Keys to remove and unknown fields have no limit of their own, and all of it goes into one
-    # log entry. No valid change needs more than an instance may have.
+    # Limit the size of the log entry: keys to remove and unknown fields have no size limit of their
+    # own. No valid change is larger than the largest allowed instance.
     size_bytes = message.ByteSize()
     if size_bytes > limits.INSTANCE_BYTES_MAX:
         raise LimitExceededError(
@@ -246,7 +247,7 @@ def lease_ttl_ms(ttl_ms: int) -> int:
 
 
 def is_ownerless(lease: native_pb2.Lease) -> bool:
-    """Whether the lease is empty, which registers instances without an owner."""
+    """Whether the lease field is empty, which requests a registration without an owner."""
     return not lease.session_id and not lease.session_secret and not lease.ttl_ms
 
 

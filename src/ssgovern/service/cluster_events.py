@@ -30,13 +30,16 @@ from ssgovern.wire.pb import native_pb2
 from ssgovern.wire.pb.native_pb2 import ClusterFact
 
 _ROW_SENTENCES_MAX = 3
-"""Sentences kept per entry that changes shard rows; a returning node may change every row."""
+"""Maximum sentences about shard placement per log entry; further changes are summarized.
+
+A single entry can change every shard, for example when a node comes back.
+"""
 
 Rows = Mapping[ShardId, PlacementRow]
 
 
 class ClusterDecision(NamedTuple):
-    """One decision."""
+    """One decision of the controller, as a sentence and in structured form."""
 
     sentence: str
     fact: ClusterFact
@@ -58,7 +61,10 @@ class ClusterEvents:
         self.last_index = 0
 
     def note(self, index: int, time_ms: int, records: Sequence[Record], before: Rows) -> None:
-        """Add the next metadata log entry. `before` has the old values of the rows it changed."""
+        """Record the decisions in the next metadata log entry.
+
+        `before` holds the previous placement of the shards that the entry changed.
+        """
         self.last_index = index
         if decided := tuple(_decided(records, before)):
             self._events.append(ClusterEvent(index, time_ms, decided))
@@ -113,7 +119,7 @@ def _decided(records: Sequence[Record], before: Rows) -> Iterator[ClusterDecisio
 
 
 def fact_of(record: Record, before: Rows) -> ClusterFact:
-    """Return the fact that a record stands for."""
+    """Return the structured description of a metadata record."""
     change = record.change
     match change:
         case Founded():
@@ -149,7 +155,10 @@ def _mark(change: NodeMarked) -> native_pb2.ClusterFactKind:
 
 
 def _fact_of_rows(rows: Sequence[tuple[ShardId, PlacementRow]], before: Rows) -> ClusterFact:
-    """Return one fact for several rows; if their changes differ in kind, only the shards."""
+    """Summarize the placement changes of several shards as one fact.
+
+    If the changes are of different kinds, the fact only lists the shards.
+    """
     found: list[ClusterFact] = [_fact_of_row(before[shard], row) for shard, row in rows]
     fact = ClusterFact(shards=[shard for shard, _ in rows])
     kinds = {each.kind for each in found}
@@ -161,7 +170,7 @@ def _fact_of_rows(rows: Sequence[tuple[ShardId, PlacementRow]], before: Rows) ->
 
 
 def _fact_of_row(was: PlacementRow, now: PlacementRow) -> ClusterFact:
-    """Return the fact for the part of a row's change that matters most to clients."""
+    """Describe a shard's placement change by the difference that matters most to clients."""
 
     def fact(
         kind: native_pb2.ClusterFactKind, nodes: Iterable[NodeId], before: Iterable[NodeId] = ()

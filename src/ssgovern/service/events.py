@@ -32,7 +32,7 @@ class EventReads:
     def read(
         self, request: native_pb2.EventsRequest, reach: Reach | None
     ) -> native_pb2.EventsResponse:
-        """Return a page of the events within a reach.
+        """Return a page of the events of the services in `reach` (None means all).
 
         Cluster events require unrestricted read access. Raises InvalidArgumentError for invalid
         names.
@@ -54,7 +54,7 @@ class EventReads:
     def advance(
         self, request: native_pb2.EventsRequest, answered: native_pb2.EventsResponse
     ) -> None:
-        """Move a request's cursor to the end of an empty response."""
+        """Advance a request's cursor past the events that were scanned without a match."""
         request.newest = False
         request.life = self._life
         request.after = answered.last
@@ -239,7 +239,10 @@ _NOT_COMPARED = frozenset(
 )
 """Fields left out of the comparison: metadata is compared by key, the rest is bookkeeping."""
 _OPPOSITES = {"persistent": "ephemeral", "unhealthy": "healthy", "out_of_service": "enabled"}
-"""Wire flags are inverted so that the default is absent; events use the SDK's and API's names."""
+"""Maps wire flags to their opposites, which the SDK, the HTTP API and events use.
+
+The wire flags are inverted so that the usual value is false and takes no bytes.
+"""
 _FIELDS = [
     field.name for field in model_pb2.Instance.DESCRIPTOR.fields if field.name not in _NOT_COMPARED
 ]

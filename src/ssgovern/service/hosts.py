@@ -22,13 +22,13 @@ log = logging.getLogger("ssgovern.service")
 
 
 class Hosts:
-    """Checks hosts, and warns of each instance once."""
+    """Checks the hosts of registrations, and warns once per instance about a tolerated bad host."""
 
     def __init__(self) -> None:
         self._warned: dict[tuple[str, str], None] = {}
 
     def warn_of_stored(self, states: Iterable[ShardState]) -> None:
-        """Warn at startup about stored instances with an uncallable host.
+        """Warn at startup about stored instances with an unusable host, such as 0.0.0.0.
 
         Checks one instance per service: a program makes this mistake in all its instances, and
         checking a million would delay startup.
@@ -50,7 +50,7 @@ class Hosts:
     def check(
         self, registration: native_pb2.Registration, record: InstanceToRegister, state: ShardState
     ) -> None:
-        """Raise InvalidArgumentError if a new instance has an uncallable host."""
+        """Raise InvalidArgumentError if a new instance has an unusable host, such as 0.0.0.0."""
         host = registration.instance.host
         why = why_uncallable(host)
         if not why:
@@ -81,7 +81,10 @@ def _host_of(entry: StoredInstance) -> str:
 
 
 def _is_restored(record: InstanceToRegister) -> bool:
-    """Whether this is a re-registration: only then does a session send the `none` condition."""
+    """Whether a client is restoring a lost registration.
+
+    Client sessions send the `none` condition (the instance must not exist) only in that case.
+    """
     condition = record.condition
     return (
         condition is not None and condition.none and bool(record.session_id) and not record.lease_ms

@@ -42,7 +42,7 @@ class SessionRegistry(Protocol):
     def end_session(
         self, session: ServerSession, reason: log_pb2.SessionEnd, waiter: Waiter
     ) -> int:
-        """Propose a session's end in each shard it has claimed."""
+        """Propose a session's end in each shard where it may own instances."""
 
     def state_at(self, shard: ShardId) -> ShardState:
         """Return a shard's current state."""
@@ -72,7 +72,7 @@ class Leases:
         end_waiter: Waiter,
         now_ms: float,
     ) -> list[Proposal]:
-        """Propose every registration of the request for its lease, or none.
+        """Propose the request's registrations under its lease, either all of them or none.
 
         If the lease has ended but its end is not committed, the end is proposed first and
         `end_waiter` receives that outcome.
@@ -168,8 +168,9 @@ class Leases:
     def settled(self, lease: ServerSession, proposal: Proposal, outcome: Outcome) -> None:
         """Handle the outcome of a registration under a lease."""
         if isinstance(outcome.error, OutcomeUnknownError):
-            # The next primary may still commit it. Keep the lease until the shard moves or the
-            # lease expires, so that its end is logged after this registration.
+            # The next primary may still commit the registration, so leave it counted as in flight.
+            # The lease then stays until the shard moves or the lease expires, and its end is logged
+            # after the registration.
             return
         lease.in_flight -= 1
         if outcome.error is not None:

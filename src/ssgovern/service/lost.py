@@ -37,7 +37,7 @@ class LostInstances:
         self._registry = registry
         self._rules = tuple(rules)
         self._began_ms = now_ms
-        """Fallback for instances whose `unhealthy_since_ms` an older version did not record."""
+        """Used in place of `unhealthy_since_ms` where an older version did not record that time."""
 
     def remove(self, states: Sequence[ShardState], now_ms: int) -> int:
         """Propose removing the instances past their retention time; return their number."""

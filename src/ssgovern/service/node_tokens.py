@@ -25,7 +25,7 @@ class VerifiedNode(NamedTuple):
     """The node that presented a valid token, and the key that verified it."""
 
     node_id: int
-    """0 for a first-version node, whose token has no node id."""
+    """0 if the node runs the first release, whose tokens carry no node id."""
     key: bytes
 
     def __repr__(self) -> str:
@@ -41,7 +41,10 @@ class NodeTokens:
         keys: Callable[[], Sequence[bytes]],
         random_bytes: Callable[[int], bytes],
     ) -> None:
-        """`keys` returns the cluster's keys: several during a rotation, and one match suffices."""
+        """`keys` returns the cluster's keys.
+
+        There are several during a rotation; a token is valid if it matches any of them.
+        """
         self.node_id = node_id
         self._keys = keys
         self._random_bytes = random_bytes
@@ -58,7 +61,7 @@ class NodeTokens:
         return BEGIN + "_".join([str(self.node_id), *proofs])
 
     def older(self, session_id: bytes) -> str:
-        """Return a token for a first-version node; empty if those are no longer accepted."""
+        """Return a token in the first release's format; "" if that is no longer accepted."""
         if not self.accepts_older():
             return ""
         return BEGIN + hmac.digest(self._keys()[0], _OLDER_PURPOSE + session_id, "sha256").hex()

@@ -15,11 +15,11 @@ from ssgovern.wire.pb import log_pb2
 
 
 class PendingEnds:
-    """The queued ends, by shard. Also the `Waiter` for them once they are proposed."""
+    """Queued session ends, by shard. Also receives their outcomes once they are proposed."""
 
     def __init__(self) -> None:
         self.by_shard: dict[ShardId, dict[SessionId, log_pb2.SessionEnd]] = {}
-        """Never holds an empty queue. Read-only; a plain attribute because writes check it."""
+        """The non-empty queues. Public so that writes can check them cheaply; do not modify."""
 
     def __repr__(self) -> str:
         return f"<PendingEnds {len(self)} in {len(self.by_shard)} shards>"
@@ -32,11 +32,11 @@ class PendingEnds:
         self.by_shard.setdefault(shard, {})[session_id] = reason
 
     def shards(self) -> list[ShardId]:
-        """Return the shards with ends due."""
+        """Return the shards that have queued session ends."""
         return list(self.by_shard)
 
     def take(self, shard: ShardId, count: int) -> list[tuple[SessionId, log_pb2.SessionEnd]]:
-        """Remove and return up to `count` of a shard's oldest ends."""
+        """Dequeue and return up to `count` of a shard's session ends, oldest first."""
         due = self.by_shard[shard]
         taken = list(islice(due.items(), count))
         for session_id, _ in taken:
@@ -46,7 +46,7 @@ class PendingEnds:
         return taken
 
     def take_one(self, session_id: SessionId, shard: ShardId) -> log_pb2.SessionEnd | None:
-        """Remove and return the end of one session in a shard, if it is due."""
+        """Dequeue one session's end in a shard; return its reason, or None if none is queued."""
         due = self.by_shard.get(shard)
         reason = None if due is None else due.pop(session_id, None)
         if not due:
@@ -54,7 +54,7 @@ class PendingEnds:
         return reason
 
     def drop(self, shard: ShardId) -> None:
-        """Drop the ends of a shard that another node leads now."""
+        """Drop the queued session ends of a shard that another node leads now."""
         self.by_shard.pop(shard, None)
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:

@@ -33,16 +33,16 @@ class Placement(Protocol):
         """
 
     def check_read(self, shard: ShardId, *, replica_too: bool) -> None:
-        """Raise unless the shard may be read here: as its primary, or also as a replica.
+        """Raise unless this node may serve reads as primary or, with `replica_too`, as replica.
 
-        ShardMovedError or ShardUnavailableError.
+        The error is ShardMovedError or ShardUnavailableError.
         """
 
     def holds(self, shard: ShardId) -> bool:
-        """Whether the shard's state is here, as primary or replica, fit for subscriptions."""
+        """Whether this node can serve subscriptions to the shard, as its primary or a replica."""
 
     def map_update(self, since: int) -> native_pb2.ShardMapUpdate:
-        """Return what changed in the shard map since a version; everything if that is unknown."""
+        """Return the shard map's changes after version `since`; the full map if it is unknown."""
 
     @property
     def map_version(self) -> int:
@@ -50,7 +50,7 @@ class Placement(Protocol):
 
     @property
     def rules(self) -> int:
-        """The rules version for new entries: the newest that every node supports."""
+        """The version of the state machine rules for new entries: the newest all nodes support."""
 
     @property
     def capabilities(self) -> Collection[str]:
@@ -69,7 +69,7 @@ def mask_of(shards: Iterable[ShardId]) -> int:
 
 
 def mask_from_wire(shards: bytes) -> int:
-    """Return the mask a request gives; 0 if it gives none. Raises InvalidArgumentError."""
+    """Decode a request's shard mask; 0 if it is absent. Raises InvalidArgumentError."""
     mask = int.from_bytes(shards, "little")
     if len(shards) > _MASK_BYTES or (shards and not mask):
         raise InvalidArgumentError(
@@ -81,7 +81,7 @@ def mask_from_wire(shards: bytes) -> int:
 
 
 def mask_to_wire(mask: int) -> bytes:
-    """Return a mask as requests carry it."""
+    """Encode a shard mask for a request."""
     return mask.to_bytes(_MASK_BYTES, "little")
 
 

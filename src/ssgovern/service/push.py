@@ -51,7 +51,7 @@ class Suspended:
         self.position = position
         """The position that all subscribers have, except for topics in `known`."""
         self.known: dict[ServiceKey, LogPosition] = {}
-        """By followed topic, the oldest position that any subscriber has."""
+        """For each subscribed topic, the oldest position that any of its subscribers has."""
 
 
 class PushService:
@@ -83,7 +83,8 @@ class PushService:
             if not self.subscriptions.has_audience(key):
                 continue
             if self._suspended and (suspended := self._suspended.get(shard_of(*key))) is not None:
-                # `resume` catches up from the position at which the shard left.
+                # Do not push while the shard is suspended. Record the topic, so that `resume` sends
+                # its changes since the suspension.
                 suspended.known.setdefault(key, suspended.position)
                 continue
             waiting = self._pending.get(change.topic)
@@ -140,8 +141,8 @@ class PushService:
         state = self._registry.state_of(key)
         epoch, _ = position_at(state, change.revision)
         if not epoch:
-            # The change predates all remembered epochs. With epoch 0, subscribers would discard it
-            # as older than their own state.
+            # The change predates all remembered epochs, so use the epoch just before them. With
+            # epoch 0, subscribers would discard the change as older than their own state.
             epoch = state.epoch_starts[0].epoch - 1
         if change.whole:
             return _snapshot_frames(key, epoch, change.revision, change.upserted.values())
@@ -188,7 +189,8 @@ class PushService:
                 )
             if isinstance(target, MaskedPattern) and target.reach is not None:
                 known = self._known_within(target.reach, subscriber, known)
-            # Include known topics that no longer exist, so that their removal is pushed.
+            # Include the topics that the subscriber has cached: if one no longer exists, its
+            # removal must be pushed.
             wanted += known
         self.subscriptions.add(subscriber, target)
         for key in wanted:
@@ -206,9 +208,10 @@ class PushService:
     def _known_within(
         self, reach: Reach, subscriber: PushReceiver, known: dict[ServiceKey, LogPosition]
     ) -> dict[ServiceKey, LogPosition]:
-        """Return the known topics within `reach`, and queue empty snapshots for the others.
+        """Return the entries of `known` that the subscriber may read.
 
-        Those snapshots carry the subscriber's own position, so they reveal no later changes.
+        Queues an empty snapshot for each of the other topics. Those snapshots carry the
+        subscriber's own position, so they reveal no later changes.
         """
         readable: dict[ServiceKey, LogPosition] = {}
         frames: list[bytes] = []
@@ -218,7 +221,8 @@ class PushService:
             else:
                 frames += _snapshot_frames(key, *position, ())
         if frames:
-            # Frames are popped from the end, so these follow a partly sent message.
+            # Frames are sent from the end of the list, so prepend the new ones to let a partly sent
+            # message finish first.
             self._unsent_frames[subscriber] = frames[::-1] + self._unsent_frames.get(subscriber, [])
         return readable
 
@@ -236,7 +240,8 @@ class PushService:
 
     def catch_up(self, subscriber: PushReceiver) -> bool:
         """Send one slice of missed updates; return whether to call again immediately."""
-        # Sliced once: finding a dict's first key gets slow after many deletions at the front.
+        # Fetch the batch of keys in one pass: repeatedly finding a dict's first key gets slow after
+        # many deletions at the front.
         lacking = list(islice(subscriber.behind, limits.CATCH_UP_SLICE))
         lacking.reverse()
         for _ in range(limits.CATCH_UP_SLICE):
@@ -255,7 +260,8 @@ class PushService:
                     self._suspended
                     and (suspended := self._suspended.get(shard_of(*key))) is not None
                 ):
-                    # This subscriber may have nothing yet, so `resume` sends everyone a snapshot.
+                    # The shard is suspended, and this subscriber may have no copy of the topic.
+                    # Record ORIGIN, so that `resume` sends all its subscribers a snapshot.
                     suspended.known[key] = ORIGIN
                     continue
                 frames = self._encode_catch_up(key, known)
@@ -289,7 +295,8 @@ class PushService:
         for change in (*in_flight, *map(self._pending.pop, waiting), *unsent):
             key = change.topic.key
             if shard_of(*key) == shard and key not in oldest and has_audience(key):
-                # Only some subscribers have the change in flight, so all need a snapshot.
+                # A change in flight may have reached only some subscribers. Their positions are
+                # then unknown, so all of them need a snapshot.
                 is_in_flight = change is self._in_flight
                 oldest[key] = ORIGIN if is_in_flight else position_at(state, change.since)
         suspended.known.update(oldest)
@@ -357,7 +364,7 @@ class SnapshotCache:
         return kept[1] if kept is not None and kept[0] == (epoch, service.revision) else None
 
     def drop(self, state: ShardState) -> None:
-        """Evict the snapshots of a shard state that is leaving."""
+        """Evict the snapshots of a shard whose state is being dropped or replaced."""
         for service in state.all_topics():
             self._drop(service)
 

@@ -19,9 +19,9 @@ class PushReceiver(Protocol):
     """Receives the pushes of its subscriptions; in practice a connection."""
 
     behind: dict[ServiceKey, LogPosition]
-    """Services of which it has missed pushes, with the position it has of each."""
+    """The subscriber's position in each service for which it has missed pushes."""
     applied: dict[ServiceKey, LogPosition] | None
-    """The positions it most recently reported as applied; None if it does not report."""
+    """The last applied position reported for each service; None if the client does not report."""
 
     @property
     def who(self) -> SubscriberIdentity:
@@ -29,7 +29,7 @@ class PushReceiver(Protocol):
 
     @property
     def can_push(self) -> bool:
-        """Whether pushes may be sent now: it is open and not congested."""
+        """Whether pushes may be sent now: the connection is open and not congested."""
 
     def send_push(self, frame: bytes) -> None:
         """Send one push frame."""

@@ -55,7 +55,7 @@ from ssgovern.wire.pb import log_pb2, native_pb2, raw_pb2
 from ssgovern.wire.records import Record
 
 _PAGE_TOKEN_JOINT = " "
-"""Names never contain a space."""
+"""Separates group and service in a page token. Names never contain a space."""
 
 
 class Proposer(Protocol):
@@ -82,7 +82,7 @@ class Followers(Protocol):
 
 
 class _Ending:
-    """A waiter that lists a session's end in a shard as in flight until it has an outcome."""
+    """Wraps a waiter, and keeps a proposed session end listed in `all_` until it has an outcome."""
 
     __slots__ = ("_all", "_key", "_waiter")
 
@@ -149,12 +149,13 @@ class RegistryService:
         """Propose every registration of the request or none; return the proposals.
 
         If any shard is not writable here, the error names the first one. Without a session the
-        instances have no owner. `lease_ms` is set by `Leases.register`, which callers use for
-        leases.
+        instances have no owner. To register under a lease, call `Leases.register`, which passes
+        `lease_ms`.
         """
         sent = request.registrations
         checks.batch(len(sent))
-        # A list: each iteration over protobuf's container ends by raising an IndexError.
+        # Copy to a list for speed: every loop over a protobuf container ends by raising an
+        # IndexError internally.
         registrations = sent[:]
         owner = NO_SESSION if session is None else session.id
         time_ms = self._wall_ms()
@@ -314,11 +315,11 @@ class RegistryService:
     def end_session(
         self, session: ServerSession, reason: log_pb2.SessionEnd, waiter: Waiter
     ) -> int:
-        """Propose a session's end in each shard it has claimed; return the number proposed.
+        """Propose a session's end in each shard where it may own instances; return how many.
 
-        The session is removed immediately, because a later write would outlive its end; a new hello
-        starts a new session. Shards that have moved are left to their new primary. For shards that
-        reject writes now, the end is queued for `retry_ends`.
+        The session is removed immediately, because an instance registered after the end record
+        would never expire. A new hello starts a new session. Shards that have moved are left to
+        their new primary. For shards that reject writes now, the end is queued for `retry_ends`.
         """
         self.sessions.end(session)
         count = 0
@@ -360,8 +361,8 @@ class RegistryService:
     def retry_end(self, session_id: SessionId, shard: ShardId, now_ms: float) -> None:
         """Handle a session end that the log rejected: let the session expire again later.
 
-        If the client has reconnected, the end is queued for its old instances. That is safe because
-        the log also rejected every write proposed after the end.
+        If the client has reconnected, the end is queued instead, to remove its old instances. This
+        cannot remove new ones, because the log also rejected every write proposed after the end.
         """
         session = self.sessions.find(session_id)
         if session is not None and not session.ended:
@@ -385,11 +386,12 @@ class RegistryService:
         for key, each in claims:
             shard = shard_of(*key)
             self.placement.check_write(shard)
-            # Entries committed before this node took over must have been applied, too.
+            # The read check ensures that entries committed by earlier primaries have been applied.
             self.placement.check_read(shard, replica_too=False)
             for instance_id in each.instance_ids:
                 checks.named_instance(instance_id)
-        # A pending end removes all of the session's instances in a shard, so propose it first.
+        # A queued session end will remove all of the session's instances in its shard. Propose it
+        # now, so that those instances are reported as missing below.
         shards = dict.fromkeys(shard_of(*key) for key, _ in claims)
         for shard in shards:
             self._end_first(session.id, shard)
@@ -409,7 +411,7 @@ class RegistryService:
         return response
 
     def _may_end(self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd) -> bool:
-        """Whether an end can be proposed now. If not, queue it, unless the shard has moved."""
+        """Whether a session end can be proposed now. If not, queue it, unless the shard moved."""
         try:
             self.placement.check_write(shard)
         except ShardMovedError:
@@ -453,7 +455,8 @@ class RegistryService:
                 lease_ms = state.lease_ms(session_id)
                 session = table.find(session_id)
                 if session is not None and session.ended:
-                    # The pending end applies to its previous shards, not to this new one.
+                    # The session ended only in the shards that this node already led. Queue its end
+                    # there, and open it afresh for the newly acquired shard.
                     for other in shards_of(session.shards):
                         self._pending_ends.add(session_id, other, log_pb2.SESSION_END_EXPIRED)
                     table.end(session)
@@ -463,7 +466,8 @@ class RegistryService:
                 elif session is None:
                     session = table.open(session_id, now_ms)
                 else:
-                    # Even if connected: it may have sent heartbeats only to the old primary.
+                    # Renew even a connected session: its client may have sent heartbeats only to
+                    # the old primary.
                     table.renew(session, now_ms)
                     if session.is_lease:
                         table.extend(session, lease_ms)
@@ -490,7 +494,7 @@ class RegistryService:
         """Replace a shard's state after a snapshot was installed.
 
         Subscribers receive the difference immediately if the node holds the shard, else on
-        `resume_shard`. A dropped shard also returns this way, empty or not.
+        `resume_shard`. Also call this when a dropped shard comes back, even with an empty state.
         """
         assert state.shard == shard, f"{state!r} offered as shard {shard}"
         self._replace(state)
@@ -534,7 +538,7 @@ class RegistryService:
     def list_services(
         self, request: native_pb2.ListServicesRequest, reach: Reach | None
     ) -> native_pb2.ListServicesResponse:
-        """Return a page of the services within a reach that have instances.
+        """Return a page of the services that have instances and are in `reach` (None means all).
 
         Covers the requested shards (all by default), each of which this node must hold.
         """

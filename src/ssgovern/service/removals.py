@@ -40,7 +40,7 @@ class NotifyOwners:
         for session_id in outcome.owners:
             owner = self._sessions.find(session_id)
             if owner is not None and owner.connection is not None:
-                # Flush first: a later registration response would make the client keep the
-                # instance.
+                # Send buffered responses first. If a registration's response arrived after this
+                # push, the client would consider the instance still registered.
                 owner.connection.flush()
                 owner.connection.send_push(push)

@@ -31,9 +31,9 @@ class SearchText:
         self._host = host
         self._port = int(port) if port else 0
         self.bytes = host.encode()
-        """Every encoded instance that matches contains this, in lower case."""
+        """A prefilter: every matching instance has these bytes in its lowercased encoding."""
         self._is_address = _is_address(host)
-        # 10.0.0.5 is not 10.0.0.50, nor 110.0.0.5.
+        # Match an IP address only as a whole: 10.0.0.5 must not find 10.0.0.50 or 110.0.0.5.
         whole = rf"(?<![0-9.]){re.escape(self.text)}(?![0-9])" if self._is_address else ""
         self._part = re.compile(whole or re.escape(self.text))
         self._encoded_part = re.compile(self._part.pattern.encode())

@@ -16,9 +16,10 @@ from ssgovern.wire.records import InstanceToRegister
 
 
 def check_registered(state: ShardState, record: InstanceToRegister) -> None:
-    """Raise LimitExceededError if there is no room for an instance.
+    """Raise LimitExceededError if a registration would put its service over the size limit.
 
-    A second owner is allowed: a restarted process may register before its old session expires.
+    An existing instance may gain a second owner even then, because a restarted process may register
+    before its old session expires.
     """
     service = state.services.get(record.key)
     added_bytes = len(record.instance)

@@ -28,12 +28,12 @@ class TokenUseTracker:
         self._last[token_id] = self._wall_ms() // _MINUTE_MS
 
     def forget(self, tokens: Mapping[str, object]) -> None:
-        """Forget all tokens but these."""
+        """Forget the uses of all tokens that are not in `tokens`."""
         for token_id in [each for each in self._last if each not in tokens]:
             del self._last[token_id]
 
     def told(self, connected: Mapping[str, list[bytes]]) -> native_pb2.AccessResponse:
-        """Return all uses. `connected` has the ids of connected sessions by their token."""
+        """Return each token's last use. `connected` maps token ids to connected sessions' ids."""
         now = self._wall_ms() // _MINUTE_MS
         response = native_pb2.AccessResponse(uses_minutes=max(0, now - self._began) + 1)
         response.uses.extend(self._uses(now, connected))

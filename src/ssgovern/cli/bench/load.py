@@ -158,7 +158,7 @@ class LoadSession:
             self._connection.send(encode_frame(Kind.REQUEST, MessageType.GOODBYE, 0, b""))
 
     def abort(self) -> None:
-        """Close its connection; nothing more is sent."""
+        """Close the session's connection without a goodbye, and do not reconnect."""
         self.is_over = True
         if self._connection is not None:
             self._connection.abort()
@@ -251,7 +251,10 @@ class LoadConnection(FrameConnection):
         return True
 
     def _refused(self, error: SsGovernError) -> None:
-        """Drop the connection to retry at the current primary; fail the run if not retryable."""
+        """Drop the connection, so that the session retries at the current primary.
+
+        An error that is not retryable also fails the run.
+        """
         self.cause = self.cause or error
         if error.retry is Retry.NEVER:
             self._session.run.fail(error)
@@ -261,7 +264,7 @@ class LoadConnection(FrameConnection):
 async def keep_connected(
     session: LoadSession, connection: LoadConnection, routes: PrimaryRoutes
 ) -> None:
-    """Keep a session connected to the primary of its shard until it is over, or the run failed."""
+    """Keep a session connected to its shard's primary until the session ends or the run fails."""
     current: LoadConnection | None = connection
     while current is not None:
         await current.gone

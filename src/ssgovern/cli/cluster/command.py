@@ -43,7 +43,7 @@ from ssgovern.errors import (
 
 _POLL_S = 0.5
 _REPLAY_S = 10.0
-"""Time allowed for a busy node to replay the controller's decision."""
+"""Time allowed for a busy node to apply the controller's decision and show it in its status."""
 
 _EXAMPLES = """\b
 Examples:
@@ -285,7 +285,7 @@ async def unclean(target: Target, shard: int, node: str, yes: bool) -> int:
 
 
 def unclean_warning(found: ClusterStatus, shard: int, node_id: int) -> str:
-    """Return a warning that names the nodes with all acknowledged writes, and the risk."""
+    """Return a warning about data loss that names the nodes holding all acknowledged writes."""
     row = next((row for row in found.shards if row.shard == shard), None)
     if row is None:
         raise NotFoundError(f"there is no shard {shard}", shard=shard)

@@ -27,7 +27,7 @@ class HealthSummary(NamedTuple):
 
     @property
     def cell(self) -> Cell:
-        """The sentence, coloured."""
+        """The keyword and summary as a coloured table cell."""
         tones = {"good": "good", "degraded": "warn", "bad": "bad"}
         return Cell(f"{self.word.upper()}: {self.sentence}", tones[self.word])
 
@@ -77,7 +77,7 @@ def health_of(status: ClusterStatus) -> HealthSummary:
 
 
 def _not_founded(missing: Sequence[ClusterNode]) -> HealthSummary:
-    """Return the health of a cluster that still needs candidates for its founding."""
+    """Return the health of a cluster that cannot form until the `missing` candidates are up."""
     names = ", ".join(f"{node.node_id} ({node.address})" for node in missing)
     noun = "candidate" if len(missing) == 1 else "candidates"
     advice = (

@@ -124,12 +124,12 @@ class ClusterDemonstration(Demonstration):
             ) from None
 
     async def _chosen(self, registry: Registry) -> tuple[int, Child]:
-        """Return the service's shard and its primary, first making sure that it can be killed."""
+        """Return the service's shard and its primary, which is the node to kill."""
         shard = shard_of(DEFAULT_NAMESPACE, DEFAULT_GROUP, _SERVICE)
         found = await registry.cluster_status(shards=True)
         primary = _primary(found, shard)
         if len(found.candidates) == 1 and primary in found.candidates:
-            # The only candidate must survive to choose the next primary.
+            # Move the shard off the only candidate, which must survive to choose the next primary.
             (other,) = (node.node_id for node in found.nodes if node.node_id != primary)
             print_result(await registry.cluster_transfer(shard, other))
             found = await self._until(
@@ -230,7 +230,10 @@ class _ReceivedChanges:
 
 
 def configurations(directory: Path, ports: Sequence[int]) -> Iterator[str]:
-    """Yield each node's configuration: three candidates, or one with fewer than three nodes."""
+    """Yield each node's configuration.
+
+    The first three nodes are candidates; in a smaller cluster, only the first is.
+    """
     votes = 3 if len(ports) >= 3 else 1
     candidates = ",".join(f"{n}@{HOST}:{port}" for n, port in enumerate(ports[:votes], start=1))
     for number, port in enumerate(ports, start=1):

@@ -237,7 +237,7 @@ def free_ports(wanted: int | None, count: int) -> list[int]:
 
 
 def console_port(port: int, others: Sequence[int] = ()) -> int:
-    """Return the console port for a node: its own port plus one, or 0 if that is in use."""
+    """Return a node's console port: the node's port plus one, or 0 if that is in use."""
     if port + 1 in others:
         return 0
     with socket.socket() as probe:

@@ -241,7 +241,10 @@ async def _cluster(registry: Registry) -> ClusterStatus | None:
 
 
 async def read_shard(registry: Registry, writer: BackupWriter, shard: int) -> int:
-    """Copy one shard into the backup, restarting if it moves; return its instance count."""
+    """Copy one shard into the backup and return its instance count.
+
+    The copy starts over after a retryable error, such as a change of primary.
+    """
     deadline = time.monotonic() + _SHARD_TIMEOUT_S
     while True:
         instances = 0
@@ -265,7 +268,7 @@ async def read_shard(registry: Registry, writer: BackupWriter, shard: int) -> in
 def _is_retryable(error: SsGovernError) -> bool:
     """Return whether reading the shard again may succeed."""
     if isinstance(error, DiskFullError):
-        # The full disk is the backup's, not the node's.
+        # The error comes from writing the local backup file, so reading again would not help.
         return False
     return error.retry is not Retry.NEVER or isinstance(error, NotFoundError)
 

@@ -89,7 +89,7 @@ _OTHER_STORIES = {
 
 
 def _log_directory(directory: Path) -> Path:
-    """Return the directory of the segments: the one named, or `wal` in it."""
+    """Return the `wal` subdirectory if there is one, else `directory` itself."""
     if not directory.is_dir():
         raise InvalidArgumentError(
             f"there is no directory {directory}; pass the data_dir of a node", field="directory"

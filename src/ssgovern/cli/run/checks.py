@@ -26,7 +26,7 @@ class HttpCheck(NamedTuple):
     """A GET that succeeds with a status from 200 to 399."""
 
     host: str
-    """If empty, the local addresses are tried in turn."""
+    """The host to connect to. If empty, the loopback addresses are tried, then `--host`."""
     port: int
     target: str
     is_tls: bool = False
@@ -115,7 +115,7 @@ class Readiness:
     async def _check_fault(self, check: HttpCheck) -> str:
         context = None
         if check.is_tls:
-            # The check is about health, not identity.
+            # Skip certificate verification: the check tests health, not identity.
             context = ssl.create_default_context()
             context.check_hostname = False
             context.verify_mode = ssl.CERT_NONE
@@ -131,7 +131,8 @@ class Readiness:
             )
             line = (await reader.readline()).decode("latin-1").strip()
             with suppress(TimeoutError):
-                # Drain the response so that the program sees no reset; it may be endless.
+                # Drain the response so that the program sees no connection reset. The timeout
+                # guards against an endless body.
                 async with asyncio.timeout(_REST_S):
                     while await reader.read(_LINE_BYTES_MAX):
                         pass
@@ -164,7 +165,11 @@ async def follow(
     on_change: Callable[[str], None],
     on_silence: Callable[[str], None],
 ) -> None:
-    """Call `on_change` with each new fault, or with '' when there is none. Runs until cancelled."""
+    """Check the program until cancelled.
+
+    Calls `on_change` with "" when the program becomes ready, and with the reason when it stops
+    being ready. Calls `on_silence` once if the first success takes longer than `patience_s`.
+    """
     loop = asyncio.get_running_loop()
     warn_at_s = loop.time() + schedule.patience_s
     while fault := await readiness.fault():
@@ -174,7 +179,8 @@ async def follow(
         await asyncio.sleep(schedule.first_s)
     on_change("")
     if readiness.check is None:
-        # Once the port has answered it is left alone, because many programs log each connection.
+        # Without an HTTP check, stop probing after the first success, because many programs log
+        # each connection.
         await loop.create_future()
     failures = 0
     while True:

@@ -16,7 +16,7 @@ from types import TracebackType
 from typing import Self
 
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
-"""Includes SIGQUIT, which nginx and others use for graceful shutdown."""
+"""Termination signals. Nginx and others use SIGQUIT for graceful shutdown."""
 _PASSED_ON = (
     signal.SIGHUP,
     signal.SIGUSR1,
@@ -41,7 +41,7 @@ class Program:
         """Set by a second termination signal."""
         self.ended = asyncio.Event()
         self.code = 0
-        """Its exit code; if a signal ended it, 128 plus the signal's number."""
+        """The program's exit code, or 128 plus the number of the signal that killed it."""
 
     def __repr__(self) -> str:
         return f"<Program {self._command[0]} pid={self._process and self._process.pid}>"
@@ -77,7 +77,7 @@ class Program:
             loop.remove_signal_handler(number)
 
     def end(self) -> None:
-        """Forward the held signal, and forward later ones immediately."""
+        """Forward the delayed termination signal, and stop delaying later ones."""
         assert self._held is not None, "end() requires a held termination signal"
         self._is_ending = True
         self._send(self._held)

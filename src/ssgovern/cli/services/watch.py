@@ -83,7 +83,7 @@ class _Follower:
     async def follow(
         self, subscription: Subscription | PrefixSubscription, changes: int | None
     ) -> int:
-        """Print changes until `changes` is reached or a signal arrives."""
+        """Print changes until a signal arrives or `changes` of them have been printed."""
         return await until_stopped(self._show_changes(subscription, changes))
 
     async def _show_changes(
