@@ -106,7 +106,7 @@ def _names(config: ServerConfig) -> tuple[str, ...]:
 
 
 def _connections_max(config: ServerConfig, descriptors: int) -> int:
-    """Return the HTTP connection limit: the native one, capped at half the descriptors.
+    """Return the HTTP connection limit: `connections_max`, or half the descriptors if fewer.
 
     Idle HTTP connections must not starve native clients of descriptors.
     """
@@ -131,7 +131,7 @@ def _of_http(front: HttpApp, server: HttpServer) -> Families:
 
 
 class NodeBackend:
-    """A node, as HTTP sees it (`api.http.backend.Backend`)."""
+    """Adapts a node to the HTTP API's `api.http.backend.Backend` interface."""
 
     def __init__(self, node: Node, gateway: Gateway, runtime: Runtime) -> None:
         self._node = node

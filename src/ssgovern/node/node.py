@@ -160,7 +160,7 @@ class _StoppedEarlyError(Exception):
 
 
 class Node:
-    """One node. Make it, `run` it once, `stop` it from the same loop."""
+    """One node. Call `run` once, and call `stop` from the same event loop."""
 
     def __init__(
         self,
@@ -263,7 +263,7 @@ class Node:
             self.tls.start()
 
     def _own_client(self) -> Registry:
-        """Return a client of the cluster that starts from this node. Raises UnavailableError."""
+        """Return a cluster client that uses this node as its seed. Raises UnavailableError."""
         if not self.listening:
             raise UnavailableError("this node is starting")
         host, port = self.server.address
@@ -282,13 +282,16 @@ class Node:
     # --- recovery --------------------------------------------------------------------------
 
     def _on_recovered(self, progress: StartProgress) -> None:
-        """Report progress, or abort recovery on a stop request, which is as safe as a crash."""
+        """Report progress, or abort recovery if a stop was requested.
+
+        Aborting is safe, because recovery tolerates a crash at any point.
+        """
         if self._stop.is_set():
             raise _StoppedEarlyError
         self._on_progress(progress)
 
     def _open_disk(self, path: str) -> Disk:
-        """Open a directory, or return the open one, since callers may retry."""
+        """Open a directory. If it is already open, as when a caller retries, return that `Disk`."""
         if path in self._disks:
             return self._disks[path]
         try:
@@ -483,7 +486,8 @@ class Node:
         self.registry.sessions.start(now_ms)
         self.registry.claim_shards(self.host.primaries, now_ms)
         if self._config.durability_interval_ms:
-            # A power cut may have lost their latest registrations.
+            # Writes are acknowledged before the fsync, so a power cut may have lost any session's
+            # latest registrations.
             self.registry.sessions.mark_all_incomplete()
 
     # --- serving ---------------------------------------------------------------------------
@@ -540,7 +544,7 @@ class Node:
         return True
 
     async def _take_last_snapshots(self) -> None:
-        """Take snapshots to speed up the next start. Raises a pending fatal error instead."""
+        """Take snapshots to speed up the next start. If the node has failed, raise that error."""
         if self._failure is not None:
             raise self._failure
         try:
@@ -602,7 +606,7 @@ class Node:
 
     @property
     def drivers(self) -> Drivers:
-        """The drivers of a node that listens."""
+        """The node's drivers. Available once the node is listening."""
         return Drivers(
             self._log_driver, self._session_driver, self._push_driver, self._snapshot_driver
         )

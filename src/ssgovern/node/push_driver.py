@@ -24,7 +24,7 @@ _DELAYS_S = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 
 
 
 class PushDriver:
-    """Owner of the `PushService`'s output."""
+    """Writes the `PushService`'s pending changes to subscribers."""
 
     def __init__(self, push: PushService) -> None:
         self._push = push
@@ -55,7 +55,8 @@ class PushDriver:
         while True:
             await self._wait_for_work()
             while await self._push_change() or await self._catch_up(server):
-                # Under constant changes this loop never ends, so check the waits here too.
+                # Under constant changes this loop never ends, so requests that wait for subscribers
+                # must be checked inside it too.
                 if loop.time() - self._checked_s >= _CHECK_INTERVAL_S:
                     await self._check_waits(server)
             await self._check_waits(server)
@@ -93,7 +94,8 @@ class PushDriver:
         for start in range(0, len(audience), limits.FAN_OUT_SLICE):
             batch = audience[start : start + limits.FAN_OUT_SLICE]
             if self._sent + len(batch) > limits.FAN_OUT_SLICE:
-                # One batch can change many services, so the count spans changes.
+                # `_sent` carries over from one change to the next, so that many changes with few
+                # subscribers each also yield to the event loop.
                 await asyncio.sleep(0)
                 self._sent = 0
             self._sent += len(batch)

@@ -34,7 +34,7 @@ def run(
 ) -> None:
     """Run a node in this process until SIGTERM or SIGINT; a second signal stops at once.
 
-    Raises SsGovernError if the node cannot start or its disk failed. Logging is the caller's.
+    Raises SsGovernError if the node cannot start or its disk failed. The caller sets up logging.
     """
     descriptors = _allow_connections()
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
@@ -49,9 +49,9 @@ async def _run_node(
     descriptors_max: int,
 ) -> None:
     def ready(what: NodeReady) -> None:
-        # A full collection would stall the loop for a second per million instances. Long-lived
-        # objects form no cycles, so reference counting frees them and only young generations are
-        # collected.
+        # Collect only the young generations: a full collection would stall the loop for a second
+        # per million instances. Long-lived objects form no cycles, so reference counting is enough
+        # to free them.
         gc.freeze()
         gc.set_threshold(20_000, 50, 1_000_000)
         gc.enable()

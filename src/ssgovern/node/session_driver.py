@@ -38,14 +38,14 @@ class SessionDriver:
         self.on_tick: Callable[[float, float], None] = _ignore
         """Called with the time in seconds and the tick's delay in milliseconds."""
         self.remove_lost: Callable[[], object] = lambda: None
-        """Removes persistent instances that were lost long ago."""
+        """Removes persistent instances whose process has been gone past the retention period."""
         self.stall_ms_max = 0.0
         """The longest delay of a tick."""
         self.stalled_s = 0.0
         """The total delay of all ticks, excluding normal timer jitter."""
 
     async def run(self, server: NativeServer) -> None:
-        """Tick, for ever."""
+        """Tick the session table until cancelled."""
         ticks = 0
         frozen = False
         while True:

@@ -29,8 +29,10 @@ RUNS = "a node is running in this data directory: its ports were not tried"
 
 
 def check_start(config: ServerConfig) -> str:
-    """Return a note for the operator; empty: none. Raises ConfigError with all faults that would
-    stop a start."""
+    """Check that the node could start; return a note for the operator, or "".
+
+    Raises ConfigError listing every fault that would prevent the start.
+    """
     return asyncio.run(_check(config))
 
 
@@ -76,9 +78,9 @@ def _check_tls(config: ServerConfig) -> None:
 
 
 def _check_directory(key: str, path: Path, ours: str) -> None:
-    """Raise ConfigError unless this user can write the directory and the files of `ours` in it."""
+    """Raise ConfigError unless this user can write `path` and its files matching glob `ours`."""
     there = path.absolute()
-    # `Path.exists` raises if a directory above is closed to this user.
+    # Not `Path.exists`, which raises if this user may not access a parent directory.
     while not os.path.exists(there):
         there = there.parent
     if not there.is_dir():
@@ -116,7 +118,8 @@ async def _check_data(config: ServerConfig) -> bool:
             await disk.close()
     if config.is_candidate:
         check_strength(config, founds=known is None or not known.is_member)
-    # An existing cluster has its own users and tokens.
+    # Require an admin only for a single node or a new cluster: an existing cluster keeps its users
+    # and tokens in the metadata log.
     if not config.is_clustered or (config.is_candidate and not (known and known.clustered)):
         check_set_up(config, access)
     return False

@@ -46,7 +46,7 @@ def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) 
 
 
 def follow(access: Access, metadata: Metadata) -> None:
-    """Apply the metadata log's access state, once the cluster exists and has one."""
+    """Keep `access` in step with the metadata, once that holds a cluster's access state."""
 
     def on_change(_change: MetadataChange) -> None:
         state = metadata.state

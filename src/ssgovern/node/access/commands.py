@@ -48,7 +48,7 @@ class _Waiting(NamedTuple):
 
 
 class AccessCommands:
-    """See the module. `run` is its task."""
+    """The queue of access changes. Run `run` as a task to process it."""
 
     def __init__(self, decide: Decide, runtime: Runtime, on_done: OnDone) -> None:
         self._decide = decide
@@ -68,7 +68,8 @@ class AccessCommands:
                 "too many access changes are queued", limit=limits.ACCESS_COMMANDS_MAX
             )
         if request.revoke_token.startswith(f"{TOKEN_PREFIX}_"):
-            # A whole token was given: keep its secret out of responses and the audit log.
+            # The caller gave the whole token. Keep only its id, so that its secret appears in
+            # neither the response nor the audit log.
             request.revoke_token = request.revoke_token.split("_")[1]
         self._waiting.append(_Waiting(requester, request_id, request))
         self._woken.set()

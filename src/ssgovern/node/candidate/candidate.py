@@ -28,11 +28,11 @@ from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.frames import MessageType
 
 GROUP = b"metadata"
-"""The Raft group's name. Constant, because links already reject other clusters."""
+"""The Raft group's name. It need not be unique: peer links reject nodes of other clusters."""
 
 
 def settings_at_founding(config: ServerConfig, voters: int) -> ClusterSettings:
-    """Return a new cluster's settings. It has no older nodes, so it uses the newest format."""
+    """Return a new cluster's settings, with the newest format: no node runs an older release."""
     return ClusterSettings(
         capabilities=with_entries(built_in=True),
         format_version=FORMAT_VERSION_MAX,
@@ -133,7 +133,7 @@ class Candidate:
         return cls(me, raft, storage, runtime, metadata, links, settings, inherited, on_role)
 
     def start(self, group: TaskGroup) -> list[asyncio.Task[None]]:
-        """Start its tasks, which end by cancellation."""
+        """Start the Raft and controller tasks. The caller must cancel them."""
         return [
             group.create_task(self.raft.run(), name="raft"),
             group.create_task(self.controller.run(), name="controller"),
@@ -148,12 +148,12 @@ class Candidate:
 
     @property
     def replicating_leader(self) -> NodeId:
-        """The leader that replicates metadata to this node; 0: the node must fetch it."""
+        """The leader that replicates metadata to this node; 0 if the node must fetch metadata."""
         # Raft applies no entries while the disk is full.
         return NOBODY if self.raft.disk_full else self.leader
 
     def refused(self, node: NodeId) -> None:
-        """Handle a refused connection: if that node was the leader, skip the election timeout."""
+        """Handle a connection refused by `node`: if it is the leader, skip the election timeout."""
         self.raft.leader_gone(node)
 
     def receive(self, source: NodeId, body: bytes) -> None:

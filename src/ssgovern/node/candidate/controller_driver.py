@@ -5,10 +5,10 @@ last replayed entry, and the next waits until it is replayed. Heartbeats wait ne
 nor for the disk.
 
 Leases (the arithmetic is in `controller.settings`) are granted only if a majority confirmed this
-leader within `CONTROLLER_CONFIRMED_MS`; no successor was elected before `confirmed_at`. So a
-successor waits out every lease of a partitioned, paused or replaced controller, even one that is
-unaware of being replaced. A node gets no lease while its fencing is being appended. Stalls of the
-local event loop do not count towards heartbeat timeouts.
+leader within `CONTROLLER_CONFIRMED_MS`. Any successor is elected after that confirmation, so it can
+wait out every lease of a partitioned, paused or replaced controller, even one that is unaware of
+being replaced. A node gets no lease while its fencing is being appended. Stalls of the local event
+loop do not count towards heartbeat timeouts.
 
 If the outcome of an append is unknown, the controller steps down. The next controller, here or
 elsewhere, finds the outcome in the log. Consensus and links are behind interfaces.
@@ -86,7 +86,7 @@ class _QueuedRequest:
 
 
 class ControllerDriver:
-    """On every candidate; idle unless this one leads. Owned by the node, driven by `run`."""
+    """Runs on every candidate, but is idle unless that candidate is the Raft leader."""
 
     def __init__(
         self,
@@ -421,7 +421,7 @@ class ControllerDriver:
         if node in controller.state.retired:
             raise FencedError(f"node {node} has left the cluster", node=node, left=1)
         if known is None or known.session < heartbeat.session:
-            # A newer controller must have granted that session.
+            # This controller does not know the session, so a newer controller granted it.
             raise self._not_controller()
         now_ms = self._note_running()
         positions = {
@@ -436,14 +436,19 @@ class ControllerDriver:
         return encode(peer_pb2.NodeHeartbeatResponse(lease_ms=lease_ms, index=self._metadata.index))
 
     def _may_grant(self, node: NodeId, now_ms: float) -> bool:
-        """Whether any controller that fences this node would wait out a lease granted now."""
+        """Return whether it is safe to grant `node` a lease now.
+
+        It is safe if the lease expires before any controller, this one or a successor, can give the
+        node's shards to other nodes.
+        """
         unconfirmed_ms = now_ms - self._log.confirmed_at * 1000.0
         return unconfirmed_ms <= limits.CONTROLLER_CONFIRMED_MS and node not in self._ending
 
     def _require_active(self) -> Controller:
         controller = self._active()
         if controller is None and self._log.is_leader:
-            # Elected a moment ago; or there is no cluster yet.
+            # This node leads Raft but is not the controller yet: either it was only just elected,
+            # or the cluster has not been founded.
             self._update_role()
             controller = self._active()
             if controller is None and self._founder.is_stuck and self.trouble:

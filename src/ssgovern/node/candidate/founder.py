@@ -24,7 +24,7 @@ _CLUSTER_ID_BYTES = 16
 
 
 class Founder:
-    """Polled by the leader until the cluster exists."""
+    """Founds the cluster. The Raft leader calls `maybe_found` until the cluster exists."""
 
     def __init__(
         self,
@@ -37,7 +37,7 @@ class Founder:
         claims: Callable[[], Mapping[NodeId, Claim]],
         inherited: Callable[[], tuple[NodeRegistration, ShardMap] | None] = lambda: None,
     ) -> None:
-        """`settings` are the new cluster's; its first placement waits for all candidates.
+        """`settings` are those of the new cluster, which places shards once all candidates join.
 
         `claims` returns the cluster ids of every connected candidate, including this one.
         `inherited` returns this node's registration and shard map from its time as a single node,
@@ -58,7 +58,7 @@ class Founder:
         self._inherited = inherited
 
     async def maybe_found(self) -> None:
-        """Found the cluster if all candidates are connected and none belongs to one."""
+        """Found the cluster if all candidates are connected and none is in a cluster already."""
         step = decide_founding_step(
             self._me,
             self._log.candidates,

@@ -1,9 +1,9 @@
 """Decides when a cluster may be founded, and with which id. Pure.
 
 The leader waits for every candidate, to be sure that none already belongs to a cluster and to learn
-which have single-node data. At most one may, since data cannot be merged. The cluster adopts that
-node's cluster id and data, and that node must lead the founding, because only it knows the epochs
-of its shards.
+which have single-node data. At most one candidate may have such data, since data cannot be merged.
+The cluster adopts that node's cluster id and data, and that node must lead the founding, because
+only it knows the epochs of its shards.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ class Claim(NamedTuple):
 
     cluster_id: bytes = b""
     single_node_cluster_id: bytes = b""
-    """The cluster id under which it ran as a single node."""
+    """The cluster id that the candidate used as a single node, if it ever ran as one."""
 
 
 class FoundAs(NamedTuple):
@@ -41,7 +41,7 @@ class Waits(NamedTuple):
 
     why: str
     for_ever: bool
-    """Only an operator can change it."""
+    """Whether the wait will last until an operator intervenes."""
 
 
 def claims_of(me: PeerIdentity, said: Mapping[NodeId, PeerHello]) -> dict[NodeId, Claim]:
@@ -59,7 +59,10 @@ def decide_founding_step(
     claims: Mapping[NodeId, Claim],
     new_cluster_id: bytes,
 ) -> FoundAs | LetFound | Waits:
-    """Decide what the leader of an empty metadata log does. `claims` includes its own."""
+    """Decide the next step for the leader of an empty metadata log.
+
+    `claims` includes the leader's own claim.
+    """
     missing = [node for node in candidates if node not in claims]
     belonging = [node for node in candidates if node in claims and claims[node].cluster_id]
     if belonging:

@@ -17,7 +17,7 @@ from ssgovern.wire.pb import peer_pb2
 
 
 class MetadataFeed:
-    """Active between `begin` and `end`."""
+    """Pushes new metadata entries to other nodes, from `begin` until `end` is called."""
 
     def __init__(
         self,
@@ -25,7 +25,7 @@ class MetadataFeed:
         links: PushLinks,
         members: Callable[[], tuple[NodeId, ...]],
     ) -> None:
-        """`members` are skipped: they receive the log through Raft."""
+        """`members` returns the Raft members, which need no pushes: Raft sends them the log."""
         self._metadata = metadata
         self._links = links
         self._members = members
@@ -62,6 +62,7 @@ class MetadataFeed:
     def _broadcast(self, body: bytes) -> None:
         members = self._members()
         for node in self._metadata.state.sorted_nodes():
-            # Include fenced nodes: a stopping node redirects its clients to the new primaries.
+            # Push to fenced nodes too: a stopping node is fenced, but needs the new shard map to
+            # redirect its clients.
             if node.id not in members:
                 self._links.send(node.id, MessageType.METADATA, body)

@@ -73,14 +73,14 @@ _TRY_AGAIN: Final = (
 
 
 class _Waiter(NamedTuple):
-    """A caller waiting to learn whether its entry, of this term, commits at its index."""
+    """A caller waiting for its entry to commit. `term` is the term in which it was proposed."""
 
     term: int
     future: asyncio.Future[int]
 
 
 class RaftDriver:
-    """Owner of one `Raft` and its storage; a `controller.log.MetadataLog`.
+    """Owns one `Raft` core and its storage, and implements `controller.log.MetadataLog`.
 
     `send` transmits an encoded `RaftBatch` to one node and may drop it. `on_applied` receives
     committed entries in order; Raft's internal entries have an empty body. `on_restored` receives a
@@ -130,7 +130,7 @@ class RaftDriver:
         self._uncompacted_entries = 0
         self._uncompacted_bytes = 0
         self.applied_index = 0
-        """The last entry that `on_applied` or `on_restored` was given."""
+        """Index of the last entry passed to `on_applied`, or covered by a restored snapshot."""
         self.disk_full = ""
         """The disk-full error message; empty while writes succeed."""
 
@@ -196,7 +196,7 @@ class RaftDriver:
     # --- requests --------------------------------------------------------------------------
 
     async def append(self, body: bytes, *, after: int) -> int:
-        """Commit an entry directly after the records up to `after`; see `MetadataLog.append`."""
+        """Commit an entry, provided no record follows index `after`. See `MetadataLog.append`."""
         assert body, "an empty body is reserved for Raft's internal entries"
         if len(body) > limits.METADATA_ENTRY_BYTES_MAX:
             raise LimitExceededError(
@@ -310,7 +310,8 @@ class RaftDriver:
         future: asyncio.Future[int] = self._loop.create_future()
         replaced = self._waiters.pop(accepted.index, None)
         if replaced is not None:
-            # Proposed here in an earlier term. If committed, it would still be in the log.
+            # This node proposed another entry at this index in an earlier term. That entry is no
+            # longer in the log, so it was never committed.
             _fail(replaced.future, FencedError("another controller appended there"))
         self._waiters[accepted.index] = _Waiter(accepted.term, future)
         return await future
@@ -328,7 +329,8 @@ class RaftDriver:
             for message in messages:
                 self._raft.step(message)
         except (SafetyViolationError, AssertionError) as failure:
-            # Not the link's fault. The core cannot be trusted: stop all traffic and fail `run`.
+            # The core failed, not the peer, so do not raise into the link. The core can no longer
+            # be trusted: stop all traffic and make `run` raise.
             self._failure = failure
             self._wake_up()
             return
@@ -371,7 +373,10 @@ class RaftDriver:
     # --- the tasks -------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Serve until cancelled. Raises StorageFailedError, SafetyViolationError, in a group."""
+        """Serve until cancelled.
+
+        Raises an exception group containing StorageFailedError or SafetyViolationError.
+        """
         snapshot = self._raft.log.snapshot
         if snapshot.index:
             self._restore(snapshot)
@@ -413,7 +418,7 @@ class RaftDriver:
             self._maybe_compact()
 
     async def _wait(self) -> None:
-        """Wait for work; when idle, write one mark that proves the last batch durable."""
+        """Wait for work. When idle, write a WAL mark: a record that the last batch was synced."""
         self._wake = self._loop.create_future()
         timer = None
         if self._unmarked_since is not None:
@@ -428,7 +433,7 @@ class RaftDriver:
             try:
                 await self._storage.mark()
             except DiskFullError:
-                # Harmless: the next batch gives recovery the same proof as the mark.
+                # Harmless: the next batch also records how far the log was synced.
                 log.warning("no space for a mark in the metadata log")
             self._busy_since = None
 
@@ -514,7 +519,8 @@ class RaftDriver:
         ) or self._compact_wanted.is_set():
             return
         if self._raft.log.applied != self.applied_index:
-            # A snapshot came in during the sync: the next batch brings it.
+            # A snapshot arrived from the leader during the sync. The state is out of date until the
+            # next batch installs that snapshot.
             return
         self._to_compact = self._raft.compact(
             self.applied_index, self._encode_state(), keep=limits.METADATA_LOG_ENTRIES_KEPT

@@ -60,7 +60,7 @@ class Recovered(NamedTuple):
 
 
 class RaftStorage:
-    """The disk of one `Raft`, recovered and open. Made by `RaftStorage.open`.
+    """The persistent storage of one `Raft` core. Create it with `RaftStorage.open`.
 
     One task calls `write` and `mark`; another one may call `compact` meanwhile.
     """
@@ -110,7 +110,8 @@ class RaftStorage:
         storage._snapshot_index = snapshot.index
         replay.check(snapshot)
         if not replay.continues(snapshot):
-            # The node crashed between installing a snapshot and logging that.
+            # The node crashed after it stored a received snapshot, but before it wrote the record
+            # that restarts the log there.
             await wal.append_first([_begins_anew(snapshot)])
             replay.entries.clear()
         return storage, Recovered(replay.hard, snapshot, replay.entries)
@@ -131,7 +132,7 @@ class RaftStorage:
         """
         records: list[LogEntry] = []
         if batch.snapshot is not None:
-            # Persist the term first: a snapshot on disk must never be of a higher term.
+            # Persist the term first: the stored snapshot's term must not exceed the stored term.
             await self._append([], batch.hard_state)
             async with self._snapshots_lock:
                 await self._write_snapshot(batch.snapshot)
@@ -193,7 +194,7 @@ class _Replay:
     def __init__(self) -> None:
         self.hard = HardState()
         self.promises = 0
-        """Number of the last promise."""
+        """Sequence number of the last promise (term and vote) record."""
         self.entries: list[RaftEntry] = []
         self.is_empty = True
         self._base: int | None = None

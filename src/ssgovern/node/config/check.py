@@ -84,7 +84,8 @@ def _tls(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
         yield fault_of("tls.cert", cert, "tls.key has to name the certificate's key")
     if key.value and not cert.value:
         yield fault_of("tls.key", key, "tls.cert has to name the certificate it belongs to")
-    # The variable may be meant for the CLI, which reads one of the same name.
+    # Tolerate a lone SS_GOVERN_TLS_CA: the CLI reads that variable too, and it may be set for the
+    # CLI only.
     if ca.value and not cert.value and not ca.source.startswith("environment"):
         yield fault_of("tls.ca", ca, "without tls.cert and tls.key there is no TLS at all")
     if auth.value != "none" and not (cert.value and ca.value):

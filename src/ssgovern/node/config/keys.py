@@ -42,7 +42,7 @@ class Allowed:
 
     text: str
     several: bool = False
-    """Several may be given, in a list or separated by commas."""
+    """Whether the key accepts several values, as a list or separated by commas."""
 
 
 def _host_name() -> str:
@@ -150,7 +150,7 @@ class HttpConfig(_PortSection):
 
 
 class TlsConfig(_Section):
-    """`[tls]`: one certificate for all ports, and for dialling. Off unless a file is named."""
+    """`[tls]`: one certificate for all ports and outgoing connections. TLS is off without it."""
 
     cert: Annotated[
         str,
@@ -306,7 +306,7 @@ class SessionConfig(_Section):
 
 
 class ProtectionConfig(_Section):
-    """`[protection]`: when too many sessions would expire at once."""
+    """`[protection]`: delays expiry when too many sessions would expire at the same time."""
 
     share: Annotated[
         float, Field(gt=0.0, le=1.0, description="delay expiry if more than this share is due")
@@ -320,7 +320,7 @@ class ProtectionConfig(_Section):
 
 
 class PersistentConfig(_Section):
-    """`[persistent]`: instances that stay without a process."""
+    """`[persistent]`: instances that stay registered after their process is gone."""
 
     remove_after: Annotated[
         str,
@@ -399,7 +399,7 @@ class ServerConfig(_Section):
 
     @property
     def durability_interval_ms(self) -> int:
-        """Milliseconds between syncs; 0: every answer waits for its sync."""
+        """Milliseconds between fsyncs; 0 if every write is fsynced before it is acknowledged."""
         found = values.DURABILITY.fullmatch(self.durability)
         return int(found[1]) if found else 0
 
@@ -440,7 +440,7 @@ class ServerConfig(_Section):
 
     @property
     def admin_tokens(self) -> dict[str, bytes]:
-        """Hashes, by id, of the tokens that are admin on this node."""
+        """The hashes of the admin tokens in this node's configuration, by token id."""
         configured = self.access.admin_token_hash
         pairs = [each.partition(":") for each in configured.split(",")] if configured else []
         return {id_: bytes.fromhex(hashed) for id_, _, hashed in pairs}
@@ -457,7 +457,7 @@ class ServerConfig(_Section):
 
     @property
     def acks(self) -> int:
-        """How many of the in-sync set hold a write before it is answered; 0: all of it."""
+        """How many in-sync copies must have a write before it is acknowledged; 0 means all."""
         words = {"all": ACKS_ALL, "primary": 1}
         return words[self.cluster.acks] if self.cluster.acks in words else int(self.cluster.acks)
 
@@ -480,11 +480,11 @@ class ConfigKey:
     description: str
     default: object
     choices: tuple[str, ...] = ()
-    """The words that are allowed, if only some are."""
+    """The allowed values if the key is an enumeration; otherwise empty."""
     several: bool = False
-    """The file may have a list."""
+    """Whether the configuration file may give the value as a list."""
     is_secret: bool = False
-    """Its value is never shown."""
+    """Whether the value must be kept out of all output."""
 
     @property
     def variable(self) -> str:

@@ -47,7 +47,10 @@ _SERVICE_LINK = re.compile(
 )
 """Variables that Kubernetes injects for a Service named `ss-govern…`."""
 _LINKED_PORT = re.compile(r"(tcp|udp|sctp)://")
-"""An injected `…_PORT` value. For a Service `ss-govern-http` it collides with `http.port`."""
+"""Matches the URL that Kubernetes injects as a Service's `…_PORT` variable.
+
+For a Service named `ss-govern-http`, that variable has the same name as the one for `http.port`.
+"""
 
 
 class ConfigFaultsError(ConfigError):
@@ -282,7 +285,7 @@ _KEY_LINE = re.compile(r"\s*([\w\s.\"'-]+?)\s*=")
 
 
 def _lines_of(text: str) -> dict[str, int]:
-    """Return the line of each key. Good for messages only: it does not know all of TOML."""
+    """Return each key's line number, for error messages. Parses only a subset of TOML."""
     lines: dict[str, int] = {}
     table = ""
     for number, line in enumerate(text.splitlines(), start=1):

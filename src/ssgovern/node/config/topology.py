@@ -26,7 +26,7 @@ class CandidateAddress(NamedTuple):
 def parse_address(text: str) -> Address:
     """Parse `host`, `host:port` or `[IPv6]:port`."""
     if not text.isascii():
-        # A comma or a quote of another alphabet, most likely.
+        # The likely cause is a full-width comma or a typographic quote.
         raise ValueError("only letters, digits and signs of ASCII are allowed")
     if text.count(":") > 1 and "[" not in text and "://" not in text:
         raise ValueError("an IPv6 address has brackets: [IPv6]:port")
@@ -34,13 +34,13 @@ def parse_address(text: str) -> Address:
 
 
 def parse_seeds(text: str) -> tuple[Address, ...]:
-    """Parse addresses separated by commas, each once; empty: none."""
+    """Parse comma-separated addresses, dropping duplicates. The text may be empty."""
     parts = [part for part in text.split(",") if part.strip()]
     return tuple({address.folded: address for address in map(parse_address, parts)}.values())
 
 
 def parse_candidates(text: str) -> tuple[CandidateAddress, ...]:
-    """Parse `1@host:port,2@host:port`, sorted by id; empty: none."""
+    """Parse `1@host:port,2@host:port` into candidates sorted by id. The text may be empty."""
     parts = [part.strip() for part in text.split(",") if part.strip()]
     return tuple(sorted(_candidate(part) for part in parts))
 

@@ -32,7 +32,7 @@ def coerce(
 ) -> object:
     """Convert a value to its key's type if possible; otherwise return it unchanged.
 
-    `choices`: the words that are allowed, if only some are; `several`: it may be a list.
+    `choices` lists the allowed values of an enumeration. With `several`, the value may be a list.
     """
     if several and isinstance(value, list) and all(isinstance(each, str) for each in value):
         return ",".join(value)
@@ -48,7 +48,7 @@ def coerce(
 
 
 def bare(text: str) -> str:
-    """Return text without the space around it, nor the quotes that `docker --env-file` leaves."""
+    """Strip surrounding whitespace and quotes; `docker --env-file` leaves quotes in values."""
     text = text.strip()
     if len(text) >= 2 and text[0] == text[-1] and text[0] in "\"'":
         return text[1:-1].strip()
@@ -56,7 +56,7 @@ def bare(text: str) -> str:
 
 
 def why_typographic(value: object) -> str:
-    """Name a typographic quote or a special space in a value; empty: there is none."""
+    """Describe a typographic quote or special space in the value, or return ""."""
     if not isinstance(value, str):
         return ""
     if found := _QUOTE.search(value):
@@ -160,7 +160,7 @@ def parse_keeping(text: str) -> tuple[RetentionRule, ...]:
 
 
 def keeping(text: str) -> str:
-    """Check how long lost instances are kept."""
+    """Check the retention rules for persistent instances whose process is gone."""
     parse_keeping(text)
     return text
 
@@ -181,7 +181,7 @@ def advertise(text: str) -> str:
 
 
 def secret(text: str) -> str:
-    """Check the cluster's secret, or the two while it is changed."""
+    """Check the cluster secret, or both secrets during a rotation."""
     each = dict.fromkeys(text.split())
     if text and not (0 < len(each) <= SECRETS_MAX and all(map(_SECRET.fullmatch, each))):
         raise ValueError
@@ -189,7 +189,7 @@ def secret(text: str) -> str:
 
 
 def secret_keys(text: str) -> str:
-    """Check keys for secret items: lines of 64 hexadecimal digits, and of comments."""
+    """Check the encryption keys for secret items: 64 hex digits each. `#` starts a comment."""
     lines = (line.partition("#")[0] for line in text.splitlines())
     each = dict.fromkeys(" ".join(lines).replace(",", " ").lower().split())
     if text and not (each and all(map(_SECRET_KEY.fullmatch, each))):

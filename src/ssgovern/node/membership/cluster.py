@@ -60,7 +60,7 @@ log = logging.getLogger("ssgovern.node")
 
 
 class ClusterMembership:
-    """See the module, and `node.node.Membership`. Call `open` first."""
+    """Implements `node.node.Membership` for a node with peers. Call `open` first."""
 
     def __init__(
         self,
@@ -379,15 +379,17 @@ class ClusterMembership:
         self.metadata.check_directory(said)
         dialled = self.links.hello(said.node_id)
         if dialled is not None and dialled.boot_id != said.boot_id:
-            # A link to a dead process closes immediately, or soon after a power failure.
+            # The link to another process with this id is still open, so that process is running: a
+            # link closes as soon as its process dies, or soon after a power failure.
             raise PeerRefusedError(
                 f"node {said.node_id} runs already, as another process that answers at its "
                 "address: a copied data directory? Start the copy with another node.id and an "
                 "empty data directory"
             )
         if address and said.node_id not in self.metadata.state.nodes:
-            # It may have become leader while this node was down. Without a link for replies, this
-            # node would never receive the metadata that lists it.
+            # Dial back a caller that the local metadata does not list. It may have joined and
+            # become leader while this node was down, and it cannot replicate the newer metadata
+            # here unless this node has a link to reply on.
             self._callers[said.node_id] = address
             while len(self._callers) > limits.PEER_CANDIDATES_MAX:
                 del self._callers[next(iter(self._callers))]

@@ -23,7 +23,7 @@ from ssgovern.text import decode_text
 log = logging.getLogger("ssgovern.node")
 
 Secrets = tuple[bytes, ...]
-"""The older one first."""
+"""One secret, or two during a rotation with the older one first."""
 
 _CHARS_MIN = 20
 _DIFFERENT_MIN = 10
@@ -65,7 +65,7 @@ def read_file(file: str) -> str:
 
 
 class ClusterSecrets:
-    """See the module. `run` is its task, needed if the secret is in a file."""
+    """The secrets that this node accepts. If they come from a file, `run` reloads it."""
 
     def __init__(self, config: ServerConfig) -> None:
         self.accepted: Secrets = config.cluster_secrets

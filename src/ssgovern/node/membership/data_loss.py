@@ -19,7 +19,7 @@ log = logging.getLogger("ssgovern.node")
 
 
 class DataLoss:
-    """Loaded at startup. Raises CorruptionError if the file is malformed."""
+    """The content of `damaged.json`, loaded at startup. Raises CorruptionError if malformed."""
 
     def __init__(self, root: Disk) -> None:
         self._root = root

@@ -31,7 +31,7 @@ CHECK_INTERVAL_S: Final = 0.5
 _SLOW_CHECKS: Final = 8
 """The node is slow once failed checks outnumber passed ones by this many."""
 _MISSED_MAX: Final = 4
-"""At most this many consecutive missed checks count."""
+"""One event loop stall counts as at most this many failed checks."""
 _RECOVERY_CHECKS: Final = 60
 """A slow node has recovered after this many passed checks in a row."""
 
@@ -54,7 +54,11 @@ class SlownessDetector:
         return self._checks_to_recover > 0
 
     def check(self, busy_since: float | None, missed: int = 0) -> None:
-        """Record a check. `busy_since`: start of the disk write in progress, if any."""
+        """Record the result of one check.
+
+        `busy_since` is the start time of the disk write in progress, if any. `missed` is the number
+        of checks skipped because the event loop stalled.
+        """
         behind = min(missed, _MISSED_MAX)
         if busy_since is not None and busy_since == self._last_busy_since:
             behind += 1
@@ -68,7 +72,10 @@ class SlownessDetector:
 
 
 class SlowNodeMonitor:
-    """Gives up a slow node's roles. `busy_since` returns the start of the current write."""
+    """Hands this node's roles to other nodes while it is slow.
+
+    `busy_since` returns the start time of the disk write in progress, if any.
+    """
 
     def __init__(
         self,
@@ -104,7 +111,8 @@ class SlowNodeMonitor:
         log.warning("this node is slow: handing its roles to other nodes until it recovers")
         await hand_over_controller(candidate)
         if not self._member.takes_part:
-            # The node may be stopping by now, with a lease that other nodes would not wait out.
+            # The node may have begun to shut down during the await. `stand_back` would then keep
+            # the lease, while the controller promotes other nodes without waiting for it to expire.
             return
         try:
             await self._member.stand_back("it is slow")
@@ -126,9 +134,9 @@ async def shed_subscribers(
 ) -> None:
     """Disconnect subscribers when this node is partitioned, slow or rejected by the cluster.
 
-    Its data is then stale or absent. A client that finds no other node may reconnect and is served,
-    unless the cluster rejects this node. `shed` closes the connections and returns their number.
-    Runs until cancelled.
+    The node's data is then stale or absent. A client that finds no other node may reconnect and is
+    served, unless the cluster rejects this node. `shed` closes the connections and returns their
+    number. Runs until cancelled.
     """
     loop = asyncio.get_running_loop()
     is_shed = False

@@ -35,24 +35,27 @@ class Identity(NamedTuple):
     candidate: bool = False
     """The node has been a voter, so its Raft state must exist."""
     peers: tuple[tuple[NodeId, str], ...] = ()
-    """Candidates' addresses that the configuration lacks; a majority may be unreachable without
-    them. Updated only while the node has a session, because its metadata may otherwise be stale.
+    """Candidate addresses that are not in the configuration, but may be needed to reach a majority.
+
+    Updated only while the node has a session, because its metadata may otherwise be stale.
     """
     directories: tuple[tuple[NodeId, bytes], ...] = ()
-    """The other candidates' directory ids. After a restart the metadata is unavailable until a
-    leader is elected, and a node that lost its directory, and so its votes, must be kept out of
-    that election.
+    """The other candidates' directory ids, used to reject one that has lost its data directory.
+
+    Such a candidate has forgotten its votes and must not take part in an election. The ids are
+    stored here because, after a restart, the metadata is unavailable until a leader is elected.
     """
     first_epoch: int = 1
     """The log's first epoch, if the node started as a single node (`rows.first_epoch`)."""
     refuses_older: bool = False
-    """The cluster has no first-version nodes left, so reject such peers even before the metadata
-    log is replayed.
+    """Whether to reject the first release's handshake, because all nodes have been upgraded.
+
+    Stored here so that it applies even before the metadata log is replayed.
     """
 
     @property
     def is_member(self) -> bool:
-        """It belongs to a cluster, so that there is a log in the directory."""
+        """Whether the node has joined a cluster, in which case its directory must hold a log."""
         return self.clustered and bool(self.cluster_id)
 
 

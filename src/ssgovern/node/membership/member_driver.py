@@ -3,8 +3,9 @@
 Finds the controller through local Raft, metadata pushes, redirects or the seeds; registers until it
 gets a session; then sends a heartbeat every half second.
 
-A lease counts from just before its heartbeat was sent, so no delay can extend it beyond the
-controller's view. Heartbeats run concurrently, so that a hung one cannot use up the lease.
+A lease counts from just before its heartbeat was sent, so it never expires later on this node than
+the controller assumes, whatever the delay. Heartbeats run concurrently, so that a hung one cannot
+use up the lease.
 """
 
 from __future__ import annotations
@@ -69,7 +70,7 @@ Local = Callable[[int, bytes], Awaitable[bytes]]
 
 
 class MemberDriver:
-    """Owner of the node's session. Everything happens in tasks of `run`."""
+    """Owns the node's session with the controller. `run` owns all background tasks."""
 
     def __init__(
         self,
@@ -143,7 +144,7 @@ class MemberDriver:
 
     @property
     def takes_part(self) -> bool:
-        """Whether it has a session, and neither stands back nor stops."""
+        """Whether this node has a session, is not stopping, and has not withdrawn as too slow."""
         return self.session != 0 and not self.stands_back and not self._leaving
 
     @property
@@ -162,7 +163,8 @@ class MemberDriver:
             self._tasks.create_task(self._follow(), name="metadata-follow")
             while not self._leaving:
                 if self.stands_back:
-                    # Without heartbeat responses gaps go unnoticed, so poll.
+                    # Heartbeat responses normally reveal missed metadata entries. No heartbeats are
+                    # sent now, so poll for entries instead.
                     self._behind.set()
                 else:
                     if self.session == 0:
@@ -236,7 +238,7 @@ class MemberDriver:
     def _maybe_left(self, error: SsGovernError) -> None:
         """Call `on_left` if this node was removed from the cluster while it was running.
 
-        A process that starts with a retired id is only rejected.
+        A process that starts with a retired id is rejected too, but `on_left` is not called.
         """
         if self._had_session and "left" in error.fields and not self._leaving:
             self._had_session = False
@@ -301,7 +303,7 @@ class MemberDriver:
         return encode(request)
 
     def _unreported(self) -> dict[ShardId, LogPosition]:
-        """Return the log tails that the controller has not acknowledged, as many as fit."""
+        """Return the log tails not yet reported to the controller, as many as fit a heartbeat."""
         if self._reported_term != self._metadata.term:
             self._reported_term, self._reported = self._metadata.term, {}
         self._known.update(self._positions())
@@ -344,7 +346,11 @@ class MemberDriver:
             self._behind.set()
 
     def _note_index(self, index: int, *, patience: bool) -> None:
-        """Record the commit index. With `patience`, allow for pushes still in flight."""
+        """Record the controller's commit index, and start a fetch if the metadata is behind.
+
+        With `patience`, fetch only if it is behind the previously reported index, because newer
+        entries may still be in flight.
+        """
         missed = max(self._known_index, 0 if patience else index)
         self._known_index = max(self._known_index, index)
         if self._metadata.index < missed:
@@ -448,7 +454,7 @@ class MemberDriver:
         return None
 
     def _can_ask(self, target: _Target) -> bool:
-        """Whether a target can be contacted. A later redirect may supply its address."""
+        """Whether a target can be contacted now. If not, a redirect may supply its address."""
         return bool(target.address) or target.node == self._me or self._links.is_open(target.node)
 
     def _targets(self) -> list[_Target]:

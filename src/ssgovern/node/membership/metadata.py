@@ -40,7 +40,7 @@ OnEntry = Callable[[int, int, Sequence[Record], Mapping[ShardId, PlacementRow]],
 
 
 class Metadata:
-    """Owned by the node. `state` is replaced by a snapshot: do not keep it."""
+    """This node's copy of the cluster metadata. Do not cache `state`: a snapshot replaces it."""
 
     def __init__(self, shards: int = SHARDS) -> None:
         self.state = ClusterState(shards)
@@ -59,7 +59,7 @@ class Metadata:
         self._entries: deque[tuple[int, bytes]] = deque(maxlen=limits.METADATA_PUSHED_ENTRIES_MAX)
         self._snapshot = (-1, b"")
         """The index and bytes of the last encoded snapshot."""
-        # The map_version with which each row, and the nodes, changed last.
+        # The map version at which each row last changed, and at which any node last changed.
         self._rows_changed_at = [0] * shards
         self._nodes_changed_at = 0
 
@@ -94,7 +94,7 @@ class Metadata:
     # --- replay ----------------------------------------------------------------------------
 
     def apply(self, index: int, body: bytes) -> bool:
-        """Replay the entry at an index; an older one is ignored. False: entries are missing.
+        """Replay an entry unless already replayed. Return False if earlier entries are missing.
 
         Raft's internal entries have an empty body. Raises UnsupportedVersionError for an entry that
         this version does not understand; replay cannot continue past it.
@@ -176,7 +176,7 @@ class Metadata:
         return True
 
     def take(self, body: bytes) -> bool:
-        """Apply another node's `message`. Return False if entries are missing before it.
+        """Apply the result of another node's `message()`. Return False if it leaves a gap.
 
         Raises InvalidArgumentError or UnsupportedVersionError if it cannot be read.
         """
@@ -238,7 +238,10 @@ class Metadata:
         return update
 
     def shards_below_copies(self) -> int:
-        """Count shards with fewer in-sync copies than configured and currently possible."""
+        """Count shards with too few in-sync copies.
+
+        The target is the configured number of copies, or the number of remaining nodes if lower.
+        """
         state = self.state
         wanted = min(state.settings.copies, sum(node.stays for node in state.nodes.values()))
         return sum(row.epoch > 0 and len(row.in_sync) < wanted for row in state.rows)

@@ -44,7 +44,7 @@ class NoLinks:
 
 
 class SoleMembership:
-    """See the module, and `node.node.Membership`."""
+    """Implements `node.node.Membership` for a node without peers."""
 
     links = NoLinks()
     has_lease = True

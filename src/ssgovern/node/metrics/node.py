@@ -35,7 +35,7 @@ Part = Callable[[], Families]
 
 
 class Metrics:
-    """The metrics of one node, in parts. A part that raises fails the scrape, as it should."""
+    """Collects a node's metrics from its parts. An exception in any part fails the whole scrape."""
 
     def __init__(self, *parts: Part) -> None:
         self._parts = parts

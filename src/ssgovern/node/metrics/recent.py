@@ -26,7 +26,7 @@ class _Period(NamedTuple):
 
 
 class RecentMetrics:
-    """One node's recent periods. `entries` returns the number committed since startup."""
+    """One node's metrics by period. `entries` returns the count of entries committed so far."""
 
     def __init__(self, entries: Callable[[], int], delays: Histogram) -> None:
         self._entries = entries

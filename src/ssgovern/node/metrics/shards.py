@@ -45,7 +45,7 @@ class ShardMetrics:
         yield from (instances, entries, epochs, lags)
 
     def _led(self) -> list[tuple[int, int]]:
-        """Return the shards led here, each with the lag of its furthest replica."""
+        """Return the shards that this node leads, each with its highest replica lag."""
         return [
             (shard, max((lag for _, lag in primary.lags()), default=0))
             for shard, primary in sorted(self._node.host.primaries.items())

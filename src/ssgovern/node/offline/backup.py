@@ -74,7 +74,7 @@ class Longest(NamedTuple):
 
 
 def longest_of(read: Sequence[DirectoryRead]) -> Longest:
-    """Choose the longest log of each shard. Raises ConfigError if they are of several clusters."""
+    """Choose each shard's longest log. Raises ConfigError if the directories' clusters differ."""
     assert read, "at least one directory"
     first = read[0].identity
     best: dict[ShardId, ShardState] = {}

@@ -1,7 +1,7 @@
 """Reads users, tokens and roles from a stopped node, and stores them in a backup.
 
-Passwords and tokens are stored only as hashes. If they cannot be read, the backup records why and
-continues, because the instances matter more.
+Passwords and tokens are stored only as hashes. If the access state cannot be read, the backup
+records why and continues, because the instances matter more.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from ssgovern.wire.pb import access_pb2
 
 
 class AccessFound(NamedTuple):
-    """All users, tokens and roles, or why they are not there."""
+    """The users, tokens and roles that were read, or the reason why none could be."""
 
     state: AccessState | None
     missing: str = ""
     position: tuple[int, int] = (0, 0)
-    """Term and index of the last entry of the metadata log they are from."""
+    """Term and index of the last entry in the metadata log that `state` was read from."""
 
 
 async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:

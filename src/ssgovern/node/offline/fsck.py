@@ -52,7 +52,7 @@ class Report:
     """The salvageable data, if the log or snapshots are damaged."""
     metadata_damaged: bool = False
     unfinished: bool = False
-    """A repair was decided and not finished."""
+    """Whether an earlier repair was interrupted after it wrote its plan."""
 
     @property
     def is_damaged(self) -> bool:

@@ -2,10 +2,10 @@
 
 Works on a stopped candidate's directory. Its whole metadata log is treated as committed and
 rewritten as a snapshot, in a new term, with the given voters. The lost majority may have committed
-entries that this node never received, so every monotonic counter is raised by
-`limits.EPOCH_JUMP`, more than they can have used: term, log index, map version, shard epochs
-and versions, and node sessions. New decisions thus supersede anything that a node or client has
-seen. All nodes are fenced and register again.
+entries that this node never received, so every monotonic counter is raised by `limits.EPOCH_JUMP`,
+more than that majority can have advanced it: term, log index, map version, shard epochs and
+versions, and node sessions. New decisions thus supersede anything that a node or client has seen.
+All nodes are fenced and register again.
 
 The latest decisions may be lost. If one removed a node from an in-sync set, that node may still be
 promoted, without the later writes. As usual, the live copy with the longest log is chosen.
@@ -133,7 +133,8 @@ async def _open(open_disk: OpenDisk, data_dir: str) -> tuple[RaftStorage, Candid
     metadata = Metadata()
     if found.snapshot.payload:
         metadata.restore(found.snapshot.payload)
-    # The state may be ahead of the snapshot's Raft index, since metadata is also fetched.
+    # The state may be ahead of the snapshot's Raft index, because a node also fetches metadata from
+    # the controller, outside Raft.
     metadata.index = max(metadata.index, found.snapshot.index)
     config = found.snapshot.config
     for entry in found.entries:

@@ -3,7 +3,7 @@
 A new primary gives every session of a shard a full time to live. That is spread over turns of the
 event loop, so that taking over many shards does not stall it.
 
-Invariant: a shard is not read as the primary's before its sessions have been taken over.
+Invariant: a new primary serves no primary reads until it has taken over the shard's sessions.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ log = logging.getLogger("ssgovern.node")
 
 
 class ShardRegistry(Protocol):
-    """The part of `service.registry.RegistryService` that follows the shards."""
+    """The methods of `service.registry.RegistryService` that are called when shards change."""
 
     def take_changes(self, shards: Iterable[ShardId]) -> list[TopicChange]: ...
 
@@ -42,7 +42,7 @@ class ShardRegistry(Protocol):
 
 
 class Applier:
-    """See the module. `publish` passes changes on to subscribers."""
+    """Applies committed entries to shard states. `publish` sends the changes to subscribers."""
 
     def __init__(
         self,
@@ -58,10 +58,10 @@ class Applier:
         self._changed: dict[ShardId, bool] = {}
         """Shards whose sessions are still to be taken over (True) or released (False)."""
         self._continues = False
-        """More of them are handled in the next turn of the loop."""
+        """Whether a callback is scheduled to handle the rest of `_changed`."""
 
     def apply_proposals(self, proposals: Sequence[Proposal]) -> dict[ShardId, None]:
-        """Apply, answer, publish; return the shards that changed.
+        """Apply proposals, answer their waiters, publish the changes; return the changed shards.
 
         In that order, so that a client that has its answer can read its own write.
         """
@@ -115,7 +115,10 @@ class Applier:
         self._changed[hosted.shard] = False
 
     def flush(self) -> None:
-        """Take over or release the sessions of those shards, as many as fit in one turn."""
+        """Take over or release the sessions of shards whose role changed.
+
+        Handles one batch now, and the rest in later iterations of the event loop.
+        """
         if self._changed and not self._continues:
             self._move_sessions()
 

@@ -77,7 +77,7 @@ _TICK_S = limits.NODE_HEARTBEAT_MS / 1000.0
 
 
 class ShardHost:
-    """See the module. `run` and `run_log` are its tasks."""
+    """Drives the replication cores of this node's shards. Run `run` and `run_log` as tasks."""
 
     def __init__(
         self,
@@ -120,7 +120,7 @@ class ShardHost:
         self.receiving = True
         """False while the log drains: messages from peers would keep it busy for ever."""
         self._rows_revisited = False
-        """All rows were revisited after the metadata caught up with this node's session."""
+        """Whether all shard map rows were rechecked once the metadata had this node's session."""
         self.promotions = 0
 
     async def run(self) -> None:
@@ -138,7 +138,7 @@ class ShardHost:
         while await driver.wait():
             batch = driver.next_batch()
             if batch.tails and not self.shards.exclusive:
-                # Before the local write, so that all disks of the in-sync set work in parallel.
+                # Replicate before the local write, so that all in-sync copies write in parallel.
                 self._replicate(batch.tails)
             await driver.persist(batch)
             if batch.committed:
@@ -209,7 +209,7 @@ class ShardHost:
 
     def _on_message(self, hosted: HostedShard, message: Message) -> None:
         if hosted.switching or (hosted.primary is None and hosted.replica is None):
-            # The map that gives this node its role may be a moment behind.
+            # Buffer the message: the map that assigns this node's role may be about to arrive.
             hosted.remember(message)
             return
         primary = hosted.primary
@@ -233,7 +233,8 @@ class ShardHost:
         primary, replica = hosted.primary, hosted.replica
         if replica is not None:
             if hosted.installing or hosted.writes >= limits.REPLICATION_BACKLOG_MAX:
-                # Drop it: the primary resends every second, however long this disk hangs.
+                # Drop the message. The primary resends every second, so queueing would use ever
+                # more memory while this disk hangs.
                 return
             if isinstance(message, AppendEntries):
                 effects = replica.on_append(message)
@@ -244,7 +245,8 @@ class ShardHost:
             if message.epoch > primary.epoch:
                 fenced = Fenced(hosted.shard, message.source, message.epoch)
                 self._perform(hosted, primary.on_fenced(fenced))
-                # Keep it for the replica role, or writes would wait for the resend timeout.
+                # Buffer the message until this node is a replica. If it were dropped, writes would
+                # stall until the new primary resends it.
                 hosted.remember(message)
             else:
                 fenced = Fenced(hosted.shard, self._node, primary.epoch)
@@ -253,7 +255,7 @@ class ShardHost:
     # --- events from the controller --------------------------------------------------------
 
     def on_session(self, session: int) -> None:
-        """The controller granted this node a session, or (0) its session has ended."""
+        """Handle a new node session granted by the controller; 0 means that the session ended."""
         self.shards.session = session
         self._rows_revisited = False
         if not session:
@@ -289,7 +291,8 @@ class ShardHost:
             return
         self._lease_until_ms = max(self._lease_until_ms, until_ms)
         for primary in self.primaries.values():
-            # A primary from an earlier session is deposed, even if the map lags behind.
+            # Skip primaries promoted in an earlier node session: they lost their role when that
+            # session ended, even if the local map does not show it yet.
             if Member(self._node, self.shards.session) in primary.in_sync:
                 primary.on_lease(int(until_ms))
 
@@ -324,14 +327,16 @@ class ShardHost:
         )
 
     def _follow_settings(self) -> None:
-        # Apply settings before rows: a node that leaves an in-sync set smaller than the new
-        # `min_in_sync` is assumed to hold every committed entry.
+        # New settings must take effect before new rows. When an in-sync set shrinks below the new
+        # `min_in_sync`, the controller assumes that commits have stopped, and hence that the node
+        # it removed still has every committed entry.
         settings = self._settings()
         if settings != self._in_force:
             self._in_force = settings
             for shard, primary in list(self.primaries.items()):
                 if self.shards.row(shard).epoch != primary.epoch:
-                    # About to be deposed: it must not commit entries that its successor may lack.
+                    # This primary is about to be deposed. New settings could let it commit entries
+                    # that its successor lacks.
                     continue
                 effects = primary.on_settings(settings)
                 self._perform(self.hosted[shard], effects)
@@ -441,7 +446,8 @@ class ShardHost:
         )
         for proposal in unknown:
             proposal.answer(Outcome(error=error))
-        # Even if it was not serving yet: sessions may have registered since its promotion.
+        # Release the shard's sessions even if the primary was not serving yet: clients may have
+        # registered instances since its promotion.
         self._applier.end_serving(hosted)
         if not hosted.switching:
             self._begin_switch(hosted, self._finish_demotion)
@@ -477,8 +483,9 @@ class ShardHost:
         self._drop_from_disk(hosted)
 
     def _drop_from_disk(self, hosted: HostedShard) -> None:
-        # Remove nothing until the cut record is durable: recovery could not distinguish the
-        # remainder from a log with a gap.
+        # `switching` keeps the shard's snapshot and log segments from being deleted until the cut
+        # record is durable. Without that record, recovery would mistake a partly deleted shard for
+        # a log with a gap.
         hosted.switching = True
 
         def again() -> None:
@@ -555,9 +562,9 @@ class ShardHost:
     def _maybe_resign(self, hosted: HostedShard, row: PlacementRow) -> None:
         """Notify the controller if this node is the row's primary but has stopped leading.
 
-        In a hand-over it stops once all its proposals are committed, or none can be. It also
-        resigns if it was deposed in the row's epoch or has promised a later one, since the shard
-        then needs a new epoch.
+        In a hand-over, the primary stops once its proposals have all committed or cannot commit. It
+        also resigns if it was deposed in the row's epoch or has promised a later one, since the
+        shard then needs a new epoch.
         """
         primary = hosted.primary
         if row.primary != self._node or not self.shards.session:

@@ -60,7 +60,7 @@ class HostedShard:
         self.backlog: deque[Message] = deque(maxlen=limits.REPLICATION_BACKLOG_MAX)
         """Messages received during a role change. Any that overflow are resent by the peer."""
         self.writes = 0
-        """Effects of the replica that wait for the disk."""
+        """The number of the replica's effect lists that are waiting for a disk write."""
         self.last_sent: tuple[ReplicaLog | None, Send] | None = None
         """The replica's last message to a primary."""
         self.installing = False
@@ -76,13 +76,15 @@ class HostedShard:
         self.serving = False
         """The primary may act, and the shard's sessions have been given a full TTL."""
         self.settled = False
-        """The copy is recent enough to read: it has been in sync since this process started, and
-        has applied everything committed before that epoch.
+        """Whether this copy is recent enough to read.
+
+        That is so once, in this process, it has been in the in-sync set of some epoch and has
+        applied everything committed before that epoch.
         """
 
     @property
     def promised_now(self) -> int:
-        """The highest epoch that this node promised to obey."""
+        """The highest epoch that this node has promised; it rejects primaries of older epochs."""
         return self.promised if self.replica is None else self.replica.promised
 
     @property
@@ -92,9 +94,9 @@ class HostedShard:
         return not has_role and not self.switching and self.log.tail == ORIGIN
 
     def may_lead(self, epoch: int) -> bool:
-        """Return whether this process may start an epoch, which must be new to it.
+        """Return whether this process may become primary in `epoch`, which must be unused here.
 
-        The row that grants it may be late, and another primary may have begun a later one.
+        The shard map row that assigns the epoch may arrive after another primary began a later one.
         """
         return epoch > self.led and epoch >= self.promised_now and epoch > self.log.tail.epoch
 
@@ -195,7 +197,9 @@ class HostedShards:
         return self.hosted[shard].is_gone
 
     def uncommitted_of(self, shard: int) -> list[LogEntry] | None:
-        """Return a shard's entries that are on disk but not applied; None while in flux.
+        """Return a shard's entries that are on disk but not applied.
+
+        Returns None if they cannot be determined now, for example during a role change.
 
         Call only while no write is in progress.
         """

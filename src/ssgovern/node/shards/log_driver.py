@@ -87,7 +87,7 @@ class LogBatch:
 
 
 class LogDriver:
-    """Owner of the `Wal`; the `Proposer` of the services.
+    """Owns the `Wal`, and implements the `Proposer` interface through which services write.
 
     With `sync_interval_s`, batches commit without a sync and the log is synced at that interval.
     A power cut may then lose the writes acknowledged since the last sync.
@@ -103,7 +103,7 @@ class LogDriver:
         sync_interval_s: float | None = None,
         exclusive: bool = False,
     ) -> None:
-        """`exclusive`: see `HostedShards`."""
+        """`exclusive` is true on a node without peers; see `HostedShards.exclusive`."""
         self._exclusive = exclusive
         self._primaries = primaries
         self._node_id = node_id
@@ -111,9 +111,9 @@ class LogDriver:
         self._uncommitted = 0
         self._uncommitted_bytes = 0
         self._epoch_starts: dict[ShardId, Record] = {}
-        """First entries of epochs that are not on disk yet."""
+        """The record that starts each shard's new epoch, until that record is on disk."""
         self._epochs_refused = False
-        """The disk rejected some of them: they must be queued again before any proposal."""
+        """Whether a full disk rejected `_epoch_starts`; requeue them before any new proposal."""
         self._writes: deque[Write] = deque()
         self._after: deque[tuple[int, int, Callable[[], None]]] = deque()
         self._proposals_writing = 0
@@ -172,7 +172,8 @@ class LogDriver:
         if self._closing:
             raise ShuttingDownError("this node is stopping")
         if self._epoch_starts and self._exclusive and self.writes_refused:
-            # Started on a full disk. With peers, the placement makes the client retry instead.
+            # A single node started on a full disk and cannot begin its epochs. In a cluster,
+            # `ShardPlacement` rejects such a write earlier, with an error that clients retry.
             raise DiskFullError(self.writes_refused)
         if (
             self._uncommitted + entries > limits.UNCOMMITTED_ENTRIES_MAX
@@ -211,7 +212,7 @@ class LogDriver:
                 self.propose(shard, record, NO_WAITER)
 
     def write(self, write: Write) -> None:
-        """Queue records; `completions` later yields one of the write's two continuations."""
+        """Queue records. `completions` later yields the write's `on_written` or `on_refused`."""
         self._writes.append(write)
         self._writes_queued += 1
         self._wake()
@@ -248,7 +249,7 @@ class LogDriver:
             self.write(Write(records, _ignore, _ignore))
 
     def inherit(self, proposals: Sequence[Proposal]) -> None:
-        """Count a previous primary's entries that are on disk but not known to be committed."""
+        """Add the entries inherited from a previous primary to the uncommitted totals."""
         self._uncommitted += len(proposals)
         self._uncommitted_bytes += sum(len(proposal.body) for proposal in proposals)
 
@@ -266,19 +267,20 @@ class LogDriver:
     # --- the write loop --------------------------------------------------------------------
 
     async def wait(self) -> bool:
-        """Wait for something to write, and sync when that is due. False: the log is drained.
+        """Wait for something to write, syncing when due. Return False once the log is drained.
 
         Raises StorageFailedError.
         """
         while True:
-            # Also between two batches: under load the queue is never empty.
+            # Check for a due sync even if work is queued: under load the queue is never empty.
             await self._maybe_sync()
             if self._has_work():
                 return True
             if self._closing:
                 self._drained.set()
                 return False
-            # A bare future and a timer: an event with a timeout adds 10 % to a lone request.
+            # Use a bare future and a timer: an event with a timeout makes a request to an otherwise
+            # idle node 10 % slower.
             self._waiting = self._loop.create_future()
             due = self._next_due()
             timer = None if due is None else self._loop.call_at(due, self._wake)
@@ -315,7 +317,7 @@ class LogDriver:
             self._commit(batch)
 
     def completions(self, batch: LogBatch) -> Iterator[Callable[[], None]]:
-        """Yield the continuations that are due after a batch, in the order in which to run them."""
+        """Yield the callbacks that are due after a batch, in the order in which to run them."""
         for write in batch.writes:
             yield write.on_refused if batch.refused else write.on_written
         after = self._after
@@ -354,7 +356,8 @@ class LogDriver:
 
     async def _append(self, entries: Sequence[LogEntry]) -> None:
         """Write one batch. Raises DiskFullError (nothing was written), StorageFailedError."""
-        # If a power cut could lose the start of an epoch, its positions would be assigned twice.
+        # Always sync an epoch's first entry. If a power cut lost it, the node would reuse the epoch
+        # and assign the same log positions to different entries.
         sync = self._sync_interval_s is None or bool(self._epoch_starts)
         started = self.clock()
         self._failpoint("log.before_write")
@@ -372,7 +375,7 @@ class LogDriver:
         if sync:
             self._unsynced_since, self._unmarked_since = None, now
         else:
-            # No mark is needed: these records carry the synced position.
+            # No WAL mark is needed: the records just written state how far the log was synced.
             self._unmarked_since = None
             if self._unsynced_since is None:
                 self._unsynced_since = now
@@ -400,7 +403,7 @@ class LogDriver:
         if not self.writes_refused:
             log.error("writes are refused until there is space again: %s", error)
         self.writes_refused = str(error)
-        # Everything queued behind the batch depends on it.
+        # Reject the queued records too, because they depend on the rejected batch.
         batch.refused = True
         batch.proposals += self._queue
         batch.writes += self._writes
@@ -416,7 +419,7 @@ class LogDriver:
             withdrawn = primary.on_append_failed(self._node_id)
             reason: SsGovernError = error
             if primary.deposed:
-                # Replicas may hold it, and then another primary commits it.
+                # Replicas may already have these entries, so the next primary may commit them.
                 reason = OutcomeUnknownError(
                     f"the disk of shard {shard}'s primary is full and the entry was on its way "
                     "to replicas: it may or may not be committed"
@@ -425,7 +428,7 @@ class LogDriver:
             rejected += [(proposal, reason) for proposal in withdrawn]
             if primary.deposed and not was_deposed:
                 batch.deposed.append(shard)
-        # Only after every shard is rolled back: a waiter may propose again right away.
+        # Answer only after every shard is rolled back: a waiter may propose again right away.
         for proposal, reason in rejected:
             proposal.answer(Outcome(error=reason))
 
@@ -453,7 +456,7 @@ class LogDriver:
                 async with self._wal_lock:
                     await self._wal.mark()
             except DiskFullError:
-                # Harmless: the next batch gives recovery the same proof as the mark.
+                # Harmless: the next batch also records how far the log was synced.
                 log.warning("no space for a mark in the log")
             finally:
                 self.busy_since = None

@@ -129,7 +129,7 @@ async def recover(
 
 
 class _LogReplay:
-    """Receives the records of the WAL, in order: all through `apply`, or all through `collect`."""
+    """Replays WAL records in order. Pass every record to `apply`, or every record to `collect`."""
 
     def __init__(self, states: list[ShardState]) -> None:
         self._states = states
@@ -138,7 +138,7 @@ class _LogReplay:
         """Number of entries after the snapshots."""
 
     def apply(self, record: WalRecord) -> None:
-        """Apply an entry right away. Raises _RewrittenError unless the log only ever grew."""
+        """Apply an entry now. Raises _RewrittenError on a cut, a gap or a replaced entry."""
         state = self._states[record.shard]
         epoch, revision = state.position
         if record.kind == ENTRY and record.revision > revision:
@@ -160,7 +160,7 @@ class _LogReplay:
         self._shards[record.shard].on_record(record)
 
     async def finish(self, state: ShardState, *, apply_all: bool) -> ShardLog:
-        """Apply the committed ones of a shard's collected entries, and return its log."""
+        """Apply a shard's collected entries up to its commit point, and return the shard's log."""
         replay = self._shards[state.shard]
         entries = [ShardEntry(each.epoch, each.revision, each.body) for each in replay.entries()]
         self.found += len(entries)
@@ -210,10 +210,11 @@ async def _recover_wal(
     has_snapshots: bool,
 ) -> Wal:
     if any(state.position != ORIGIN for state in states) and not find_segments(wal_disk):
-        # The first segment is durable before there is anything to take a snapshot of.
+        # The first segment is durable before any snapshot is taken, so the log has been lost.
         raise CorruptionError("there are snapshots and no log", segment="wal", offset=0, shard=None)
     if not has_snapshots and any(file.header.sequence > 1 for file in find_segments(wal_disk)[:1]):
-        # Segments are released only after the snapshot list is written, even an empty one.
+        # The snapshot list, even an empty one, is written before any segment is released. Segments
+        # have been released here, so the list must have been lost.
         raise CorruptionError(
             "the log begins later than at its start, and all snapshots are gone: "
             "is their disk mounted?",

@@ -63,7 +63,7 @@ class _Work(NamedTuple):
     hosted: HostedShard
     replica: ReplicaLog
     mark: int
-    """Identifies the last `Persist` that the effects depend on, possibly an earlier one."""
+    """Identifies the last `Persist` that the effects depend on; it may precede `effects`."""
     effects: list[Effect]
 
 
@@ -143,7 +143,8 @@ class ReplicaDriver:
                     limits.SHARD_INSTALL_RETRY_MS / 1000.0, self._queue, work
                 )
             elif mark <= replica.persisted:
-                # Queued only to preserve order: the writes it depends on are on disk.
+                # These effects were queued only to preserve order. The writes that they depend on
+                # are already on disk.
                 self._perform(group, hosted, effects)
             else:
                 replica.on_append_failed()

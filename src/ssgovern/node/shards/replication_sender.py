@@ -32,7 +32,10 @@ class ReplicationLinks(Protocol):
 
 
 AskController = Callable[[int, bytes, float], Awaitable[bytes]]
-"""Arguments: type, body, deadline. Raises the controller's error, or UnavailableError."""
+"""Sends a request (message type, body, deadline) to the controller and returns the response.
+
+Raises the controller's error, or UnavailableError.
+"""
 
 
 _Key = tuple[int, ShardId]
@@ -40,7 +43,7 @@ _Request = tuple[bytes, Callable[[SsGovernError], None]]
 
 
 class Outbox:
-    """Messages that wait for the end of this turn of the loop."""
+    """Buffers messages to peers until `flush` sends them in batches."""
 
     def __init__(self, links: ReplicationLinks, session: Callable[[], int]) -> None:
         self._links = links
@@ -108,8 +111,9 @@ class ControllerRequests:
     ) -> None:
         """Send a request unless an identical one is in flight; call `refused` on an error.
 
-        It replaces a queued request of the same type and shard, and follows one in flight, which
-        may be rejected as stale. Callers repeat their requests, so a lost response is harmless.
+        The request replaces a queued one of the same type and shard. If a different one is in
+        flight, the new one is still sent afterwards, because the older may be rejected as stale.
+        Callers repeat their requests, so a lost response is harmless.
         """
         key = (type_, shard)
         if self._in_flight.get(key) == body:

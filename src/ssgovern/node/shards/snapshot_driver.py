@@ -50,7 +50,8 @@ class SnapshotDriver:
     ) -> None:
         """`is_gone` identifies shards that left this node and need no log or snapshot.
 
-        `uncommitted` returns a shard's unapplied entries on disk, or None while they are in flux.
+        `uncommitted` returns a shard's unapplied entries on disk, or None if they are not known
+        now.
         """
         self._disk = disk
         self._identity = identity
@@ -70,7 +71,10 @@ class SnapshotDriver:
         self._pass_lock = asyncio.Lock()
         """Held for a whole pass over the shards."""
         self._lock = asyncio.Lock()
-        """Held per snapshot or log release, so a received shard need not wait for a whole pass."""
+        """Held while one snapshot is written or segments are released.
+
+        Separate from `_pass_lock`, so that a received snapshot need not wait for a whole pass.
+        """
         self.taken = 0
         self.last_s: float | None = None
         """Loop time of the last snapshot."""
@@ -87,15 +91,18 @@ class SnapshotDriver:
             size_bytes, _ = self._log.wal_size
             grown_bytes = size_bytes - self._left_bytes
             state_bytes = sum(self._sizes.values())
-            # A byte of log takes several times as long to replay as a byte of snapshot to load.
+            # Snapshot once the log has grown by a quarter of the state's size: per byte, replaying
+            # the log is several times slower than loading a snapshot.
             usual_bytes = max(self._wal_bytes, state_bytes // 4)
-            # Less growth does not justify rewriting every changed shard.
+            # Even when disk space is short, wait for this much growth, because a pass rewrites
+            # every changed shard.
             least_bytes = max(limits.WAL_RESERVE_BYTES, state_bytes // 8)
             if grown_bytes < min(usual_bytes, max(self._log.free_bytes // 2, least_bytes)):
                 continue
             try:
                 if grown_bytes < usual_bytes:
-                    # The active segment may hold most or all of the log.
+                    # Disk space is short. Start a new segment so that the active one, which may
+                    # hold most of the log, can be released too.
                     await self._log.begin_segment()
                 await self.snapshot_all()
             except DiskFullError as error:
@@ -107,8 +114,8 @@ class SnapshotDriver:
     async def snapshot_all(self, *, empty_too: bool = True) -> int:
         """Bring the snapshots of all shards up to date; return how many were taken.
 
-        Empty shards pin old segments, but replay quickly. If a snapshot does not fit, raises
-        DiskFullError after finishing the others.
+        Without `empty_too`, empty shards are skipped: they then pin old segments, but replay
+        quickly. If a snapshot does not fit, raises DiskFullError after finishing the others.
         """
         async with self._pass_lock:
             before_bytes, _ = self._log.wal_size
@@ -126,7 +133,8 @@ class SnapshotDriver:
                 await self._list()
                 freed_bytes = await self._log.release(self._covered())
                 freed_bytes += await self._release_held()
-            # Log written during a long pass counts as growth: most of it is in no snapshot.
+            # Bytes appended during this pass count towards the next one, because the new snapshots
+            # cover few of them.
             self._left_bytes = max(0, min(self._log.wal_size[0], before_bytes - freed_bytes))
             log.info("%d snapshots taken, %d bytes of log removed", taken, freed_bytes)
             if refused is not None:
@@ -214,7 +222,8 @@ class SnapshotDriver:
     async def _remove(self, shard: ShardId) -> None:
         # A received snapshot is in `_sizes` but not in `_snapshotted`.
         if self._snapshotted.pop(shard, None) is not None or shard in self._sizes:
-            # Track it until it is removed: writing the new list may fail on a full disk.
+            # Keep the shard in `_sizes` until its files are gone, so that the removal is retried if
+            # a full disk rejects the new snapshot list.
             self._sizes.setdefault(shard, 0)
             await self._list()
             await remove_snapshots(self._disk, shard)

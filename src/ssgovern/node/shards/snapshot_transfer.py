@@ -41,7 +41,7 @@ class SnapshotSender:
 
     def send(self, group: TaskGroup, hosted: HostedShard, effect: SendSnapshot) -> None:
         """Start sending a shard, unless the same transfer is in progress."""
-        # A primary retries after a timeout, which a large transfer may exceed.
+        # A large transfer can outlast the primary's retry timeout, and so be requested again.
         key = (effect.shard, effect.target)
         begun = key in self._to_send
         if not begun or self._to_send[key] != effect:

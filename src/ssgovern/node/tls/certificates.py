@@ -39,7 +39,7 @@ class CertificateFields(NamedTuple):
     not_after: datetime.datetime
     is_ca: bool
     usages: tuple[str, ...]
-    """`server`, `client`; empty: any."""
+    """Extended key usages, such as `server` and `client`; empty if unrestricted."""
     sha256: str
     pem: str
 
