@@ -38,7 +38,7 @@ class Held:
     key: ServiceKey
     name: str
     renew_after: float
-    """The share of its time to live after which it is renewed."""
+    """The lease is renewed once this fraction of its TTL has elapsed."""
     renewed_s: float
     """The time of the last renewal, by the client's clock."""
 

@@ -46,7 +46,8 @@ class RawClient:
                 finally:
                     channel.abort()
             except SsGovernError:
-                # Expected from injected faults and from misbehaving. The judges detect node bugs.
+                # Injected faults and this client's own misbehaviour cause errors. Node bugs are
+                # left to the judges.
                 pass
             await asyncio.sleep(self.rng.uniform(0.1, 1.0))
 
@@ -90,7 +91,7 @@ class RawClient:
 
 
 class Pipeliner(RawClient):
-    """Sends many writes to one instance without waiting: they take effect in their order."""
+    """Pipelines many writes to one instance, and checks that they commit in the order sent."""
 
     async def live(self, channel: Channel) -> None:
         await self.hello(channel)
@@ -134,7 +135,7 @@ class Pipeliner(RawClient):
                 last = revision
 
     async def _end_rudely(self, channel: Channel) -> None:
-        """Pipeline a registration behind a goodbye: the ended session must not own it."""
+        """Pipeline a registration after a goodbye; the ended session must not gain the instance."""
         key = key_of(self.rng.choice(self.stage.services))
         request = native_pb2.RegisterRequest()
         request.registrations.add(service=key_to_wire(key), instance=self.instance(2))
@@ -161,7 +162,7 @@ class Pipeliner(RawClient):
 
 
 class RawWatcher(RawClient):
-    """Checks W1 strictly: every push must follow the previous one, even across reconnects."""
+    """Checks that each push continues from the previous one, even across reconnects (W1)."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         super().__init__(plan, stage, runtime)

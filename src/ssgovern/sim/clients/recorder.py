@@ -1,4 +1,4 @@
-"""A client that talks to primaries itself and has every request and answer recorded.
+"""A client that sends requests directly to primaries and records each request and response.
 
 Its shard map may be stale, and it never retries or repairs, so the history contains exactly the
 nodes' responses.
@@ -46,7 +46,7 @@ _NOTHING_DONE = frozenset(
 
 
 class Recorder(RawClient):
-    """Writes and reads a few instances that other recorders write as well; a `reader` reads."""
+    """Reads and writes a few instances shared with other recorders. Kind `reader` only reads."""
 
     def __init__(
         self, plan: ClientPlan, stage: Stage, runtime: SimRuntime, histories: Histories
@@ -192,7 +192,10 @@ class Recorder(RawClient):
         self.last_write_at = now
 
     async def _read_anywhere(self) -> None:
-        """Read from any copy: the list must match its revision, which must not decrease."""
+        """Read from any copy of a shard, and check the list against the log at its revision.
+
+        Revisions read from the same node incarnation must never decrease.
+        """
         key = key_of(self.rng.choice([*RECORDED, *self.stage.services]))
         address = self._address_of_some_holder(key)
         if not address:
@@ -221,8 +224,8 @@ def _encoded(key: ServiceKey, request: Request) -> tuple[MessageType, bytes]:
         case "get":
             return MessageType.GET, encode(native_pb2.GetRequest(service=service))
         case "register":
-            # Without an owner, a registration overwrites earlier updates, as in the key-value
-            # model.
+            # An empty lease makes the instance ownerless. A registration then overwrites earlier
+            # updates, as the linearizability model expects.
             message = native_pb2.RegisterRequest(lease=native_pb2.Lease())
             instance = model_pb2.Instance(
                 id=request.instance_id,

@@ -137,7 +137,7 @@ class Life:
         """The acknowledged state of each instance; None: unknown or removed."""
         self.registrations: dict[tuple[ServiceKey, str], Registration] = {}
         self.acknowledged: dict[ServiceKey, tuple[int, int]] = {}
-        """Per service, the minimum (losses, revision) that later reads must show."""
+        """Per service, the floor (see `Claims.floor`) set by this client's acknowledged writes."""
         self.subscriptions: list[tuple[Subscription | PrefixSubscription, SubscriptionJudge]] = []
         self.successes_in_calm = 0
         self._counter = 0
@@ -207,7 +207,7 @@ class Life:
     def _check_first(
         self, key: ServiceKey, floor: tuple[int, int], subscription: Subscription
     ) -> None:
-        """R2: a first list includes this client's acknowledged writes, or is marked as stale."""
+        """R2: an initial list includes this client's acknowledged writes, or is marked stale."""
         if subscription.is_current:
             check_read(self.checker, self.plan.name, key, floor, subscription.instances)
 
@@ -221,8 +221,8 @@ class Life:
     ) -> T | SsGovernError:
         """Await a request; return its result or an expected error. Other errors fail the run.
 
-        `may_be_foreign` is called after an error: whether another client may have changed the
-        instance.
+        After an error, `may_be_foreign()` returns whether another client may have changed the
+        instance. If so, not-owner, not-found and conflict errors are expected too.
         """
         stage = self.stage
         stage.operations += 1
@@ -331,7 +331,7 @@ class Life:
             self._acknowledge(key, revision)
 
     def _acknowledge(self, key: ServiceKey, revision: int) -> None:
-        """A node acknowledged a change of this client."""
+        """Record an acknowledged write, which this client's later subscriptions must include."""
         floor = (self.checker.ledger.losses, revision)
         self.acknowledged[key] = max(floor, self.acknowledged.pop(key, floor))
 

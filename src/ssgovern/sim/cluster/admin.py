@@ -66,7 +66,7 @@ class Admin:
                     await self._replace(step)
                     if step.order != "unclean":
                         break
-                    # Every shard may need one, so send them at the pace of a script.
+                    # Every shard may need an unclean promotion, so send them in quick succession.
                     await asyncio.sleep(0.01)
                 if step is not None:
                     continue

@@ -1,8 +1,9 @@
 """The invariants of a cluster, checked continuously against node state and client results.
 
 All nodes share one ledger: the first entry that any node applies at a position counts as committed,
-and every other node must apply the same entry there. Invariants are labelled C (consensus), P
-(shards), D, R, W, S, B and L. The first violation ends the run.
+and every other node must apply the same entry there. An invariant's label starts with its topic: C
+(consensus), P (primaries and shards), D (data), R (reads and revisions), W (watches), S (sessions),
+B (resource bounds and internal errors) or L (liveness). The first violation ends the run.
 
 `cluster.taps` reports the calls to the cores; this module does not depend on how a node wires them
 together.
@@ -36,7 +37,11 @@ if TYPE_CHECKING:
 
 _OUTBOUND_BYTES_MAX = limits.OUTBOUND_HARD_BYTES + (1 << 20)
 _CLOCK_TOLERANCE_MS = 600.0
-"""A promotion is observed when its first entry is applied, about a tick before session claims."""
+"""Slack when checking that inherited sessions get a full TTL after a promotion.
+
+The checker times a promotion by the epoch's first applied entry, and the node claims the sessions
+about a tick later.
+"""
 
 
 class NodeWatch:
@@ -63,7 +68,7 @@ class NodeWatch:
         self.down_at = 0.0
         """When the last fully recovered process ended."""
         self.wrong_disk = False
-        """An empty disk was mounted in place of its own."""
+        """An empty disk is mounted in place of the node's own."""
         self.starts = 0
         self.term = 0
         """The highest persisted term."""
@@ -123,9 +128,9 @@ class ClusterChecker(Claims):
         self.term = 0
         """The highest term that has had a leader."""
         self.ended: dict[bytes, float] = {}
-        """By session: when its end first removed an instance that its client still held."""
+        """By session id: when the session first ended while its client expected an instance."""
         self.is_held: Callable[[bytes, ServiceKey, str], bool] = lambda *_: False
-        """Whether a live client has an acknowledged instance that it has not deregistered."""
+        """Whether a session's client expects the given instance to be registered."""
         self._leaders: dict[int, str] = {}
         self._primaries: dict[tuple[int, int], str] = {}
         self._metadata: dict[int, bytes] = {}
@@ -144,7 +149,7 @@ class ClusterChecker(Claims):
         watch.recovered, watch.lost_cache = True, False
 
     def on_ready(self, watch: NodeWatch, node: Node) -> None:
-        """Note that a node serves."""
+        """Record that a node has started serving."""
         watch.node, watch.metadata = node, node.metadata
 
     # --- logs of shards ----------------------------------------------------------------------
@@ -187,7 +192,8 @@ class ClusterChecker(Claims):
             watch.promoted[shard] = watch.judge.running_ms(), revision
 
     def _on_session_ended(self, shard: ShardId, change: log_pb2.SessionEnded) -> None:
-        # Clients do not claim unacknowledged registrations at a new primary, so those may expire.
+        # Only acknowledged instances count: a client does not claim unacknowledged ones at a new
+        # primary, so their expiry is legitimate.
         for key, history in self.ledger.shards[shard].services.items():
             for name, owned in history.now.items():
                 mine = owned.session_id == change.session_id and owned.instance.ephemeral
@@ -206,7 +212,8 @@ class ClusterChecker(Claims):
             )
         newest = self.ledger.shards[shard].position.epoch
         if epoch <= newest and watch.may_lead:
-            # A node without a lease may act on stale metadata: it can neither serve nor commit.
+            # A node without a lease is exempt: it may act on stale metadata, but can neither serve
+            # nor commit.
             self.fail(f"P1: {incarnation} leads shard {shard} in epoch {epoch}, {newest} has begun")
         self.counts["primary began" if newest == 0 else "promotion"] += 1
 
@@ -249,7 +256,7 @@ class ClusterChecker(Claims):
                 self.fail(f"D1: {who}: {key} is missing at {position!r}")
 
     def _check_decisions(self, state: ShardState, who: str) -> None:
-        """D1: every instance has the owners, and the operator decisions, that the log gives it."""
+        """D1: each instance's owners and operator decisions match the log."""
         for key, history in self.ledger.shards[state.shard].services.items():
             service = state.services.get(key)
             if service is None or service.instances.keys() != history.owners.keys():
@@ -372,8 +379,8 @@ class ClusterChecker(Claims):
     def _owned_before(self, shard: ShardId, session_id: bytes, revision: int) -> bool:
         """Whether a session owns an instance from before `revision`.
 
-        If not, it may be a lease whose first registration waited for the epoch to start. Its TTL
-        runs from the request, not from the promotion.
+        A session that does not may be a lease whose first registration waited for the epoch to
+        start. That lease's TTL runs from the request, not from the promotion.
         """
         return any(
             owned.session_id == session_id and owned.instance.revision < revision

@@ -1,4 +1,4 @@
-"""Runs a plot: waits for conditions in a small cluster, and injects faults.
+"""Runs a plot (a scripted fault sequence): waits for conditions, and injects faults.
 
 Plots refer only to conditions and virtual durations, never to log positions or message counts, so
 they survive changes to the protocol.
@@ -29,7 +29,7 @@ from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import native_pb2
 
 _POLL_S = 0.0005
-"""No longer than the network latency, so a change is seen before it reaches another node."""
+"""At most the network latency, so a plot sees a change before another node does."""
 
 
 class UnsuitableError(Exception):
@@ -133,7 +133,7 @@ class Director:
         return state is not None and any(row.primary == self.number(node) for row in state.rows)
 
     def has_active_primary(self, node: Process) -> bool:
-        """Whether a node still has a primary that is not deposed, at which writes could wait."""
+        """Whether a node still runs an undeposed primary, which could leave writes waiting."""
         running = self._watches[node.name].node
         assert running is not None, "the node is running"
         return any(not primary.deposed for primary in running.host.primaries.values())

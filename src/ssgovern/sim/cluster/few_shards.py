@@ -50,7 +50,7 @@ def _replace(old: Mapping[str, int], new: Mapping[str, int]) -> None:
             if module.__dict__.get(constant) == old[constant]:
                 setattr(module, constant, value)
         if "shard_of" in module.__dict__:
-            # Any cache of such a module may hold shard numbers.
+            # Caches in a module that uses `shard_of` may hold shard numbers for the old count.
             for each in module.__dict__.values():
                 if isinstance(each, type(slots.shard_of)):
                     each.cache_clear()

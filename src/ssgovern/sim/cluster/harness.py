@@ -280,7 +280,7 @@ class ClusterRun:
         self.checker.counts["played"] = int(not director.is_unsuitable)
         if self.checker.violations or director.is_unsuitable:
             return
-        # Fail early, to save the healing phase. The check is repeated at the end.
+        # Check now, so that a failing run skips the healing phase. The check runs again at the end.
         self._check_histories()
         self._heal_and_judge()
 
@@ -300,7 +300,7 @@ class ClusterRun:
             return
         self._nemesis.heal()
         if self._replacement.is_open:
-            # The operator has to finish the replacement, and healing restarts no clients.
+            # Restart the operator to finish the replacement: healing leaves killed clients down.
             start(self._operator())
         self._stage.is_calm = True
         if self._settle():
@@ -346,7 +346,7 @@ class ClusterRun:
         return self._run(_SETTLE_S + 2.0 * ttl_s + 3.0) and self._complete()
 
     def _complete(self) -> bool:
-        """L1: wait a bounded time for full replication, because moves are throttled."""
+        """Wait up to `_COPIES_S` for full replication, which takes time as moves are throttled."""
         for _ in range(_COPIES_S):
             if next(self._judge.incomplete(), None) is None:
                 break

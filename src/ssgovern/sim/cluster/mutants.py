@@ -4,8 +4,8 @@ Production code has no switches for them: a mutant patches production classes fo
 one world. Bugs of a single core are found by that core's random walk. The ones here show only, or
 must also show, when nodes, clients and leases interact.
 
-Each has a plot (`ssgovern.sim.cluster.plots`) that triggers it, unless every random seed does.
-Random seeds find some of the others quickly, and some hardly ever.
+Each bug names a plot (`ssgovern.sim.cluster.plots`) that triggers it, unless every random seed
+triggers it anyway. Random seeds find some of the remaining bugs quickly, and some hardly ever.
 
 These bugs are left out, because another mechanism masks them in a full cluster:
 - A primary *writes* past its lease (replicas reject its epoch), or expires sessions past it.
@@ -262,12 +262,12 @@ def client_forgets_its_changes(taps: Taps) -> None:
 
 
 def client_never_claims(taps: Taps) -> None:
-    """A live client never claims its session at a new primary, so it expires there."""
+    """A live client never claims its session at a new primary, so the session expires there."""
     taps.replace(ShardClaims, "on_led", lambda _: lambda _self, _shards: False)
 
 
 def client_ignores_changes(taps: Taps) -> None:
-    """A client keeps the first map that it was given."""
+    """A client keeps its first shard map and ignores all updates."""
 
     def make(apply: Method) -> object:
         def first_only(self: ClientMap, update: native_pb2.ShardMapUpdate, by: object) -> object:

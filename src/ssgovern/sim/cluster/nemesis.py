@@ -116,7 +116,7 @@ class ClusterNemesis:
     def node_died(self, node: Process) -> None:
         """Record a node's exit, whatever the cause, and schedule its restart."""
         self._watch(node).on_down()
-        # Nothing is tested while the only node is down.
+        # Keep a standalone node's downtime short, because nothing is tested while it is down.
         away_s = 3.0 if self._scenario.is_one_node else self._rng.choice([0.5, 4.0, 12.0])
         delay_s = 0.5 if self._healed else self._rng.uniform(0.05, away_s)
         self._world.after(delay_s, self.start_node, node)
@@ -167,7 +167,7 @@ class ClusterNemesis:
         )
 
     def _arm(self, node: Process, name: str, skip: int) -> None:
-        """Crash a node at a failpoint, after it has passed it `skip` times."""
+        """Crash a node at a failpoint, ignoring the first `skip` hits."""
         power = self._rng.random() < 0.6
         power_cut = self._draw_power_cut()
         left = skip
@@ -199,7 +199,7 @@ class ClusterNemesis:
         self._pause_node(self._some_node(), self._rng.choice([0.4, 1.5, 5.0]))
 
     def _pause_any(self) -> None:
-        """Pause a node for less or for more than a session's time to live."""
+        """Pause a node for a random time, which may be shorter or longer than a session's TTL."""
         self._pause_node(self._some_node(), self._rng.choice([1.0, 8.0]))
 
     def _pause_long(self) -> None:
@@ -244,7 +244,7 @@ class ClusterNemesis:
         if is_alone or any(self.stand_ins.has_wrong_disk(each) for each in self._nodes):
             return
         if not self._is_member(node):
-            # Before a node has joined, the cluster would accept any disk as its own.
+            # Until a node has joined, the cluster has no record of its disk and accepts any.
             return
         if node.alive:
             self._kill_node(node)
@@ -391,7 +391,7 @@ class ClusterNemesis:
                     self._world.network.reset_connections(left.machine.name, right.machine.name)
 
     def _late(self) -> None:
-        """Delay a process's open connections, so their data arrives after it has reconnected."""
+        """Delay a process's open connections, so that old data arrives after a reconnect."""
         source = self._rng.choice([*self._nodes, *self._nodes, *self._clients])
         delay_s = self._rng.choice([3.0, 6.0, 12.0])
         for node in self._nodes:

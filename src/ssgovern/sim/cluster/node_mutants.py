@@ -96,7 +96,7 @@ def deregister_acked_early(taps: Taps) -> None:
 
 
 def expiry_ignores_stall(taps: Taps) -> None:
-    """A stall of the node counts against the sessions of its clients."""
+    """Time during which the node is stalled is deducted from the TTL of sessions."""
 
     def forget(_process: Process, table: SessionTable, _now_ms: float) -> None:
         table._last_tick_ms = None
@@ -105,7 +105,7 @@ def expiry_ignores_stall(taps: Taps) -> None:
 
 
 def sessions_restored_early(taps: Taps) -> None:
-    """The time that a start takes counts against the recovered sessions."""
+    """Startup time is deducted from the TTL of recovered sessions."""
 
     def restore(_process: Process, node: Node, _shards: object) -> None:
         now_ms = asyncio.get_running_loop().time() * 1000.0
@@ -135,7 +135,7 @@ def no_grace_after_close(taps: Taps) -> None:
 
 
 def protection_never_ends(taps: Taps) -> None:
-    """A session that protection holds is held for ever, as in Eureka."""
+    """Mass-expiry protection delays a session's expiry indefinitely, as in Eureka."""
     judge = Protection.judge
 
     def endless(
@@ -222,7 +222,7 @@ def slow_subscriber_skips(taps: Taps) -> None:
 
 
 def client_holds_for_ever(taps: Taps) -> None:
-    """A client registers again the instances that its caller has deregistered."""
+    """A client re-registers instances that the application has deregistered."""
     taps.replace(Holdings, "drop", lambda _: lambda _self, _key, _instance_id: None)
 
 

@@ -1,8 +1,8 @@
 """The additional invariants of a node without peers, whose disk holds the only copy.
 
-Recovery must find every committed entry (C3), except the last interval after a power cut with
-`durability = "interval(…)"`, and no entry that was rejected (P5). Reads are never stale (R2), and
-sessions expire on time (S2, S3), because there is no lease to lose.
+Recovery must find every committed entry (C3) and no rejected entry (P5). As an exception, a power
+cut may lose the last interval of writes with `durability = "interval(…)"`. The node has no
+controller lease to lose, so reads are never stale (R2) and sessions expire on time (S2, S3).
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class OneNodeChecker(ClusterChecker):
     def on_applied(
         self, watch: NodeWatch, shard: ShardId, epoch: int, revision: int, record: Record
     ) -> None:
-        # Entries applied during recovery are durable only once it has finished.
+        # Entries applied during recovery are not durable yet; `on_recovered` checks them.
         if not watch.recovered:
             return
         if self.ledger.proposed(shard, epoch, revision) is None:
@@ -57,7 +57,7 @@ class OneNodeChecker(ClusterChecker):
         super().on_applied(watch, shard, epoch, revision, record)
 
     def on_primary(self, watch: NodeWatch, shard: ShardId, epoch: int) -> None:
-        """P1: an epoch is led again only if nothing was ever committed in it."""
+        """P1: an epoch number is reused only if nothing was ever committed in that epoch."""
         logs = (self.ledger.shards[shard], *self.ledger.branches[shard])
         newest = max(log.position.epoch for log in logs)
         self.expect(epoch > newest, f"P1: shard {shard} is led in epoch {epoch} after {newest}")

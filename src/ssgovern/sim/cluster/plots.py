@@ -33,7 +33,7 @@ class Plot(NamedTuple):
 def _primary_cut_off(d: Director) -> Steps:
     """A primary is cut off from nodes and writers, but not from readers.
 
-    Once its successor has accepted a write, any read that it serves may be stale.
+    Once the successor has accepted a write, any read served by the old primary may be stale.
     """
     yield until(d.is_founded)
     primary = d.primary()
@@ -46,7 +46,7 @@ def _primary_cut_off(d: Director) -> Steps:
     d.restart_clients(writers)
     yield until(lambda: d.is_replaced(primary))
     yield 5.0
-    # Their results are recorded, and the rest of the run is cheaper without them.
+    # These clients' results are already recorded, so kill them to speed up the rest of the run.
     d.kill_clients([*d.clients_of("reader"), *writers[1:]])
 
 
@@ -72,7 +72,10 @@ def _back_in_another_session(d: Director) -> Steps:
 
 
 def _handed_over_unheard(d: Director) -> Steps:
-    """A primary transfers its shard; a slow disk and a cut link hide the completion from it."""
+    """A primary transfers its shard, but does not learn that the transfer has completed.
+
+    A cut link isolates it from its successor, and a slow disk delays its metadata.
+    """
     yield until(d.is_founded)
     primary, replica, controller = _distinct_roles(d)
     yield 3.0
@@ -114,7 +117,7 @@ def _loses_its_replica(d: Director) -> Steps:
     """A primary loses its only replica, receives writes, and crashes.
 
     With `min_in_sync` 2 the replica may be promoted, because no write was acknowledged meanwhile.
-    With 1 it must not be.
+    With `min_in_sync` 1 the primary acknowledged writes alone, so the replica must not be promoted.
     """
     yield until(d.is_founded)
     primary, replica, _ = _distinct_roles(d)
@@ -128,7 +131,7 @@ def _loses_its_replica(d: Director) -> Steps:
 
 
 def _alone_among_living(d: Director) -> Steps:
-    """A primary reaches the controller and none of its replicas, which reach each other."""
+    """A primary is cut off from all its replicas, but still reaches the controller."""
     yield until(d.is_founded)
     # Nodes join one by one; wait for the rebalancing to finish.
     yield 3.0
@@ -225,7 +228,7 @@ def _slow_disk(d: Director) -> Steps:
     yield until(lambda: not d.leads_any(slow), 8.0)
     yield until(lambda: not d.has_active_primary(slow), 1.0)
     yield 15.0
-    # The disk looks healthy between two writes, which must not let the node rejoin.
+    # The node must stay out of the in-sync set, although its disk looks healthy between writes.
     yield until(lambda: not d.in_sync(slow), 0.0)
     d.slow_disk(slow, 0.0002, 0.002)
     yield until(lambda: d.in_sync(slow), 45.0)
@@ -333,7 +336,7 @@ def _session_lost_unnoticed(d: Director) -> Steps:
     yield until(d.is_founded)
     primary = d.primary()
     yield 6.0
-    # A client that writes would notice the loss and repair it.
+    # Stop writes: a writing client would notice that its session expired, and re-register.
     d.stage.is_writing = False
     yield 1.0
     d.cut(primary, d.clients_of("provider"))

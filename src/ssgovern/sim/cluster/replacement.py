@@ -1,8 +1,8 @@
 """Replaces a node that was permanently lost along with its disk.
 
-Follows the documented procedure: a node with a new id and an empty data directory joins, replaces
-the lost node as a voter if that was one, and the lost node is removed. No data is copied by hand
-and no id is reused.
+Follows the documented procedure: a node with a new id and an empty data directory joins. If the
+lost node was a voter, the new node becomes one in its place. Then the lost node is removed. No data
+is copied by hand and no id is reused.
 
 Invariant: a run loses at most one node, and only if each shard has another in-sync copy and a
 majority of voters remains. The cost of further losses is documented, not tested.
@@ -60,7 +60,7 @@ class Replacement:
         return state is not None and self._lost in state.retired
 
     def begin(self, watch: NodeWatch) -> NodeWatch | None:
-        """Return the new node for one that is about to be lost; None if it cannot be spared."""
+        """Return a replacement for a node about to be lost, or None if the loss would be unsafe."""
         state, node = self._judge.newest(), watch.plan.number
         if self._lost or state is None or not _can_spare(state, node):
             return None
@@ -83,7 +83,10 @@ class Replacement:
         return None if lost.leaving else Step("leave", lost.id)
 
     def _orphan(self, state: ClusterState) -> Step | None:
-        """Return a promotion for a shard that awaits the lost node, if its other holders are up."""
+        """Return an unclean promotion for a shard whose only eligible node is the lost one.
+
+        Skips a shard until all its other holders are up, so that their logs can be compared.
+        """
         for shard, row in enumerate(state.rows):
             if row.primary == NOBODY and row.eligible == (self._lost,):
                 others = [node for node in row.holders if node != self._lost]

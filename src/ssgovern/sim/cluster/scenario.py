@@ -72,7 +72,7 @@ FAULTS = NODE_FAULTS + DISK_FAULTS + NETWORK_FAULTS + CLIENT_FAULTS + ADMIN_FAUL
 LATER_FAULTS = ("mute", "wrong_disk", "late", "change_candidates")
 """Drawn from a separate random stream, so that seeds without them are unaffected."""
 LATEST_FAULT = "lost_disk"
-"""Drawn from a third random stream, for the same reason."""
+"""Drawn from a third random stream, so that seeds without this fault are unaffected."""
 _FIRST_FAULTS = tuple(fault for fault in FAULTS if fault not in (*LATER_FAULTS, LATEST_FAULT))
 
 LASTING_FAULTS = ("dead_node", "isolated_node", "one_way_cut", "no_link", "slow_disk", "full_disk")
@@ -216,7 +216,8 @@ def draw_cluster(
     chaos_s = rng.uniform(20.0, 45.0) if minutes is None else minutes * 60.0
     return ClusterScenario(
         seed=seed,
-        # The production shard count is rare: it is expensive, and shards behave the same.
+        # Rarely use the production shard count: it is slow, and a shard behaves the same with any
+        # count.
         shards=SHARDS if rng.random() < 0.04 else rng.choice([8, 16, 32]),
         topology=topology,
         nodes=_draw_nodes(rng, topology),

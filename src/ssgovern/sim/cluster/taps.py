@@ -60,7 +60,7 @@ class ClusterTaps:
             taps.after(owner, method, count(name))
 
     def _watch(self, process: Process) -> NodeWatch | None:
-        """Return the node whose code is running; None if it is a client's."""
+        """Return the checker's record of a node, or None if the process is a client."""
         return self._checker.watches.get(process.name)
 
     # --- shards ------------------------------------------------------------------------------

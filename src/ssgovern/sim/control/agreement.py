@@ -144,7 +144,7 @@ class Agreement:
             self.world.after(delay_s, log.learn, self.leader, self.term, self._term_start)
         elif log.believes_leader and self.world.now - log.alone_since > _DEPOSED_AFTER_S:
             if leader is log:
-                # It takes an election to lead again.
+                # The leader steps down, and must win an election to lead again.
                 self.leader, self._leading = NodeId(0), None
             self.world.after(0.0, log.learn, NodeId(0), log.term, 0)
 
@@ -165,7 +165,8 @@ class Agreement:
             return
         self._notice_death()
         if append.term != self.term or not self._has_majority(self.leader):
-            # No majority: retry until this leader commits it or an election settles it.
+            # No majority: retry until this leader commits the entry, or an election decides its
+            # fate.
             self.world.after(0.05, self._try, append)
             return
         self._pending.remove(append)

@@ -46,7 +46,7 @@ _HEAD: Final = struct.Struct(">IQ")
 _BACKLOG_BYTES: Final = 1 << 20
 _LEADER_WITHIN_S: Final = 4.0
 _CALM_S: Final = 14.0
-"""After healing: links redial, the last faults end, a leader is elected, appends go through."""
+"""Time after healing for links to reconnect, a leader to be elected and appends to commit."""
 
 
 class SimCandidate:

@@ -47,7 +47,7 @@ class _PromiseLostAtRelease(RaftStorage):
     """Deletes segments without rewriting the term and vote stored in them."""
 
     async def _repeat_promise(self) -> None:
-        # Pretend that it was written; only the segment release reads this counter.
+        # Pretend that the term and vote were written. Only segment release reads this counter.
         self._promises += 1
 
 

@@ -14,7 +14,7 @@ from ssgovern.sim.cores.walks import ViolationError
 
 
 def must(holds: bool, what: str) -> None:
-    """Raise ViolationError unless it holds."""
+    """Raise ViolationError with the message `what` unless `holds` is true."""
     if not holds:
         raise ViolationError(what)
 

@@ -34,7 +34,8 @@ class _EligibleThoughWritesWentOn(Rules):
     ) -> PlacementRow:
         now = tuple(in_sync)
         changed = rows.with_in_sync(row, now, min_in_sync)
-        # Misbehave only when the in-sync set is empty, or row validation alone would catch it.
+        # Misbehave only when the in-sync set is empty. Otherwise row validation would catch the bug
+        # before the walk's own checks could.
         return changed if now else replace(changed, eligible=row.holders)
 
 

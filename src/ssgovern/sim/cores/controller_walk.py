@@ -117,7 +117,7 @@ class ControllerWalk:
     # --- running ---------------------------------------------------------------------------
 
     def run(self) -> WalkReport:
-        """Walk, come to rest, and report."""
+        """Run the random steps, let the cluster stabilize, and return the report."""
         try:
             for _ in range(self.rng.randint(1, 6)):
                 self.join()
@@ -198,7 +198,7 @@ class ControllerWalk:
             )
 
     def check_standby(self) -> None:
-        """A candidate that only replays has the same map at the same version."""
+        """Check that a standby replaying the log has the controller's map at every version."""
         while self.standby_at < len(self.log):
             self.standby.replay(decode_record(self.log[self.standby_at]))
             self.standby_at += 1
@@ -297,7 +297,8 @@ class ControllerWalk:
                     silence_ms = self.now_ms - self.last_heartbeat[node]
                     least_ms = self.state.settings.fence_after_ms
                     if not self.current(node):
-                        # That incarnation has ended, so the shorter timeout applies.
+                        # The process that held this session has ended, so the shorter timeout
+                        # applies.
                         least_ms = limits.NODE_GONE_AFTER_MS
                     must(
                         silence_ms >= least_ms,

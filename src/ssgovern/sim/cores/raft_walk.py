@@ -90,7 +90,10 @@ class RaftWalk:
         self._rng = rng = random.Random(seed)
         self._raft = raft
         self._short_lives = rng.random() < 0.25
-        """Short-lived, competing leaders and one entry per append, so terms clash at one index."""
+        """Whether to force competing, short-lived leaders and one entry per append.
+
+        This makes entries of different terms conflict at the same index.
+        """
         voters = rng.choice((3, 5)) if self._short_lives else rng.choice((3, 3, 3, 5, 1))
         self._members_change = not self._short_lives and (voters == 1 or rng.random() < 0.5)
         spare = SPARE if self._members_change else 0
@@ -130,7 +133,7 @@ class RaftWalk:
         self._truth: list[int] = [0]
         """Checksums of the state at each index."""
         self._committed: list[tuple[int, int]] = []
-        """By index from 1 on: term of the entry, and term in which it was committed."""
+        """For each index from 1: (the entry's term, the term in which it was committed)."""
         self.counts: Counter[str] = Counter()
         self._proposals = 0
         for node in self._ids:
@@ -316,7 +319,7 @@ class RaftWalk:
                 self._cores[rival].campaign()
                 self._send(self._cores[rival].urgent())
         elif choice < 0.978 and self._short_lives:
-            # Even a false report that the leader is gone must cost only an election.
+            # A false report that the leader is gone may cause an election, but must be safe.
             leader = self._cores[node].leader_id
             if leader is not None:
                 self._cores[node].leader_gone(leader)

@@ -27,7 +27,7 @@ CONTROLLER: Final = NodeId(0)
 
 @dataclass(slots=True)
 class Register:
-    """A node's registration after a start. `intact`: its log proves that it lost nothing."""
+    """A node's registration after a start. `intact` means that no synced entry was lost."""
 
     source: NodeId
     life: int

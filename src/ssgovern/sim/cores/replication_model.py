@@ -73,7 +73,7 @@ def digest_of(before: int, entry: LogItem) -> int:
 
 
 class CommitHistory:
-    """All committed entries. `lossy`: not all replicas acknowledge, so commits may be lost."""
+    """All committed entries. With `lossy` (acks is not "all"), committed entries may be lost."""
 
     def __init__(self, lossy: bool) -> None:
         self.lossy = lossy
@@ -414,7 +414,8 @@ class ModelNode:
             elif isinstance(effect, Install):
                 break
         log = self.disk.log
-        # Sticky until reported to the controller: a second crash must not hide the loss.
+        # `intact` stays False until the controller has been told, so that a second crash cannot
+        # hide the loss.
         self.intact = self.intact and not lost
         log.truncate(max(log.base.revision, log.tail_revision - lost))
         self.boot()
@@ -427,7 +428,7 @@ class ModelNode:
 
 
 class ModelCluster:
-    """Nodes, controller, network and truth of one shard.
+    """The nodes, controller, network and commit history of one shard.
 
     `choose` picks the node to promote; `trace` receives trace messages.
     """
@@ -478,7 +479,10 @@ class ModelCluster:
             self.controller.on_resign(parcel)
 
     def check_holders(self) -> None:
-        """P4: every promotable node in its registered incarnation has all committed entries."""
+        """P4: every promotable node has all committed entries.
+
+        A node that has restarted and not yet re-registered is exempt.
+        """
         truth, controller = self.truth, self.controller
         if truth.lossy:
             return

@@ -124,7 +124,10 @@ class _ServesEarly(ReplicatedPrimary):
 
 
 class _JoinsEarly(ReplicatedPrimary):
-    """Admits a replica at its own commit position before its epoch's first entry commits."""
+    """Admits a replica to the in-sync set before the epoch's first entry has committed.
+
+    The replica only has to reach the primary's commit position, which may still be stale.
+    """
 
     __slots__ = ()
 

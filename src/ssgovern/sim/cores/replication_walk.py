@@ -249,7 +249,7 @@ class ReplicationWalk:
 
 
 def _kind_of(line: str) -> str:
-    """Return the kind of a line of a core's story: its first words without names and numbers."""
+    """Return the event kind of a core's trace line: its first words, without names or numbers."""
     return " ".join(word for word in line.split()[:3] if word.isalpha())
 
 

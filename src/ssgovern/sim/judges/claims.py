@@ -59,7 +59,11 @@ class Claims:
             )
 
     def floor(self, key: ServiceKey) -> tuple[int, int]:
-        """Return the lower bound for a request starting now: (log losses so far, revision)."""
+        """Return the oldest state that a request starting now may observe.
+
+        The result is (number of permitted log losses so far, committed revision). The revision is a
+        valid bound only until the next loss.
+        """
         return self.ledger.losses, self.ledger.revision(key)
 
     def may_register(self, key: ServiceKey, name: str, session_id: bytes) -> None:

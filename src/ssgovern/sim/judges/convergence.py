@@ -25,7 +25,7 @@ def check_converged(
 ) -> None:
     """Check every live client against the ledger, after all writes have stopped.
 
-    `hold_s` is the longest time for which protection may delay an expiry.
+    `hold_s` is the longest time for which mass-expiry protection may delay an expiry.
     """
     living = [client for client in clients if client.alive]
     for client in living:

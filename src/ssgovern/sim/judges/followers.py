@@ -36,7 +36,8 @@ class SubscriptionJudge:
         self.changes += 1
         held = self._lists.setdefault(key, {})
         last = self._revisions.get(key, 0)
-        # A change sent before a permitted log loss may be consumed after that loss.
+        # After a permitted log loss, revisions may go backwards: the application may still consume
+        # changes that were sent before the loss.
         if change.revision <= last and not checker.ledger.losses:
             checker.fail(f"R1: {self._client} received {key} at {change.revision} after {last}")
         self._revisions[key] = change.revision
@@ -103,7 +104,7 @@ def check_listing(
     floors: Mapping[ServiceKey, tuple[int, int]],
     found: Iterable[ServiceKey],
 ) -> None:
-    """R2: a listing includes services that had instances throughout, and none that had none.
+    """R2: a service is listed if it had instances throughout the request, and not if it had none.
 
     If replicas may answer, a listed service only needs to have had an instance at some time.
     """

@@ -29,7 +29,7 @@ class Promises:
         """By lease id: the time of its last request, and its TTL in seconds."""
 
     def asked(self, lease: LeaseGrant) -> None:
-        """Record that a request for the lease is, or was until now, in flight."""
+        """Record the start or the end of a request for the lease."""
         self._last_request[lease.id] = self._world.now, lease.ttl_ms / 1000.0
 
     def promised(self, lease: LeaseGrant, sent: float) -> None:

@@ -77,7 +77,10 @@ class OperatorDecisions:
         )
 
     def hidden(self, instance: Instance) -> tuple[object, ...]:
-        """Return the instance's own values that decisions mask; subscribers receive them too."""
+        """Return the registered values that an operator has overridden.
+
+        Subscribers receive these as well as the overrides.
+        """
         decides_metadata = self.pairs or self.removed
         return (
             None if self.weight is None else instance.weight,
@@ -334,7 +337,7 @@ class Ledger:
     def __init__(self) -> None:
         self.shards = [ShardLedger() for _ in range(SHARDS)]
         self.branches: list[list[ShardLedger]] = [[] for _ in range(SHARDS)]
-        """Per shard: its ledger before each loss that the durability mode permitted."""
+        """Per shard: the ledger as it was before each data loss that `durability` permitted."""
         self.losses = 0
         self._proposed: dict[tuple[int, int, int], bytes] = {}
 

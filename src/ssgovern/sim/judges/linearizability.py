@@ -47,7 +47,7 @@ class TimedOperation(Generic[RequestT, AnswerT]):
 
 
 Model = Callable[[StateT, RequestT, AnswerT | None], StateT | None]
-"""Returns the next state, or None if the answer is impossible. A missing answer always fits."""
+"""Returns the next state, or None if the answer is impossible. A missing answer is valid."""
 
 
 class Judgement(NamedTuple):

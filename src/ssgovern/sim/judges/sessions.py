@@ -19,7 +19,7 @@ _LATE_MS = 4 * SESSION_TICK_MS
 
 
 class SessionsJudge:
-    """S1 (never early), S2 (bounded lateness), S3 (protection ends)."""
+    """Checks that sessions never expire early (S1) or too late (S2), and protection ends (S3)."""
 
     def __init__(self, process: Process, config: ServerConfig, fail: Callable[[str], None]) -> None:
         self._process = process

@@ -1,4 +1,4 @@
-"""Crash fuzz of the WAL and the snapshots alone: ALICE in miniature.
+"""Crash fuzzing of the WAL and snapshots in isolation, modelled on ALICE (OSDI 2014).
 
 There is no event loop: the fuzzer steps a few coroutines itself, and at every await the process may
 die or the disk may fail. A run is one machine that crashes and recovers several times; its seed
@@ -67,7 +67,7 @@ _DEADLY_MOMENTS: Final = (
     ("sync_directory", "remove"),
     ("remove", "sync_directory"),
 )
-"""Each run picks one pair and crashes more often between its operations, where most bugs are."""
+"""Pairs of disk operations. Each run picks a pair and crashes more often between the two."""
 
 
 class _Task:
@@ -100,7 +100,10 @@ class _SmallChunkWal(Wal):
 
 
 class _Batch(NamedTuple):
-    """A batch to append. `before`: each changed shard's change count and facts, for rollback."""
+    """A batch to append.
+
+    For rollback, `before` holds each changed shard's previous change count and log.
+    """
 
     entries: list[LogEntry]
     before: dict[int, tuple[int, list[Fact]]]
@@ -147,7 +150,8 @@ class CrashRun:
         self._proven_lsn = 0
         """The LSN that a later durable record or header proves to be durable."""
         self._must_refuse = False
-        # A killed process runs no cleanup: its tasks are kept until the run is over.
+        # A killed process runs no cleanup, so keep its tasks referenced until the run ends.
+        # Dropping them would run their `finally` blocks.
         self._dead: list[_Task] = []
         self._story: deque[str] = deque(maxlen=60)
         self.report = WalkReport(seed)
@@ -204,7 +208,7 @@ class CrashRun:
     def _chance_to_die(self, moment: tuple[str, str]) -> float:
         self._at_deadly_moment = moment == self._deadly
         if self._wal is None:
-            # Keep it low, or recovery would never finish.
+            # Keep the crash probability low during recovery, or recovery would never finish.
             return 0.1 if self._at_deadly_moment else self._crash_chance
         # A second crash soon after the first exposes state that recovery assumed was durable.
         usual = 0.3 if self._shaken else self._crash_chance
@@ -243,7 +247,10 @@ class CrashRun:
         self._snapshot_image.capacity_bytes = UNLIMITED
 
     def _rot_a_bit(self) -> None:
-        """Flip a bit that recovery must detect or, for "anything", may treat as a torn tail."""
+        """Flip a bit in data proven durable, which recovery must report as corruption.
+
+        The "anything" case flips any bit of the log, so recovery may treat it as a torn tail.
+        """
         rng = self._rng
         what = rng.choice(("log", "log", "snapshot", "anything"))
         if what == "snapshot":
@@ -360,7 +367,7 @@ class CrashRun:
     async def _append(self, wal: Wal, batch: _Batch, *, sync: bool) -> None:
         shards = self._truth.shards
         claimed_lsn = wal.last_synced_lsn
-        # Other tasks may write while a batch waits for its turn.
+        # A rewrite of old entries may run while this batch is still queued.
         await self._repeating.write()
         self._trace("append", f"{len(batch.entries)} at {wal.end_lsn} sync={sync}")
         try:
@@ -426,7 +433,7 @@ class CrashRun:
         return entry
 
     def _committed(self, shard: int) -> LogEntry:
-        """Commit a random durable prefix of a shard, and return the record for that."""
+        """Commit a random durable prefix of a shard's log, and return the commit record."""
         truth = self._truth.shards[shard]
         truth.committed = revision = self._noting.randint(truth.committed, truth.settled())
         position = LogPosition(truth.epoch_of(revision), revision)

@@ -30,7 +30,7 @@ class Repeating:
         busy: dict[int, None],
         trace: Callable[[str, object], None],
     ) -> None:
-        """`busy`: shards whose log an installed snapshot is about to replace."""
+        """`busy` identifies shards whose log may be about to be replaced by a snapshot."""
         self._rng = random.Random(f"storage repetitions {seed}")
         self._chance = self._rng.choice((0.0, 0.0, 0.3, 1.0))
         self._truth = truth

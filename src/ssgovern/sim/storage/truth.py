@@ -66,7 +66,10 @@ class ShardTruth:
         self._durable_count = 0
         """Length of the log after the durable changes."""
         self.committed = 0
-        """Revision covered by a (pending) snapshot or commit record; never truncated."""
+        """Highest revision in a snapshot or commit record, even one that is still being written.
+
+        The log is never truncated below this revision.
+        """
         self.noted: dict[LogPosition, None] = {}
         """Positions for which a commit record was submitted."""
         self.epoch = 1
@@ -118,8 +121,8 @@ class ShardTruth:
     def branch_epoch(self, keep: int, rng: Random) -> int:
         """Return an epoch for a log that diverges after `keep` entries.
 
-        It is always unused, because equal positions must mean equal prefixes. It may be older than
-        the entries it replaces, as happens with entries from an earlier primary.
+        The epoch has never been used, because equal positions must mean equal prefixes. It may be
+        older than the epoch of the replaced entries, as with entries from an earlier primary.
         """
         older = [epoch for epoch in self._spare if epoch >= self.epoch_of(keep)]
         epoch = rng.choice(older) if older and rng.random() < 0.5 else self.begin_epoch(rng)

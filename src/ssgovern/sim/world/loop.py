@@ -31,7 +31,8 @@ Ts = TypeVarTuple("Ts")
 _get_running_loop: Final = events._get_running_loop
 _set_running_loop: Final = events._set_running_loop
 
-# Finished tasks are pruned when the list exceeds twice its last pruned size plus this.
+# Finished tasks are pruned when the task list exceeds twice its size after the last pruning by this
+# many tasks.
 _TASKS_SLACK: Final = 256
 
 
@@ -298,7 +299,7 @@ class SimLoop(LoopNetwork):
         return self._signal_handlers.pop(sig, None) is not None
 
     def deliver_signal(self, sig: int) -> bool:
-        """Call the handler of a signal from the loop; False if the process has none."""
+        """Schedule the handler of a signal; return False if the process has no handler."""
         if sig not in self._signal_handlers:
             return False
         callback, args = self._signal_handlers[sig]

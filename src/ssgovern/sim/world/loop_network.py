@@ -69,7 +69,7 @@ class LoopNetwork(DescriptorLoop):
     async def getaddrinfo(  # type: ignore[override]
         self, host: str, port: int, **_options: object
     ) -> list[tuple[int, int, int, str, tuple[str, int]]]:
-        """Return the one address a machine has: its name."""
+        """Resolve a host name to itself: a simulated machine's name is its only address."""
         return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (host, port))]
 
     async def create_connection(

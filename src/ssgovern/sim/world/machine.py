@@ -30,7 +30,7 @@ class DiskTiming:
 
 
 class Killable(Protocol):
-    """A process, as far as a power cut is concerned."""
+    """The part of a process's interface that a power cut needs."""
 
     def drop(self) -> None: ...
 

@@ -42,7 +42,7 @@ class Process:
         self._make_main = make_main
         self.number = number
         self.clock_rate = clock_rate
-        # How much longer than usual its callbacks take.
+        # The factor by which this process's callbacks are slowed down.
         self.slowness = 1.0
         self.incarnation = 0
         self.paused = False
@@ -95,7 +95,7 @@ class Process:
         raise SimCrash
 
     def terminate(self) -> None:
-        """Send SIGTERM: its handler is called, or it is killed if it has none."""
+        """Send SIGTERM: call the process's handler, or kill the process if it has none."""
         if self.loop is not None and not self.loop.deliver_signal(signal.SIGTERM):
             self.kill()
 
@@ -112,7 +112,7 @@ class Process:
             self.loop.wake()
 
     def monotonic(self) -> float:
-        """Return its monotonic time."""
+        """Return the process's monotonic time."""
         return self.machine.clock_origin + self.world.now * self.clock_rate
 
     # Called by the loop, the machine and the world

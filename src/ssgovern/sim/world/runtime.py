@@ -52,7 +52,7 @@ class SimRuntime:
         return self._bytes_rng.randbytes(count)
 
     def open_disk(self, path: str, *, read_only: bool = False) -> Disk:
-        """Open a directory of the machine; a relative path lies under the process's name."""
+        """Open a directory of the machine. Relative paths start at `/<process name>`."""
         if not path.startswith("/"):
             path = f"/{self.process.name}/{path}"
         return _ProcessDisk(self._loop, self.process.machine, path)

@@ -21,7 +21,7 @@ from ssgovern.sim.world.trace import Trace, TraceKind
 
 Ts = TypeVarTuple("Ts")
 
-# Cancelled timers stay in the heap until they are many and more than half of it.
+# Cancelled timers are purged once they exceed both this number and half of the heap.
 _CANCELLED_TIMERS_MIN: Final = 4096
 
 
@@ -49,7 +49,7 @@ class ProcessExit:
 
 
 class Scheduler:
-    """The base of `World`, and all that its loops, machines and sockets need from it."""
+    """The base class of `World`: the only part that loops, machines and sockets depend on."""
 
     def __init__(
         self, seed: int | str, *, trace: bool, callback_cost: float, wake_jitter: float
@@ -148,7 +148,7 @@ class Scheduler:
         return identity
 
     def on_timer_cancelled(self) -> None:
-        """Drop cancelled timers from the heap once they are most of it."""
+        """Count a cancelled timer; purge cancelled timers once they fill half of the heap."""
         self._timers_cancelled += 1
         if self._timers_cancelled <= _CANCELLED_TIMERS_MIN:
             return

@@ -30,7 +30,7 @@ _HARMLESS_OPTIONS: Final = frozenset(
         (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPCNT", -1)),
     }
 )
-# Linux's number, so that simulations mean the same on systems that lack it.
+# Fall back to Linux's option number, so that simulations also run on systems without the option.
 _TCP_USER_TIMEOUT: Final = getattr(socket, "TCP_USER_TIMEOUT", 18)
 
 
@@ -58,7 +58,7 @@ class Descriptor:
         self._fd = loop.adopt(self)
         self._reader: SimHandle | None = None
         self._writer: SimHandle | None = None
-        # The handle is in the loop's queue already.
+        # Whether the read or write callback is already in the loop's queue.
         self._read_signalled = False
         self._write_signalled = False
         self._options: dict[tuple[int, int], int] = {}

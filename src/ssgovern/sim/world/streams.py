@@ -11,7 +11,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 Bytes: TypeAlias = bytes | bytearray | memoryview
 
-# Read these through the module at each use: some simulations override them.
+# Access these as module attributes instead of importing them: some simulations override them.
 SEND_BUFFER_BYTES: Final = 256 * 1024
 RECEIVE_BUFFER_BYTES: Final = 256 * 1024
 SEGMENT_BYTES_MAX: Final = 64 * 1024

@@ -57,7 +57,7 @@ class TcpHost:
         return self._port
 
     def bind(self, host: str | None, port: int) -> Listener:
-        """Reserve a port, any if it is 0."""
+        """Reserve a port; port 0 selects an ephemeral port."""
         loopback_only = host in _LOOPBACK_HOSTS
         if host is not None and not loopback_only and host not in (*_ANY_HOSTS, self.name):
             raise os_error(errno.EADDRNOTAVAIL, f"{host!r} is not an address of {self.name}")
@@ -257,7 +257,7 @@ class Endpoint:
             raise error
 
     def fail(self, code: int) -> None:
-        """End it with an error, which the process sees when it next sends or receives."""
+        """Drop the connection with an error, raised at the process's next send or receive."""
         self._error = os_error(code)
         self.vanish()
         if self.owner is None:
