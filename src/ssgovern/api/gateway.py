@@ -39,11 +39,14 @@ class Gateway:
         self._connect = connect
         self._registry: Registry | None = None
         self._listener: Registry | None = None
-        """A second client for change notifications, which keeps positions but no lists."""
+        """A second client, for change notifications. It tracks log positions, not instances."""
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
-        """Drains in progress per caller. Limited here, because nodes see only this one client."""
+        """Drains in progress per HTTP caller.
+
+        The limit is enforced here, because to the nodes all callers look like this one client.
+        """
 
     def __repr__(self) -> str:
         return f"<Gateway {self._registry!r}>"
@@ -53,7 +56,7 @@ class Gateway:
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> Registry:
         """Return the client, optionally for another namespace. Do not open or close it.
 
-        `reach` limits the events that it returns to those services.
+        If `reach` is given, the client returns only the events of services within that reach.
 
         Raises UnavailableError before the node listens, ShuttingDownError after it stopped, and
         InvalidArgumentError for an invalid namespace.
@@ -95,7 +98,7 @@ class Gateway:
             raise ShuttingDownError("this node is stopping")
 
     async def close(self) -> None:
-        """End the client. Harmless if it was never opened."""
+        """Close both clients. Safe to call if they were never opened."""
         self._closed = True
         async with self._opening, TaskGroup() as tasks:
             for client in (self._registry, self._listener):

@@ -33,9 +33,10 @@ class ApiContext:
 
 
 class Lingering:
-    """Keeps the node client's recent subscriptions open for a while, one per target.
+    """Keeps the gateway's recent subscriptions open for a while, one per target.
 
-    A watch lives as long as it has a reader, so the next long poll can reuse it.
+    An open subscription keeps the underlying watch alive, so the next long poll for the same target
+    can reuse that watch instead of fetching everything again.
     """
 
     def __init__(self) -> None:
@@ -57,7 +58,7 @@ class Lingering:
 
 
 class PageCache:
-    """The encoded first page of each service, validated by its tag.
+    """A cache of each service's encoded first page, valid while the service's ETag is unchanged.
 
     Bounded in bytes, with LRU eviction.
     """

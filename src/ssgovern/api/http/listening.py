@@ -25,20 +25,21 @@ class _Listener:
         self._check = check
         self._until = until
         self.is_over = False
-        """The block has ended, or is about to."""
+        """Whether the `listening` block has ended or is being cancelled."""
         self.refusal: Exception | None = None
 
     def recheck(self) -> None:
-        """Cancel the block if the client has lost permission."""
+        """Cancel the response if the client has lost permission."""
         try:
             self._check()
         except SsGovernError as error:
-            # The error belongs to this request, not to the task that changed the permissions.
+            # Store the error for the request's task to raise; this code runs in the task that
+            # changed the permissions.
             self.refusal = self.refusal or error
             self.end()
 
     def end(self) -> None:
-        """Cancel the block."""
+        """Cancel the response."""
         if not self.is_over:
             self.is_over = True
             self._until.reschedule(asyncio.get_running_loop().time())
@@ -54,7 +55,7 @@ class Listeners:
         return len(self._listening)
 
     def recheck(self) -> None:
-        """Check permissions again, and cancel the responses that have lost theirs."""
+        """Cancel the responses whose clients have lost permission."""
         for listener in list(self._listening):
             listener.recheck()
 

@@ -49,7 +49,7 @@ class Header(NamedTuple):
 
     description: str
     pattern: str = ""
-    """The form of its value; empty: any."""
+    """A regular expression for the header's value; empty if any value is allowed."""
 
 
 HEADERS = {
@@ -87,29 +87,32 @@ class Operation:
     body: type[parameters.Ask] | None = None
     body_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     headers: tuple[str, ...] = ()
-    """Names in HEADERS that it uses."""
+    """The headers this operation uses, as keys of HEADERS."""
     made: bool = False
-    """It answers 201 if it created something."""
+    """Whether the operation responds with 201 when it creates a resource."""
     tagged: bool = False
     """Responses have an ETag, and a GET honours If-None-Match."""
     anywhere: bool = False
-    """Permission for any service suffices; the response is limited to `ApiRequest.reach`."""
+    """Whether the right on at least one service is enough to call the operation.
+
+    Results about services are then limited to `ApiRequest.reach`.
+    """
     raw: bool = False
-    """With the parameter `raw`, it returns raw content instead of JSON."""
+    """Whether the `raw` query parameter makes the operation return raw content, not JSON."""
     streams: bool = False
-    """It can also respond with server-sent events."""
+    """Whether the operation can also respond with server-sent events."""
 
     def needs(self, request: ApiRequest) -> str:
         """Return the right that a request needs."""
         if self.action_as_owner is None or "lease" not in request.headers:
             return self.action
-        # An owner may not set the operators' switch.
+        # Only operators may set `enabled`, so holding the lease is not enough for that field.
         operators = request.body is not None and "enabled" in request.body.model_fields_set
         return self.action if operators else self.action_as_owner
 
     @property
     def all_errors(self) -> tuple[ErrorCode, ...]:
-        """All errors that it may answer with."""
+        """All error codes that this operation can return."""
         return (
             *_OF_THE_REQUEST,
             ErrorCode.UNAUTHENTICATED,

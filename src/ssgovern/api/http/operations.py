@@ -1,6 +1,7 @@
-"""The table of all operations of the open API, from which routes and description are made.
+"""The table of all operations of the open API.
 
-Routes and description therefore cannot diverge. Capabilities contribute their own operations.
+Both the routes and the OpenAPI document are generated from this table, so they cannot diverge.
+Capabilities contribute their own operations.
 """
 
 from __future__ import annotations

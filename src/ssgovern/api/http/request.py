@@ -37,13 +37,13 @@ PATCH_MEDIA_TYPE = "application/merge-patch+json"
 EVENTS_MEDIA_TYPE = "text/event-stream"
 _PLAIN_TYPES = (int, float, bool, str)
 TIME_EXTENSION = "ssgovern.time"
-"""Key in the scope's extensions of a function that gives a slow answer more time."""
+"""The key in `scope["extensions"]` for the function that resets a request's timeout."""
 WHO = "ssgovern.who"
-"""Key in the scope of the principal as first authenticated, for the audit and for fair shares."""
+"""The ASGI scope key for the authenticated principal, used for auditing and per-caller quotas."""
 WANTED = "ssgovern.wanted"
-"""Key in the scope of the values that the request asks for, for the audit."""
+"""The ASGI scope key for the field values that the request tries to set, used for auditing."""
 CHANGED = "ssgovern.changed"
-"""Key in the scope of the changed fields, each with its value before and after."""
+"""The ASGI scope key for the changed fields, each with its old and new value."""
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class ApiRequest:
     headers: Mapping[str, str] = field(default_factory=dict)
     """Keyed by lower-case name; repeated headers are joined by commas."""
     scope: Scope = field(default_factory=dict)
-    """The request as the server passed it, with the client's address and the time left."""
+    """The ASGI scope, which includes the client's address and the timeout extension."""
     reach: Reach | None = None
     """The services that the caller may currently see; None: all."""
 
@@ -65,23 +65,23 @@ class ApiRequest:
 
     @property
     def caller(self) -> str:
-        """The caller's key for fair shares; see `caller_of`."""
+        """The key for per-caller quotas; see `caller_of`."""
         return caller_of(self.scope)
 
     def give_time(self, time_ms: int) -> None:
-        """Give the answer this much more time before the server ends the connection."""
+        """Reset the request's timeout to `time_ms` from now."""
         give_time(self.scope, time_ms)
 
 
 def give_time(scope: Scope, time_ms: int) -> None:
-    """Give the answer to a request this much more time."""
+    """Reset a request's timeout to `time_ms` from now."""
     extend = scope.get("extensions", {}).get(TIME_EXTENSION)
     if extend is not None:
         extend(time_ms)
 
 
 def caller_of(scope: Scope) -> str:
-    """Return the caller's key for fair shares: its user or token, or else its client address."""
+    """Return the key for per-caller quotas: the user or token, or else the client address."""
     principal: Principal | None = scope.get(WHO)
     if principal is not None:
         return principal.credential
@@ -161,9 +161,9 @@ async def body_of(
     headers: Mapping[str, str],
     bytes_max: int = limits.HTTP_BODY_BYTES_MAX,
 ) -> M:
-    """Return the body of a request; an empty one is an empty object.
+    """Parse a request's JSON body, treating an empty body as `{}`.
 
-    Raises InvalidArgumentError, or RefusedError for one that is too long or of another type.
+    Raises InvalidArgumentError, or RefusedError if the body is too long or has another media type.
     """
     raw = await _read(receive, bytes_max)
     if not raw:
@@ -247,7 +247,7 @@ def _fault_of(error: ValidationError, kind: type[BaseModel]) -> InvalidArgumentE
         names = ", ".join(kind.model_fields) or "none"
         return InvalidArgumentError(f"{name} is not known here; there are: {names}", field=name)
     if fault["type"] == "string_pattern_mismatch" and known is not None and known.description:
-        # The description helps more than the expression that the value does not match.
+        # Show the field's description, which is more helpful than its regular expression.
         return InvalidArgumentError(f"{name} is not understood: {known.description}", field=name)
     return InvalidArgumentError(f"{name}: {fault['msg']}", field=name)
 
@@ -256,7 +256,7 @@ def _fault_of(error: ValidationError, kind: type[BaseModel]) -> InvalidArgumentE
 
 
 def note_changed(scope: Scope, changes: Iterable[Changed]) -> None:
-    """Note for the audit which fields a request changed. Calls add up."""
+    """Append to the changed fields that the request's audit entry will list."""
     scope.setdefault(CHANGED, []).extend(changes)
 
 

@@ -104,7 +104,8 @@ def _update(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _get(access: Access, principal: Principal | None, body: bytes) -> None:
-    # Only other capabilities' keys contain "@@". Without it, a global reader needs no decoding.
+    # Skip decoding if the caller may read every service and the key is not another capability's (no
+    # "@@").
     if _has_everywhere(principal, "read") and b"@@" not in body:
         return
     if not _reads_everything(principal):
@@ -133,7 +134,7 @@ def _events(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _check_named(access: Access, principal: Principal | None, key: model_pb2.ServiceKey) -> None:
-    """Require read access to the named service, or to any service if the key is a broader filter.
+    """Require read access to the named service or, if the key names none, to at least one.
 
     In the second case the handler filters its results by `NativeConnection.reach`.
     """
@@ -230,7 +231,10 @@ def recheck_connections(
 
 
 def _check_followed(access: Access, principal: Principal | None, target: Target) -> None:
-    """Raise if a subscribed service is no longer readable, or a pattern's reach has changed."""
+    """Raise if a subscription no longer fits the principal's rights.
+
+    That is the case if its service is unreadable, or if the readable part of its pattern changed.
+    """
     if isinstance(target, ServiceKey):
         access.check_topic(principal, target)
         return
@@ -259,8 +263,8 @@ def _access(
     if request.WhichOneof("command") == "question":
         for_backup = request.question.for_backup
         if for_backup:
-            # A stale backup could lack a user or contain a revoked token, unnoticed until a
-            # restore.
+            # Require up-to-date state: a stale backup could lack a user or revive a revoked token,
+            # and nobody would notice until it was restored.
             access.check_up_to_date()
             audit.note(connection, "back_up_access")
         response = native_pb2.AccessResponse(

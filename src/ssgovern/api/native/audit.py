@@ -4,7 +4,8 @@ Recorded: operators' changes, on commit and with the previous values; backups of
 roles; rejected requests. Clients' changes to their own instances are not recorded.
 
 A forwarded request is recorded under the forwarding node's name, and that node records the original
-caller. If the forwarding node has no principal, it is skipped: anybody could fill the audit.
+caller. A forwarded request without a principal is not recorded here, because anonymous callers
+could otherwise flood the audit log.
 """
 
 from __future__ import annotations

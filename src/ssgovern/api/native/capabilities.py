@@ -1,4 +1,6 @@
-"""Dispatches capability requests. All share one message type, so type numbers cannot collide.
+"""Dispatches requests to capabilities.
+
+All capabilities share one message type, so they need not coordinate type numbers.
 
 Looks up the operation, checks its right and calls it. No capability is named here: each supplies a
 table of `NativeOperation`s and a service object. Invariant: every request gets exactly one reply.
@@ -53,7 +55,8 @@ class NativeOperation(Generic[R]):
     about: Callable[[R], model_pb2.ServiceKey] | None = None
     """Returns the key to check the right on.
 
-    If None, the right on any key is enough, and the handler filters by `NativeRequest.reach`.
+    If None, the caller needs the right on at least one key, and the handler filters its results by
+    `NativeRequest.reach`.
     """
 
 
@@ -118,8 +121,8 @@ class NativeRequest(Generic[R]):
     def reply(self, response: Message, *, long: bool = False) -> None:
         """Send the response.
 
-        A `long` response raises OverloadedError if too many are already being sent, because all
-        followers of a large document tend to fetch it at the same time.
+        With `long`, raises OverloadedError if too many large responses are already being sent. The
+        limit exists because all subscribers of a large document tend to fetch it at the same time.
         """
         if long:
             self._admit_long_reader()

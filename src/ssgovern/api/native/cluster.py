@@ -1,7 +1,8 @@
 """Handlers for node and cluster requests: status, shard map, backups and commands.
 
-They only translate to use cases. A new request that needs no connection state goes in a module like
-this one, with its `HANDLERS` added to the server.
+The handlers only decode a request, delegate it and encode the response. To add a request that needs
+no connection state, put it in a module like this one and add that module's `HANDLERS` to the
+server.
 """
 
 from __future__ import annotations

@@ -74,9 +74,9 @@ class ConnectionHost(Protocol):
     registry: RegistryService
     push: PushService
     services: dict[str, Any]
-    """The use cases of capabilities, by their names."""
+    """Each capability's service object, by capability name."""
     long_readers: dict[NativeConnection, None]
-    """Connections that were sent large content; drained ones are pruned when room is needed."""
+    """Connections that were sent a large response and may still be receiving it."""
     handlers: Mapping[int, Handler]
     """Request handlers by message type."""
     access: Access
@@ -110,7 +110,7 @@ class ConnectionHost(Protocol):
         """Handle a completed handshake."""
 
     def leaving(self, connection: NativeConnection) -> None:
-        """Start the deadline for the client to close a connection that has lost its session."""
+        """Start the timeout after which a connection that lost its session is closed by force."""
 
     def congested(self, connection: NativeConnection) -> None:
         """Handle a connection whose send buffer is over the limit."""
@@ -170,7 +170,7 @@ class ConnectionHost(Protocol):
         """Schedule the pushes that a connection has missed."""
 
     def session_end_refused(self) -> replies.RetryEnd:
-        """Return the waiter that retries rejected session ends."""
+        """Return the waiter that retries ending a session if the log rejects the entry."""
 
 
 class NativeConnection(FrameConnection):
@@ -204,7 +204,7 @@ class NativeConnection(FrameConnection):
         self.principal: Principal | None = None
         self.token = ""
         self.nonce = b""
-        """The challenge issued on this connection, for node tokens."""
+        """The challenge sent on this connection, which another node's token must answer."""
         self.in_flight = 0
         self.subscriptions: dict[int, Target] = {}
         self._subscription_ids = count(1)
@@ -291,7 +291,7 @@ class NativeConnection(FrameConnection):
 
     def on_writable(self) -> None:
         self.host.writable(self)
-        # Even without subscriptions: a partly sent message must be completed.
+        # Catch up even if no subscription is left, because a partly sent push must be completed.
         self.host.wants_catch_up(self)
 
     def on_closed(self, cause: Exception | None) -> None:
@@ -326,8 +326,9 @@ class NativeConnection(FrameConnection):
             self._output += encode_message(Kind.RESPONSE, type_, request_id, body)
         self._output_bytes += len(body)
         if self._output_bytes > limits.OUTBOUND_SOFT_BYTES:
-            # One read can hold thousands of requests with large responses. Flushing reveals a
-            # client that is not reading, so that its remaining requests are rejected.
+            # One socket read can hold thousands of requests with large responses. Flush now: if the
+            # client is not reading, the connection becomes congested and its remaining requests are
+            # rejected.
             self.flush()
 
     def reply_error(self, type_: int, request_id: int, error: native_pb2.Error) -> None:
@@ -374,8 +375,8 @@ class NativeConnection(FrameConnection):
     def reach(self, asked: Sequence[model_pb2.ServiceKey] = (), *, like: str = "") -> Reach | None:
         """Return the services that the client may see in a multi-service query; None means all.
 
-        `asked` is the reach sent in the request. `like` is a group that selects another
-        capability's topics. Raises like `Access.reach`.
+        `asked` holds patterns from the request that narrow the result further. If `like` is a group
+        of another capability, that capability's read right applies. Raises like `Access.reach`.
         """
         return self.host.access.reach_like(self.principal, like, checks.reach(asked))
 
@@ -458,7 +459,7 @@ class NativeConnection(FrameConnection):
         if self.host.stopping:
             raise ShuttingDownError("this node is stopping")
         self.principal = self.host.authenticate(self, request)
-        # Kept in case access control is turned on later.
+        # Keep the token, to authenticate this connection if access control is turned on later.
         self.token = request.token[: limits.ACCESS_TOKEN_BYTES_MAX + 1]
         self.client_name = request.client_name
         session, before, resumed = self.host.registry.hello(
@@ -553,7 +554,7 @@ class NativeConnection(FrameConnection):
 
     def _on_subscribe(self, session: ServerSession, request_id: int, body: bytes) -> None:
         request = decode(native_pb2.SubscribeRequest, body)
-        # A pattern may scan every service, even if it matches none.
+        # Treat a pattern as expensive: it may scan every service, even if it matches none.
         if request.HasField("pattern") and not self.try_admit(
             MessageType.SUBSCRIBE, request_id, body
         ):
@@ -593,7 +594,7 @@ INSTANCE_HANDLERS: dict[int, Handler] = {
 }
 
 _CLOSED_BY_PEER = (ConnectionResetError, BrokenPipeError)
-"""Any other socket error means a timeout or a local abort."""
+"""Socket errors that mean the client closed the connection; others are timeouts or local aborts."""
 
 _ALWAYS_ANSWERED = frozenset({int(MessageType.GOODBYE), int(MessageType.UNSUBSCRIBE)})
-"""Requests accepted even from a congested client, because they reduce its load."""
+"""Requests accepted even during congestion or shutdown, because they release resources."""

@@ -26,8 +26,9 @@ class ConnectionLimits:
     ) -> None:
         """`descriptors` is the process's file descriptor limit, or 0 if unknown.
 
-        It limits only clients: when descriptors run out, the server evicts the oldest connection
-        without a hello. `spare` extra connections are admitted until their hello, since they may be
+        The descriptor limit affects only the clients' fair shares. Other nodes can still connect
+        when descriptors run out, because the server then evicts the oldest connection without a
+        hello. `spare` connections beyond the limits may start a handshake, since they may come from
         other nodes.
         """
         self._most = most

@@ -23,7 +23,7 @@ class MapReceiver(Protocol):
         """Whether pushes may be sent now."""
 
     def send_push(self, frame: bytes) -> None:
-        """Send one frame to it."""
+        """Send one frame to the client."""
 
 
 F = TypeVar("F", bound=MapReceiver)

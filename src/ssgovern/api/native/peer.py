@@ -63,7 +63,7 @@ class PeerHandler(Protocol):
         """
 
     def on_peer_read(self) -> None:
-        """Flush buffered output: all messages of one socket read have been delivered."""
+        """Flush buffered output. Called after the last message of each socket read."""
 
     def on_peer_lost(self, source: NodeId) -> None:
         """Handle the loss of an incoming link. Transfers in progress on it will not complete."""
@@ -332,7 +332,8 @@ class PeerAcceptor:
         )
         stranger.hand_over(connection)
         self._connections[connection] = None
-        # The last frame without a checksum: the peer uses client framing until it arrives.
+        # Send this response without a checksum: the peer switches to checksummed frames only after
+        # receiving it.
         connection.send(
             encode_frame(Kind.RESPONSE, MessageType.PEER_HELLO, request_id, encode(response))
         )

@@ -45,7 +45,7 @@ class _WriteReply(_Reply):
     __slots__ = ("_tell_before",)
 
     def __init__(self, connection: ReplyTo, request_id: int, tell_before: bool = False) -> None:
-        # Hot path: no call to the base class.
+        # Skip `super().__init__` to save a call on the hot path.
         self._connection = connection
         self._request_id = request_id
         self._tell_before = tell_before
@@ -216,7 +216,7 @@ class GoodbyeReply(_Reply):
 
 
 class RetryEnd(Protocol):
-    """A waiter that retries a session end that the log rejected."""
+    """A waiter that retries ending a session if the log rejects the entry."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         """As in `Waiter`."""

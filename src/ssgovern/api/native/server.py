@@ -149,8 +149,7 @@ class NativeServer:
         return len(self._connections)
 
     async def listen(self, host: str, port: int, tls: TlsListener | None = None) -> tuple[str, int]:
-        """Start accepting (`transport.listening`); return the first address bound to. Raises
-        OSError."""
+        """Start accepting connections; return the first bound address. Raises OSError."""
         self._tls = tls
 
         def accept() -> asyncio.Protocol:
@@ -165,7 +164,7 @@ class NativeServer:
     async def run(self) -> None:
         """Push shard map updates and run commands until cancelled.
 
-        Both occur only in a cluster.
+        A standalone node has neither map updates nor cluster commands.
         """
         async with TaskGroup() as tasks:
             self._commands = self.offloader.tasks = tasks
@@ -313,7 +312,7 @@ class NativeServer:
         del self._connections[connection]
         principal = connection.principal
         if principal is not None and principal.credential.startswith(TOKEN):
-            # A token is in use until its connection closes.
+            # Record the disconnect as the token's last use.
             self.access.uses.note(principal.credential.removeprefix(TOKEN))
         self._limits.close(connection.address)
 
@@ -361,7 +360,7 @@ class NativeServer:
         self, connection: NativeConnection, request: native_pb2.ReadShardRequest
     ) -> native_pb2.ReadShardResponse:
         if request.shard < SHARDS:
-            # The snapshot includes every capability's data, which `read` alone does not cover.
+            # The snapshot includes other capabilities' data, so require their read rights too.
             for capability in self.registry.state_at(ShardId(request.shard)).parts:
                 self.access.check_everywhere(connection.principal, TO_READ[capability])
         return self._shard_reads.read(connection, request, self.now_ms())

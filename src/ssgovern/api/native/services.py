@@ -1,6 +1,7 @@
 """Handlers for registry requests that do not wait for the log: listings, claims and renewals.
 
-They only translate to use cases. Writes and subscriptions are handled in `connection`.
+The handlers only translate between messages and service calls. Writes and subscriptions are handled
+in `connection`.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ class WorkQueue:
     def try_acquire(self, later: Callable[[], None]) -> bool:
         """Take a slot in this iteration, or return False and call `later` when one is free.
 
-        A `try_acquire` from within `later` succeeds.
+        `later` runs with a slot reserved, so its first call to `try_acquire` succeeds.
         """
         if self._is_given:
             self._is_given = False

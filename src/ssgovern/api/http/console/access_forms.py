@@ -175,7 +175,8 @@ async def change_own_password(
     hashed = await confirm(current)
     if not hashed:
         raise InvalidArgumentError(renderer.say("current_wrong"), field="current")
-    # If this node missed a newer password, the controller rejects the stale hash.
+    # Make the change conditional on the verified hash, so that the controller rejects it if the
+    # password has changed and this node has not learned of that yet.
     await administration.set_user(wanted.me, password=new, if_password_hash=hashed)
 
 
@@ -197,7 +198,7 @@ async def _new_token(
 
 
 def _check_not_oneself(wanted: AccessForm, renderer: Renderer) -> None:
-    """Reject a change that would lock out the caller. Another admin can make it."""
+    """Reject a change that would lock out the caller; only another admin may make such a change."""
     if wanted.kind != "users" or not wanted.me or wanted.name != wanted.me:
         return
     keeps = ADMIN in wanted.form.get("roles", ())

@@ -69,7 +69,7 @@ def _read(entry: native_pb2.AuditEntry) -> tuple[str, dict[str, str]]:
             names["service"] = f"{names['namespace']}/{names['group']}/{names['service']}"
         return word, names
     if action == "cluster_command":
-        # Its detail begins with the name of the command.
+        # The entry's detail begins with the name of the command.
         return f"cluster_{entry.detail.partition(':')[0].partition(' ')[0]}", {}
     if action in ("update", "deregister") and target:
         service, _, id_ = target.rpartition("/")

@@ -22,7 +22,10 @@ from ssgovern.model import LogPosition
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 _BEHIND_S = 2.5
-"""Subscribers report with their heartbeats, so a lag of a second or two is normal."""
+"""The lag above which a subscriber is shown as behind.
+
+Subscribers report their position with heartbeats, so a lag of a second or two is normal.
+"""
 # --- sessions -----------------------------------------------------------------------------
 
 

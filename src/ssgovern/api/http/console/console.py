@@ -208,7 +208,7 @@ class Console:
             response = await self._answer(call)
         except SsGovernError as error:
             if not _wants_page(call):
-                # The HTTP port audits it like any rejection; the detail is localized.
+                # `HttpApp` sends and audits this error; only its message is translated here.
                 raise RefusedError(error, detail=renderer.fault(error)) from error
             response = self._failed(call, error)
         if call.query.get("lang") in LANGUAGES and not is_live:
@@ -302,7 +302,7 @@ class Console:
         async def make() -> View:
             reading.give_time(call.scope, limits.HTTP_REQUEST_MS)
             await self._summary.collect(self._wall_ms())
-            # Checked each time: the user may have logged out, or have fewer rights by now.
+            # Authenticate on every refresh: the user may have logged out or lost rights.
             who = None if self._gate is None else self._gate.who(call.headers)
             return await page.make(wanted._replace(who=who))
 

@@ -44,7 +44,10 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
     ErrorCode.UNAVAILABLE: ("节点暂时无法应答：请稍后查看结果或重试",),
     ErrorCode.DEADLINE_EXCEEDED: ("等待超时，更改可能已生效：请查看后再重试",),
 }
-"""Templates by error code. The first one whose placeholders the error's fields fill is used."""
+"""Message templates by error code.
+
+The first template is used for which the error has a field for every placeholder.
+"""
 
 
 def fault(language: Language, error: SsGovernError) -> str:

@@ -1,7 +1,8 @@
 """Renders events: timelines, and the events page with its filters.
 
-Cluster decisions are worded from their facts, in the reader's language. Invariant: shard moves do
-not drown out service events: they are shown only on request, and similar ones share one line.
+Controller decisions are described in the user's language from their structured `ClusterFact`.
+Invariant: shard moves do not drown out service events, because moves are shown only on request and
+similar ones are merged into one line.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ class TimelineItem(NamedTuple):
 
 
 def timeline(renderer: Renderer, id_: str, page: EventPage | SsGovernError, nothing: str) -> str:
-    """Return a time line of services as one piece, newest first."""
+    """Render service events as one HTML fragment, newest first."""
     if isinstance(page, SsGovernError):
         return renderer.piece("timeline", id_, [], renderer.fault(page))
     items = [item_of(renderer, event, {}, with_service=id_ != "timeline") for event in page.events]
@@ -108,7 +109,7 @@ class EventSelection(NamedTuple):
         return tuple(_CHOICES)
 
     def query(self, **other: object) -> str:
-        """Return this as a query string, with `other` overriding parameters."""
+        """Return the filter as a query string; values in `other` replace its own."""
         parameters = {
             "ns": self.ns,
             "q": self.q,
@@ -204,7 +205,8 @@ def item_of(
             place,
             str(event.position.epoch),
             str(event.position.revision),
-            # One entry, such as a session's end, may affect several services.
+            # Include the service, because one log entry (such as a session's end) may affect
+            # several services.
             *(key or ()),
             event.instance_id or _which(event),
         ),
@@ -215,13 +217,13 @@ def item_of(
         text=_decision(renderer, event, names)
         if event.is_cluster
         else renderer.say(f"event_{event.kind}", id=event.instance_id, address=event.address),
-        # Only the controller's own sentence has the reason.
+        # The translatable text omits the reason, so add the controller's English sentence.
         detail=event.reason if shows_reason else changes_of(renderer, event.changes),
     )
 
 
 def _which(event: Event) -> str:
-    """Return a suffix that distinguishes the decisions of one entry."""
+    """Return an element id suffix that distinguishes decisions in the same log entry."""
     fact = event.fact
     return (
         event.reason[:60] if fact.kind == "other" else f"{fact.kind}{fact.nodes}{fact.shards[:9]}"

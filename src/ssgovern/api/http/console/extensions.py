@@ -1,6 +1,7 @@
 """How a capability extends the console with its own texts, templates and pages.
 
-Imports no page module, because those need the texts at import time.
+This module must not import page modules: they import `texts`, which calls `extensions` at import
+time.
 """
 
 from __future__ import annotations
@@ -19,13 +20,16 @@ class ConsoleExtension(NamedTuple):
     menu: str
     """The text key of its menu entry, and the first segment of its URLs."""
     pages: str
-    """`module:function`: adds its pages and actions to a `site.Site`."""
+    """The `module:function` that adds the capability's pages and actions to a `site.Site`."""
     texts: Mapping[str, tuple[str, str]]
     """Texts by key, as (English, Chinese)."""
     package: str
-    """The package with its `templates` folder; macros in `*_pieces.html` are page fragments."""
+    """The package that contains the capability's `templates` folder.
+
+    Macros in the folder's `*_pieces.html` files can be rendered as page fragments.
+    """
     template_globals: str = ""
-    """`module:function`: given a `Renderer`, returns extra template globals."""
+    """The `module:function` that takes a `Renderer` and returns extra template globals."""
     form_bytes_max: int = limits.HTTP_BODY_BYTES_MAX
     """Size limit for its form submissions."""
 

@@ -30,7 +30,8 @@ _QUIET_S = 1.5
 class Streams:
     """The event streams of a node's open pages. `changes` returns a local change counter.
 
-    `life` is unique to this node and this run, because a page may reconnect to any node.
+    `life` prefixes resume tokens. It is unique to this run of this node, so that a token from
+    another node or an earlier run never matches a cached view.
     """
 
     def __init__(self, changes: Callable[[], int], life: str) -> None:
@@ -117,7 +118,10 @@ class Streams:
             making = loop.create_task(_made(make), name="a console's next view")
 
     async def _pause(self, seen: int, *, is_busy: bool) -> bool:
-        """Wait one tick, or less on the first change after idling; return whether any occurred."""
+        """Wait until the next refresh; return whether anything changed meanwhile.
+
+        A change of rights always ends the wait early; other changes do so unless `is_busy`.
+        """
         loop = asyncio.get_running_loop()
         ends_s = loop.time() + limits.CONSOLE_TICK_MS / 1000.0
         while (left_s := ends_s - loop.time()) > 0.0:

@@ -51,7 +51,10 @@ class QueryCache:
         self._timeout_s: float | None = None
 
     def within(self, timeout_s: float) -> QueryCache:
-        """Return a view of this cache with a timeout, so a page can load and fill in later."""
+        """Return a view of this cache whose queries time out after `timeout_s`.
+
+        A page can then load without a slow result, and receive it later as a live update.
+        """
         view = copy.copy(self)
         view._timeout_s = timeout_s
         return view
@@ -209,7 +212,7 @@ class QueryCache:
     ) -> T | SsGovernError:
         """Return a query's cached or fresh result, or its error.
 
-        `cache_key` is the cache key. With `lasts`, a successful result never goes stale.
+        With `lasts`, a successful result is reused until it is evicted or invalidated.
         """
         loop = asyncio.get_running_loop()
         cached = self._results.setdefault(cache_key, _CachedResult())
@@ -227,7 +230,7 @@ class QueryCache:
                     cached.answered_s = loop.time()
         except TimeoutError:
             return UnavailableError("still waiting for the nodes to respond")
-        # One key always has results of one type.
+        # The cast is safe, because all queries with the same key have the same result type.
         return cast("T | SsGovernError", cached.answer)
 
 

@@ -18,7 +18,7 @@ from ssgovern.wire.pb import native_pb2
 _PERIOD_MS = limits.CHART_PERIOD_MS
 _WHOLE_MS = _PERIOD_MS * limits.CHART_PERIODS_MAX
 _PATIENCE_MS = 3 * _PERIOD_MS
-"""A point is finished without the nodes that have not reported within this time."""
+"""How long to wait for a node's report before finishing a point without that node."""
 
 
 class Point(NamedTuple):

@@ -143,7 +143,7 @@ class ClusterSummary:
         self.rates.take(now_ms, self.statuses)
         self._fetched_s = loop.time()
         spent_s = self._fetched_s - began_s
-        # Collecting takes only a small share of a node's time, however large the cluster is.
+        # Pause for longer after a slow collection, to limit the load in a large cluster.
         period_s = limits.CONSOLE_PERIOD_MS / 1000.0
         self._rest_s = max(
             period_s * 0.8, min(limits.CONSOLE_PERIOD_MS_MAX / 1000.0, 20.0 * spent_s)

@@ -29,7 +29,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 PAGE = limits.CONSOLE_PAGE
 ATTENTION = 6
 SORTED_MAX = 5_000
-"""A longer list of instances is not sorted."""
+"""The maximum number of instances to sort; longer lists are shown unsorted."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +44,7 @@ class TableQuery:
     first: int = 0
 
     def query(self, **other: object) -> str:
-        """Return this as a query string, with `other` overriding parameters."""
+        """Return these settings as a query string; values in `other` replace them."""
         parameters: dict[str, object] = {
             "q": self.q,
             "ns": self.ns,
@@ -87,7 +87,7 @@ class NodeLine:
     holds: int
     in_sync: int
     why: str
-    """Why it did not answer; empty if it did."""
+    """Why the status request to this live node failed; otherwise empty."""
     lag: int
     """Entries that the node has not acknowledged, summed over its shards."""
     status: native_pb2.StatusResponse | None
@@ -471,7 +471,7 @@ def cluster(renderer: Renderer, summary: ClusterSummary) -> View:
 
 
 def shard(renderer: Renderer, summary: ClusterSummary, number: int) -> str:
-    """The nodes that have one shard."""
+    """Render the placement of one shard."""
     names = node_names(summary)
     row = summary.row(number)
     assert row is not None, "there is a row for every shard"
@@ -486,7 +486,10 @@ Squares = list[tuple[str, str]]
 
 
 def _squares(rows: Iterable[native_pb2.ShardStatus]) -> dict[int, Squares]:
-    """Draw each node's shards with one SVG path per kind; 256 elements would be too many."""
+    """Draw each node's shards as squares, with one SVG path per role (primary, in sync, ...).
+
+    One element per shard would mean up to 256 elements for every node.
+    """
     found: dict[int, dict[str, list[str]]] = {}
     for row in rows:
         x, y = row.shard % 64 * 10, row.shard // 64 * 10

@@ -22,11 +22,11 @@ from ssgovern.client.registering.registrar import InstanceRef
 from ssgovern.model import ORIGIN, LogPosition
 
 _ANSWER_S = 1.0
-"""Nodes get this much time to answer, in addition to the time for subscribers."""
+"""Extra time for nodes to respond after the wait for subscribers has ended."""
 
 
 async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
-    """Return the subscribers of a service at all live nodes, and how far each has applied it."""
+    """Return a service's subscribers on all live nodes, with the position each has applied."""
     query = request.query
     assert isinstance(query, parameters.SubscribersQuery), "the operation declares this type"
     key = key_of(request)
@@ -62,7 +62,10 @@ def _subscriber(each: Subscriber) -> bodies.Subscriber:
 
 
 async def drain(context: ApiContext, request: ApiRequest) -> Answer:
-    """Take an instance out of service and wait for subscribers; name those that do not know."""
+    """Take an instance out of service and wait for subscribers to apply that change.
+
+    The response lists the subscribers that did not confirm in time.
+    """
     body = request.body
     assert isinstance(body, parameters.DrainAsk), "the operation declares this type"
     request.give_time(body.timeout_ms + 4 * limits.HTTP_FORWARD_MS)
@@ -93,10 +96,11 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
 async def drain_via_gateway(
     gateway: Gateway, scope: Scope, target: InstanceRef, timeout_ms: int, *, deregister: bool
 ) -> tuple[Delivery, bool]:
-    """Take an instance out of service and wait until its subscribers know.
+    """Take an instance out of service and wait for subscribers to apply that change.
 
-    Return the delivery and whether the instance was removed, which requires a complete delivery.
-    Raises OverloadedError, before changing anything, if too many drains are in progress.
+    Return the delivery report and whether the instance was removed. It is removed only with
+    `deregister`, and only if the delivery is complete. Raises OverloadedError, before changing
+    anything, if too many drains are in progress.
     """
     key = target.key
 

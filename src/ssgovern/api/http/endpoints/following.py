@@ -1,8 +1,9 @@
 """Follows all topics of a pattern, by long poll or as an event stream.
 
-A reader's only state is its position (`positions`). It receives the changes since then from each
-shard's history, or else the whole shard. A node that holds all shards reads locally; otherwise it
-queries the primaries when its own client reports a change.
+A reader's only state is its position token (see `positions`). For each shard, the reader receives
+the changes since that position, or all matching topics if the shard's history is too short. A node
+that holds all shards reads locally; any other node queries the primaries when its gateway reports a
+change.
 
 Invariants: a reader that applies all events up to an id and resumes from it misses nothing that it
 may read; changes in quick succession are batched.
@@ -59,7 +60,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 _PAUSE_S = limits.HTTP_CHANGES_PAUSE_MS / 1000.0
 _REFRESH_S = limits.HTTP_STREAM_BEAT_MS / 1000.0
 _NODES_AT_ONCE = 4
-"""Limits concurrency, because each node may return enough to fill a response."""
+"""How many nodes to query concurrently. Small, because one node's changes may fill a response."""
 
 
 class _Source(Protocol):
@@ -67,7 +68,7 @@ class _Source(Protocol):
 
     @property
     def is_good(self) -> bool:
-        """Whether changes can still be read here."""
+        """Whether this source is still usable."""
 
     @property
     def is_behind(self) -> bool:
@@ -75,13 +76,16 @@ class _Source(Protocol):
 
     @property
     def has_more(self) -> bool:
-        """Whether the last answer left changes out."""
+        """Whether more changes remain than the last `read` returned."""
 
     async def read(self, known: Known) -> ChangeBatch:
         """Return the changes since `known`. Raises if all shards stay unreadable for long."""
 
     def following(self) -> AbstractAsyncContextManager[None]:
-        """Enable change notifications for the block. Read earlier changes after entering it."""
+        """Enable change notifications for the duration of the block.
+
+        Earlier changes are not notified, so call `read` after entering the block.
+        """
 
     async def woken(self, seconds: float) -> None:
         """Wait for a change notification, at most `seconds`."""
@@ -160,8 +164,9 @@ class _PrimaryChanges:
         now_s = self._loop.time()
         is_current = self._notifications is not None and self._notifications.is_current
         if now_s - self._all_read_s >= _REFRESH_S or (is_current and not self._was_current):
-            # Read unchanged shards too: resuming from an old position would resend too much, and
-            # changes made before a shard's feed was current raise no notification.
+            # Also read the shards without a notification. This keeps the reader's position recent,
+            # so that resuming resends little. It also finds changes made while a shard's feed was
+            # not up to date, which produce no notification.
             self._unread = dict.fromkeys(known)
             self._all_read_s = now_s
         self._was_current = is_current
@@ -180,10 +185,13 @@ class _PrimaryChanges:
         return found
 
     async def _ask_nodes(self, known: Known, found: ChangeBatch) -> SsGovernError | None:
-        """Read unread shards until an answer is full; return the error of a node that failed."""
+        """Add the changes of unread shards to `found` until it is full.
+
+        Return the last retryable error from a node, if any.
+        """
         failed: SsGovernError | None = None
         by_node = await self._gateway.primaries_of(self._unread)
-        # Nodes that did not answer the last time come last, so that others need not wait.
+        # Query previously failing nodes last, so that they do not delay healthy ones.
         left = sorted(by_node, key=lambda node: not self._failing.keys().isdisjoint(by_node[node]))
         while left and _size_of(found) < limits.CHANGES_INSTANCES_MAX:
             some, left = left[:_NODES_AT_ONCE], left[_NODES_AT_ONCE:]
@@ -224,7 +232,7 @@ class _PrimaryChanges:
 
     @asynccontextmanager
     async def following(self) -> AsyncIterator[None]:
-        # Do not wait until it is current: a shard may be unavailable.
+        # Do not wait for the subscription to catch up: one unavailable shard would block it.
         self._notifications = await self._gateway.notifications(self._pattern, self._reach)
         self._all_read_s = -_REFRESH_S
         try:
@@ -239,7 +247,7 @@ class _PrimaryChanges:
             await self._notifications.woken(seconds)
             self._unread |= self._notifications.take()
         if self._unread:
-            # Changes that follow closely are read together.
+            # Pause briefly, so that a burst of changes is read in one batch.
             await asyncio.sleep(_PAUSE_S)
             self._unread |= self._notifications.take()
 
@@ -422,7 +430,8 @@ async def _events(
                     found = await reader.read()
                     for event in _batch(found, reader, renderer):
                         quiet_s = 0.0
-                        # Only the last has an id: a reader that is cut off before it starts over.
+                        # Only a batch's last event has an id, so a reader that disconnects midway
+                        # receives the whole batch again.
                         request.give_time(limits.HTTP_REQUEST_MS)
                         yield event
                     if source.has_more:
@@ -432,14 +441,15 @@ async def _events(
                         is_complete = True
                         yield event_bytes("current", {}, reader.position)
                     elif quiet_s >= BEAT_S:
-                        # An id without data is no event; it only moves the point to resume from.
+                        # Keep-alive: an id without data fires no event in the client, but advances
+                        # the position from which it resumes.
                         quiet_s = 0.0
                         yield f"id: {reader.position}\n\n".encode()
                     await source.woken(CHECK_INTERVAL_S)
                     await asyncio.sleep(_PAUSE_S)
                     quiet_s += CHECK_INTERVAL_S
     except SsGovernError as error:
-        # The status is sent already, so the error is an event; the reader then connects again.
+        # The HTTP status is already sent, so report the error as an event. The client reconnects.
         yield failure(error)
     if context.watches.stopping:
         yield failure(ShuttingDownError("this node is stopping: ask another"))

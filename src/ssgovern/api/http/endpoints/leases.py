@@ -1,6 +1,6 @@
 """Lease tokens and the endpoints that renew leases.
 
-A token encodes the lease's secret; nodes identify the lease by its hash, as they do sessions.
+A token encodes the lease's secret. As with sessions, nodes identify a lease by its secret's hash.
 Invariant: a token appears only in the response to its registration, and never in a log.
 """
 
@@ -88,7 +88,8 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
 async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -> SsGovernError:
     """Return the error for an unknown lease, naming the instance's new owner if it has one.
 
-    A replaced owner must not take the instance back, unless both serve the same address.
+    The error includes the new owner's address, because the previous owner should register again
+    only if it serves that same address.
     """
     there = await Registrar(context.backend.gateway).find(key, instance_id)
     if there is None or there.unhealthy:

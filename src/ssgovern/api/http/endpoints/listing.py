@@ -57,7 +57,7 @@ def held_shards(placement: Placement) -> int:
 
 
 async def services(context: ApiContext, api_request: ApiRequest) -> Answer:
-    """Return a page of the services of a namespace. With a filter it may be short."""
+    """Return a page of a namespace's services. A filtered page may be short even if more follow."""
     query = api_request.query
     assert isinstance(query, parameters.ServicesQuery), "the operation declares this type"
     prefix = query.prefix or _head_of(query.name)
@@ -188,7 +188,7 @@ class _PrimaryPages:
 
 
 class Primaries(Generic[P]):
-    """Asks the primaries of all shards for their pages, within the time of one request."""
+    """Fetches a page from every primary. All fetches and retries share one deadline."""
 
     def __init__(self, gateway: Gateway, type_: MessageType, answer: type[P]) -> None:
         self._gateway = gateway

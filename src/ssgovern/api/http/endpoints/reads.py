@@ -46,7 +46,7 @@ class InstanceList(NamedTuple):
 
     key: ServiceKey
     position: LogPosition
-    """The revision is that of the service's last change; 0: none is known."""
+    """The shard's epoch and the revision of the service's last change (0 if unknown)."""
     encoded: Encoded
 
     @property
@@ -62,7 +62,10 @@ def key_of(request: ApiRequest) -> ServiceKey:
 
 
 def is_here(context: ApiContext, key: ServiceKey, *, fresh: bool = False) -> bool:
-    """Return whether a service can be read locally; `fresh`: with all acknowledged writes."""
+    """Return whether a service can be read on this node.
+
+    With `fresh`, the read must include all acknowledged writes, so a replica does not qualify.
+    """
     try:
         context.backend.registry.placement.check_read(shard_of(*key), replica_too=not fresh)
     except (ShardMovedError, ShardUnavailableError):
@@ -104,7 +107,7 @@ async def _read_from_primary(gateway: Gateway, key: ServiceKey) -> raw_pb2.RawGe
 
 
 async def positions_there(context: ApiContext, key: ServiceKey) -> tuple[LogPosition, LogPosition]:
-    """Fetch from the primary the position of a service's last change, and that of its shard."""
+    """Fetch two positions from the primary: the service's last change and the shard's latest."""
     found = await _read_from_primary(context.backend.gateway, key)
     epoch = found.epoch
     return LogPosition(epoch, found.service_revision), LogPosition(epoch, found.revision)
@@ -250,7 +253,7 @@ def _own_body(own: model_pb2.Own) -> bodies.Own:
 
 
 async def instance(context: ApiContext, request: ApiRequest) -> Answer:
-    """Return one instance; its tag is its revision, for If-Match."""
+    """Return one instance, with its revision as the ETag for use in If-Match."""
     query = request.query
     assert isinstance(query, parameters.InstanceQuery), "the operation declares this type"
     key, instance_id = key_of(request), request.path["id"]

@@ -84,7 +84,7 @@ class Waker:
 
     def __init__(self, context: ApiContext, request: ApiRequest) -> None:
         client = request.scope.get("client") or ("?", 0)
-        # It has no session; the random id tells it apart from others in lists.
+        # An HTTP request has no session, so a random id identifies it in subscriber lists.
         name = SessionId(context.backend.runtime.random_bytes(16))
         self.who = SubscriberIdentity(name, "http", f"{client[0]}:{client[1]}")
         self.wakeup = asyncio.Event()
@@ -145,9 +145,9 @@ def _has_reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> bo
 def _is_newer(position: LogPosition, known: LogPosition, reached: LogPosition) -> bool:
     """Return whether a service changed after `known`, according to an up-to-date node.
 
-    `position` is the service's last change, `reached` the end of its shard's log. A position beyond
-    that end comes from an earlier cluster. A long-empty service has no revision, which counts as a
-    change for a reader that has one.
+    `position` is the service's last change, `reached` the end of its shard's log. Two other cases
+    count as a change. If `known` is beyond `reached`, the reader got it from an earlier cluster. If
+    the reader has a revision but the service has none, the service became empty and was evicted.
     """
     if known > reached:
         return True
@@ -188,7 +188,7 @@ async def _changed_there(
     notifications = await context.backend.gateway.notifications(key)
     try:
         while True:
-            # The position reveals earlier changes; notifications cover all later ones.
+            # Discard pending notifications: the position fetched next includes those changes.
             notifications.take()
             position, reached = await reads.positions_there(context, key)
             if _is_newer(position, known, reached):
@@ -212,7 +212,7 @@ def _stream(context: ApiContext, request: ApiRequest, query: parameters.Instance
     key = key_of(request)
     known = _resume_from(request, query)
     waker = Waker(context, request)
-    # A refusal needs a status, so it has to come before the stream begins.
+    # Check the limit now: once the stream has begun, its HTTP status cannot be changed.
     context.watches.check_room(request.caller)
     return Stream(_events(context, request, key, known, waker))
 
@@ -236,7 +236,8 @@ async def _events(
                 request.give_time(limits.HTTP_REQUEST_MS)
                 yield event
         except SsGovernError as error:
-            # The status is sent already, so the error is an event; the reader then connects again.
+            # The HTTP status is already sent, so report the error as an event. The client
+            # reconnects.
             yield failure(error)
     if context.watches.stopping:
         yield failure(ShuttingDownError("this node is stopping: ask another"))
@@ -252,8 +253,8 @@ async def _here(
     waker.behind.clear()
     position = position_here(context, key)
     if known == position and known.revision:
-        # The reader is current: a page's tag pairs the service's last revision with the shard's
-        # epoch.
+        # The reader is up to date. Its position pairs the shard's current epoch with the service's
+        # last revision, which may be from an older epoch, so continue from the shard's position.
         known = context.backend.registry.state_of(key).position
     first, has_none, quiet_s = True, False, 0.0
     try:
@@ -262,8 +263,8 @@ async def _here(
             missing = state.catch_up(key, known)
             has_changed = missing.kind == "delta" and bool(missing.upserted or missing.removed)
             if missing.kind == "snapshot" and not first:
-                # An empty service always comes as a snapshot, and has no revision once evicted.
-                # Send it only if the reader still has instances.
+                # `catch_up` returns a snapshot for an empty service even if nothing changed. Send
+                # an empty snapshot only if the reader still has instances.
                 has_changed = bool(missing.upserted) or not has_none
             if first or has_changed:
                 quiet_s = 0.0
@@ -342,7 +343,8 @@ def service_events(
 ) -> Iterable[bytes]:
     """Yield the events for one update of a service; only the last carries the id.
 
-    `id_` replaces the default id, the position, which suffices only for a single service.
+    The id defaults to `epoch.revision`. A stream of several services passes its own `id_`, because
+    one position cannot describe several shards.
     """
     base: dict[str, object] = {
         "namespace": key.namespace,

@@ -90,8 +90,8 @@ async def _register(
         return Answer(registered, str(revision), status=201)
     instance.lease_ms = body.ttl_ms if body.ephemeral else 0
     if not result.instance_revision:
-        # A registration leaves operators' decisions intact, so exclude them from the audited
-        # difference.
+        # A registration keeps the values that operators have overridden, so leave those out of the
+        # audited difference.
         before = undecided(result.before)
         note_changed(request.scope, changes_between(before, instance))
     return Answer(registered, str(revision))

@@ -75,10 +75,11 @@ _EVENTS = {
 class HttpApp:
     """The ASGI application. `hosts` are the accepted Host names; None accepts any.
 
-    The check prevents DNS rebinding, by which any web page could read a node that has no access
-    control. `reached` means that other machines can reach the node; the check then applies only to
-    browsers, and only while access control is off. `pages` (the console) handles all unrouted
-    paths. `outside` holds the proxy settings.
+    Checking the Host header prevents DNS rebinding, by which any web page could read a node that
+    has no access control. If other machines can reach the node (`reached`), Host is checked only
+    for browsers, and only while access control is off.
+
+    `pages` (the console) handles all unrouted paths. `outside` holds the proxy settings.
     """
 
     def __init__(
@@ -103,7 +104,7 @@ class HttpApp:
             gate.listeners.append(self._listeners.recheck)
         self._document = _openapi_json()
         self.answers = dict.fromkeys((2, 3, 4, 5), 0)
-        """Answers so far, by the first digit of their status."""
+        """Response counts, by the first digit of the status code."""
         self._routes: Routes[Operation | Page] = Routes()
         self._routes.add("GET", "/healthz/live", self._live)
         self._routes.add("GET", "/healthz/ready", self._ready)

@@ -16,7 +16,7 @@ from ssgovern.errors import TooManyAttemptsError
 from ssgovern.model.hosts import counted_as
 
 _Key = tuple[str | None, str | None]
-"""A name and an address; None: any."""
+"""A (user name, address) pair, in which None is a wildcard."""
 
 
 class _Failed(NamedTuple):
@@ -87,7 +87,8 @@ class Attempts:
         if now_ms > until_ms:
             count = 0
         if count == 0 or None not in key:
-            # Wide keys use a fixed window: with many users, a sliding one would never expire.
+            # For a key with a wildcard, only the first failure starts the window. Many clients
+            # share such a key, so a window extended by every failure might never end.
             until_ms = now_ms + limits.HTTP_LOGIN_FAILURES_MS
         self._failed[key] = _Failed(count + 1, now_ms, until_ms)
         while len(self._failed) > limits.HTTP_LOGIN_ATTEMPTS_MAX:

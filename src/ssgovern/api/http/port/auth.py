@@ -53,14 +53,17 @@ _POLICY = (
 )
 _WRONG = "name or password is wrong"
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
-"""A path that no browser reads as another origin, unlike `//host`, `/\\host` or `/<tab>/host`."""
+"""Matches same-origin paths. Excludes `//host`, `/\\host` and `/<tab>/host`, which are not."""
 
 
 class PasswordVerifier(Protocol):
     """Verifies passwords off the event loop."""
 
     async def verify(self, hashed: str, password: str) -> bool:
-        """Return whether a password matches. An empty hash never does, but takes as long."""
+        """Return whether a password matches the hash.
+
+        An empty hash never matches, but takes as long to check as a real one.
+        """
 
 
 class Reply(NamedTuple):
@@ -132,7 +135,8 @@ class Gate:
     def authenticate(self, scope: Scope, headers: Mapping[str, str]) -> Principal | None:
         """Authenticate the caller, and store the principal in the scope for the audit.
 
-        By the time a long request is answered its log-in may be over, or its token revoked.
+        The audit cannot authenticate again afterwards: during a long request, the log-in may expire
+        or the token may be revoked.
         """
         scope[WHO] = principal = self.who(headers)
         return principal
@@ -316,7 +320,8 @@ class Gate:
     async def _check_password(
         self, user: str, hashed: str, password: str, headers: Mapping[str, str], origin: str
     ) -> None:
-        # An expired cookie still marks the browser as known, and does nothing else.
+        # An expired cookie grants no access, but shows that the user has logged in from this
+        # browser before, which relaxes throttling.
         before = self._logged_in.get(self._key(headers) or b"")
         is_known = before is not None and before.user == user
         attempt = self._attempts.begin(user, origin, self._wall_ms(), is_known=is_known)
@@ -411,7 +416,8 @@ async def _form(receive: Receive) -> dict[str, str]:
         message = await receive()
         if message["type"] == "http.disconnect":
             raise UnavailableError("the client disconnected")
-        # Keep one extra byte to detect an oversized form. The server bounds the discarded rest.
+        # Keep one extra byte to detect an oversized form, and discard the rest. The server's body
+        # limit bounds how much is read.
         raw = (raw + message.get("body", b""))[: limits.HTTP_LOGIN_BYTES_MAX + 1]
         more = message.get("more_body", False)
     if len(raw) > limits.HTTP_LOGIN_BYTES_MAX:

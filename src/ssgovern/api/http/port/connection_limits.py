@@ -1,11 +1,12 @@
 """Limits the connections of a port, and chooses which one to evict for a new one.
 
-Pure. A connection is `idle` between requests, `receiving` while a head arrives, `busy` while
-it is handled, or `leaving`, which does not count against the limit.
+Pure. A connection is `idle` between requests, `receiving` while request headers arrive, `busy`
+while its request is handled, and `leaving` while it closes. Leaving connections do not count
+against the limit.
 
-Busy connections are never evicted, and are shared fairly among addresses (`transport.shares`). Idle
-ones are evicted first, then slow senders. An address that has most of the idle connections evicts
-its own.
+Busy connections are never evicted, and each address gets a fair share of them (`transport.shares`).
+Idle connections are evicted first, then slow senders. If the new connection's address holds most of
+the idle connections, one of those is evicted.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ class ConnectionTable(Generic[T]):
         self.connections_max = connections_max
         self._spare = spare
         self.idle: dict[T, None] = {}
-        """Oldest first, as in the other states."""
+        """Idle connections, oldest first. The dicts for the other states have the same order."""
         self.receiving: dict[T, None] = {}
         self.busy: dict[T, str] = {}
         """Maps each busy connection to the client address that it counts against."""

@@ -20,7 +20,7 @@ class ProxySettings:
     """The public address and the trusted proxies of one port."""
 
     def __init__(self, public_url: str = "", trusted_proxies: str = "") -> None:
-        """As configured: `http.public_url`, and addresses or networks joined by commas."""
+        """Take the configured `http.public_url` and comma-separated proxy addresses or networks."""
         self._origin = public_url
         self._trusted: list[IPv4Network | IPv6Network] = [
             ip_network(each) for each in trusted_proxies.split(",") if each
@@ -33,14 +33,14 @@ class ProxySettings:
 
     @property
     def is_secure(self) -> bool:
-        """Whether browsers reach the console by https, whatever the last proxy speaks."""
+        """Whether browsers use HTTPS, even if a proxy forwards to this node in plain HTTP."""
         return self._origin.startswith("https:")
 
     def check_origin(self, headers: Mapping[str, str]) -> None:
         """Reject a cross-origin write.
 
-        A cross-origin JSON request already fails its CORS preflight, but a request without a body
-        has no preflight.
+        CORS alone is not enough: its preflight stops a cross-origin JSON request, but browsers send
+        a POST without a body with no preflight.
         """
         origin = headers.get("origin")
         if origin is None or (self._origin and plain_origin(origin) == self._origin):
@@ -86,9 +86,11 @@ class ProxySettings:
 def is_of_browser(headers: Mapping[str, str]) -> bool:
     """Return whether a request comes from a browser rather than a program.
 
-    Without TLS, browsers send Sec-Fetch-* only to localhost, and they omit Origin on same-origin
-    reads; but they always send Accept-Language. Node.js sends that too, together with
-    Sec-Fetch-Mode, which pages cannot add and browsers never send without Sec-Fetch-Site.
+    Origin or Sec-Fetch-Site identifies a browser, but both are missing from a same-origin read over
+    plain HTTP (except to localhost). Accept-Language, which browsers always send, covers that case.
+
+    Node.js also sends Accept-Language, but adds Sec-Fetch-Mode. A web page cannot imitate that: it
+    cannot set Sec-Fetch-Mode, and browsers send that header only together with Sec-Fetch-Site.
     """
     return (
         "origin" in headers

@@ -12,7 +12,7 @@ from typing import Generic, NamedTuple, TypeVar
 T = TypeVar("T")
 
 _ANY = ""
-"""The key of a capturing segment; it cannot collide, because empty segments never match."""
+"""The trie key for a `{name}` segment. No literal collides with it, because none is empty."""
 
 
 class RouteMatch(NamedTuple, Generic[T]):

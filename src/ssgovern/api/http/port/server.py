@@ -51,7 +51,7 @@ log = logging.getLogger("ssgovern.http")
 _SWEEP_S = 0.25
 _HEALTH = b"/healthz/"
 _OK = 200
-"""The status of a refusal for a browser that wants events (`sse.not_now`)."""
+"""Event streams are rejected with status 200, so that browsers retry (see `sse.not_now`)."""
 _NO_ROOM = "this node has reached its connection limit: try again, or ask another node"
 _FORWARDED = b"x-forwarded-for"
 _REASONS = {200: "OK", 400: "Bad Request", 408: "Request Timeout", 413: "Content Too Large"} | {
@@ -136,7 +136,7 @@ class HttpServer:
     async def stop(self, release: Callable[[], Awaitable[None]] | None = None) -> None:
         """Accept no more connections, give requests some time to finish, then close all.
 
-        `release` is then called to unblock the remaining requests.
+        After the connections are closed, `release` is called to unblock handlers that still wait.
         """
         if self._server is None:
             return
@@ -244,23 +244,26 @@ class HttpConnection(HttpToolsProtocol):
         self._is_proxy = False
         self._deadline_s = 0.0
         self._answering: RequestResponseCycle | None = None
-        """The request being answered; `cycle` is the latest one received."""
+        """The request being answered. With pipelining, uvicorn's `cycle` may be a later one."""
         self._in_head = True
-        """The next request head is not complete yet."""
+        """Whether the next request's head (request line and headers) is still incomplete."""
         self._read_bytes = 0
         """Bytes read from the socket since the head began."""
         self._head_bytes = 0
         """Bytes of the head that the parser has read."""
         self._body_bytes = 0
         self._is_offer = False
-        """The client offers to switch to another protocol."""
+        """Whether the current request asks for a protocol upgrade."""
         self._refusal: tuple[SsGovernError, int] | None = None
         self._discarded_bytes: int | None = None
         """Bytes received after the refusal; None: the connection was not refused."""
         self._is_receiving = False
         """A request has arrived in part."""
         self.is_spare = False
-        """It holds one of the last descriptors: only a health check is answered."""
+        """Whether this connection uses one of the last free file descriptors.
+
+        If so, it serves only health checks, unless another connection can be evicted.
+        """
 
     def __repr__(self) -> str:
         return f"<HttpConnection {self.client} head={self._head_bytes} body={self._body_bytes}>"
@@ -301,10 +304,11 @@ class HttpConnection(HttpToolsProtocol):
             self._refuse(*_head_too_large())
 
     def _parse(self, data: bytes) -> None:
-        """Feed the parser. An offer to switch to another protocol is ignored (RFC 9110, 7.8).
+        """Feed the parser, ignoring requests for a protocol upgrade (RFC 9110, 7.8).
 
-        Java's HTTP client offers HTTP/2 with its first request. The parser believes that the offer
-        is accepted and would not read the body: so it gets the head again, without the offer.
+        Java's HTTP client asks to upgrade to HTTP/2 in its first request. The parser assumes that
+        the upgrade succeeds and skips the body, so the request is parsed again without its Upgrade
+        header.
         """
         while True:
             try:
@@ -318,7 +322,7 @@ class HttpConnection(HttpToolsProtocol):
             return
 
     def _head_without_offer(self) -> bytes:
-        """Return the head without the offer, for a new parser."""
+        """Replace the parser, and return the request head without its Upgrade header."""
         version = self.parser.get_http_version().encode()
         lines = [b"%s %s HTTP/%s" % (self.parser.get_method(), self.url, version)]
         lines += [b"%s: %s" % each for each in self.headers if each[0] != b"upgrade"]
@@ -352,7 +356,7 @@ class HttpConnection(HttpToolsProtocol):
                 self._set_timeout(self._host.bounds.head_ms)
 
     def _maybe_rest(self) -> None:
-        """Become idle and drop the last request, if the client has received all of its answer."""
+        """Mark the connection idle and free its last request, once the response is fully sent."""
         if self._is_receiving or not self._is_idle or not self._host.room.is_at_work(self):
             return
         if not self.transport.get_write_buffer_size():
@@ -450,7 +454,7 @@ class HttpConnection(HttpToolsProtocol):
 
     @property
     def _is_idle(self) -> bool:
-        """No answer is under way."""
+        """Whether no response is in progress."""
         return self.cycle is None or self.cycle.response_complete  # type: ignore[redundant-expr]
 
     def _hang_up(self) -> bool:
@@ -482,10 +486,10 @@ class HttpConnection(HttpToolsProtocol):
         raise _Refused
 
     def _refuse(self, error: SsGovernError, status: int) -> None:
-        """Send the reason and accept nothing more. Earlier requests without an answer get none.
+        """Send the error and stop accepting requests. Pending requests get no response.
 
-        For a moment, what the client still sends is read and dropped: if the connection were closed
-        with unread data, the system would discard the answer as well (RFC 9112, 9.6).
+        Further input is read and discarded for a short time, because closing a socket with unread
+        data resets the connection, and the client could lose the error (RFC 9112, 9.6).
         """
         if self._discarded_bytes is not None:
             return
