@@ -5,8 +5,8 @@
         async with registry.subscribe("payments") as payments:
             instance = payments.choose()
 
-`ssgovern.blocking` has the same without `async`; `ssgovern.asgi` registers what uvicorn and others
-serve.
+`ssgovern.blocking` offers the same API without `async`. `ssgovern.asgi` registers an ASGI
+application served by uvicorn or a similar server.
 """
 
 from importlib import import_module

@@ -73,7 +73,7 @@ class InvalidArgumentError(SsGovernError):
 
 
 class LimitExceededError(SsGovernError):
-    """More than `ssgovern.limits` allows; `limit` names it."""
+    """A limit in `ssgovern.limits` was exceeded; see the field `limit`."""
 
     code = ErrorCode.LIMIT_EXCEEDED
 
@@ -258,7 +258,7 @@ class CorruptionError(SsGovernError):
 
 
 class StorageFailedError(SsGovernError):
-    """The disk failed in a way after which nothing may be trusted; the node stops."""
+    """A disk operation failed and the state on disk is unknown; the node stops."""
 
     code = ErrorCode.STORAGE_FAILED
 

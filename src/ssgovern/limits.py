@@ -27,7 +27,7 @@ HOSTS_WARNED_MAX = 1_000
 
 # --- configuration ------------------------------------------------------------------------
 CONFIG_CONTENT_BYTES_MAX = 512 << 10
-"""One version of an item."""
+"""Size of the content of one version of a configuration item."""
 CONFIG_INLINE_BYTES_MAX = 2 << 10
 """Larger content is validated in the worker process: 512 KiB of YAML takes a second."""
 CONFIG_WRITTEN_OUT_MAX = 2 * CONFIG_CONTENT_BYTES_MAX
@@ -47,22 +47,22 @@ CONFIG_RELEASE_ITEMS_MAX = 100
 CONFIG_RELEASE_MS = 10_000
 """A release that stays prepared for longer is abandoned."""
 CONFIG_COMMENT_BYTES_MAX = 4 << 10
-"""A comment or a description."""
+"""Size of a comment or a description."""
 CONFIG_LABELS_MAX = 32
 CONFIG_ZIP_FILES_MAX = 50_000
 CONFIG_ZIP_DIRECTORY_BYTES_MAX = 8 << 20
-"""The list of files in a zip file, which is read as a whole."""
+"""Size of a zip file's central directory, which is loaded into memory whole."""
 CONFIG_ZIP_BYTES_MAX = 1 << 30
 """Total uncompressed size of a zip file, which is read one item at a time."""
 CONFIG_CONSOLE_FILE_BYTES_MAX = 2 << 20
-"""Size of a zip file uploaded to the console. The next two limit the uncompressed content of its
-imports and exports.
+"""Size of a zip file uploaded to the console. The next two constants limit the uncompressed size
+and the file count of console imports and exports.
 """
 CONFIG_CONSOLE_ZIP_BYTES_MAX = 16 << 20
 CONFIG_CONSOLE_ZIP_FILES_MAX = 500
 CONFIG_SEARCH_CHARS_MAX = 200
 CONFIG_SEARCH_BYTES_MAX = 2 << 20
-"""Content scanned per page of a search; reaching it shortens the page."""
+"""Bytes of content scanned per page of a search. At the limit, a partial page is returned."""
 CONFIG_GROUP_SCHEMA_MS = 5_000
 """How long a group schema fetched from another node is cached."""
 CONFIG_SCHEMA_TIMEOUT_MS = 2_000
@@ -72,7 +72,7 @@ CONFIG_AUDIENCE_MAX = 200
 """Names, zones and labels in the audience of a trial."""
 CONFIG_VERSIONS_PAGE_MAX = 100
 CONFIG_PAGE_BYTES_MAX = 512 << 10
-"""One answer that lists items or versions."""
+"""Size of one response that lists items or versions."""
 
 # --- messages -----------------------------------------------------------------------------
 FRAME_HEADER_BYTES = 12
@@ -89,7 +89,7 @@ MESSAGE_BYTES_MAX = 256 << 20
 REGISTER_BATCH_MAX = 1000
 LIST_PAGE_MAX = 1000
 LIST_SCAN_MAX = 20_000
-"""Names scanned per page; reaching it shortens the page."""
+"""Names scanned per page. At the limit, a partial page is returned."""
 FIND_PAGE_MAX = 200
 FIND_SCAN_MAX = 10_000
 """Instances scanned per page (a few milliseconds), but at least one whole service."""
@@ -108,11 +108,11 @@ LEASE_TTL_MS_DEFAULT = 15_000
 RENEWALS_MAX = 1_000
 """Leases renewed with one request."""
 ADMIN_STATES_PER_SERVICE_MAX = 10_000
-"""Operator decisions per service, including those for unregistered instances. The oldest of the
-latter is evicted to make room.
+"""Operator overrides stored per service. At the limit, the oldest override for an instance that is
+no longer registered is evicted.
 """
 DECISION_KEPT_MS = 7 * 24 * 3_600_000
-"""How long operator decisions are kept for an id after its instance was removed."""
+"""How long an instance's operator overrides are kept after the instance is removed."""
 LOST_REMOVALS_MAX = 1_000
 """Long-lost persistent instances removed per cleanup pass."""
 OWNERS_PER_INSTANCE_MAX = 256
@@ -122,20 +122,24 @@ SERVICES_PER_PATTERN_MAX = 100_000
 HISTORY_CHANGES_PER_SHARD = 512
 """Changes kept for resuming subscribers. Subscribers further behind get a snapshot."""
 CHANGES_INSTANCES_MAX = 1_000
-"""A changes response ends after the shard in which it reaches this many instances."""
+"""Instances per response to a changes request. The shard that reaches the limit is still included
+in full.
+"""
 CHANGES_SCAN_MAX = 20_000
 """Services scanned per changes response."""
 
 SESSION_ENDS_PER_TICK = 8_192
-"""Expiry budget per tick, counting sessions plus their shards. The rest waits for the next tick, so
-that a mass expiry does not block the loop.
+"""Work spent on expiring sessions per tick: one unit per session and one per shard that it uses.
+Remaining sessions wait for the next tick, so that a mass expiry does not block the loop.
 """
 SESSION_CLAIM_BATCH_MAX = 2_048
 """Sessions that a new primary adopts per loop iteration, rounded up to whole shards."""
 ENDS_RETRIED_MAX = 1024
-"""Session ends proposed again per tick after their shard rejected them."""
+"""Session-end entries retried per tick after their shard rejected them."""
 EPOCH_STARTS_KEPT = 64
-"""Epoch starts kept per shard. A subscriber resuming from an older epoch gets a snapshot."""
+"""Epochs per shard whose first revision is remembered. A subscriber resuming from an older epoch
+gets a snapshot.
+"""
 CATCH_UP_SLICE = 128
 """Services sent to a catching-up subscriber before yielding to the loop."""
 SNAPSHOT_CACHE_BYTES = 32 << 20
@@ -156,20 +160,21 @@ EVENTS_WAIT_MS_MAX = 30_000
 EVENTS_POLL_MS = 100
 """Polling interval for requests that wait for an event."""
 EVENTS_WAITING_MAX = 324
-"""Requests waiting for an event on one node; shared. Beyond it: `OverloadedError`."""
+"""Requests waiting for an event on one node; shared among clients. Beyond it: `OverloadedError`."""
 EVENT_FIELDS_MAX = 32
 EVENT_VALUE_CHARS_MAX = 200
 """Length of an old or new value in an event."""
 SESSIONS_PAGE_MAX = 1_000
 SESSIONS_SCAN_MAX = 5_000
-"""Sessions scanned per page; reaching it shortens the page."""
+"""Sessions scanned per page. At the limit, a partial page is returned."""
 SESSIONS_ORDER_MS = 2_000
 """How long the sorted list of sessions is cached for paging."""
 
 # --- fair sharing -------------------------------------------------------------------------
 SHARE_TIMES_LEFT = 8
-"""A client may hold at most this multiple of a resource's remaining capacity, so at most eight
-ninths of it (`transport.shares`). Applies to every limit marked *shared*.
+"""One client may hold at most this many times the capacity that is still free, which is at most
+eight ninths of the total (`transport.shares`). Applies to every limit described as "shared among"
+clients or addresses.
 """
 
 # --- connections and queues ---------------------------------------------------------------
@@ -185,11 +190,13 @@ UNCOMMITTED_BYTES_MAX = 64 << 20
 """Uncommitted entries and bytes per node. Beyond either: `OverloadedError`."""
 BATCH_ENTRIES_MAX = 1024
 BATCH_BYTES_MAX = 8 << 20
-"""One write to the log."""
+"""Entries and bytes in one write to the log."""
 MAP_UPDATES_KEPT_MAX = 64
 """Shard map updates cached until the map changes, one per base version."""
 OUTBOUND_SOFT_BYTES = 1 << 20
-"""Write buffer size above which deltas collapse into snapshots and requests are rejected."""
+"""Write buffer size above which a connection's requests are rejected and its deltas are replaced by
+a later snapshot.
+"""
 OUTBOUND_HARD_BYTES = 64 << 20
 """Write buffer size above which the connection is closed."""
 OUTBOUND_STALL_MS = 30_000
@@ -210,13 +217,15 @@ APPLIED_SCAN_MAX = 20_000
 APPLIED_DEPARTED_MS = 5_000
 """How long a disconnected subscriber with a live session is still waited for."""
 AWAIT_APPLIED_MAX = 81
-"""Requests waiting for subscribers on one node; shared. Beyond it: `OverloadedError`."""
+"""Requests waiting for subscribers to apply a change, per node; shared among clients. Beyond it:
+`OverloadedError`.
+"""
 AWAIT_APPLIED_MS_MAX = 30_000
 AWAIT_APPLIED_NAMED_MAX = 20
 """Subscribers named in one answer; the others are counted."""
 SUBSCRIBERS_PAGE_MAX = 1_000
 WORKER_QUEUE_MAX = 72
-"""Texts queued for parsing or comparison in the worker process; shared."""
+"""Texts queued for parsing or comparison in the worker process; shared among clients."""
 WORKER_CPU_S = 5
 """CPU time per call in the worker process. Beyond it: `LimitExceededError`."""
 WORKER_IDLE_S = 60
@@ -256,19 +265,22 @@ HTTP_FORWARD_MS = 8_000
 HTTP_PAIRS_MAX = 8
 """Metadata pairs per filter."""
 HTTP_SCAN_MAX = 5_000
-"""Instances scanned per filtered page; reaching it shortens the page."""
+"""Instances scanned per filtered page. At the limit, a partial page is returned."""
 HTTP_SCAN_PAGES_MAX = 20
-"""Pages of services scanned per filtered page; reaching it shortens the page."""
+"""Pages of services scanned to fill one filtered page. At the limit, a partial page is returned."""
 HTTP_PAGE_CACHE_BYTES = 16 << 20
 """Responses cached until their service changes."""
 HTTP_WATCHES_MAX = 576
-"""Long polls and change streams combined; shared."""
+"""Long polls and change streams combined; shared among clients."""
 HTTP_EVENT_STREAMS_MAX = 288
-"""Event streams; shared. Each waits on every node, where this node counts as one client, so this
-must fit one client's share of `EVENTS_WAITING_MAX`.
+"""Open event streams; shared among clients. Each stream keeps a request waiting on every node.
+Those nodes see this node as one client, so this limit must fit one client's share of
+`EVENTS_WAITING_MAX`.
 """
 HTTP_DRAINS_MAX = 72
-"""Requests waiting for subscribers; shared. Must fit one client's share of `AWAIT_APPLIED_MAX`."""
+"""HTTP requests waiting for subscribers to apply a change; shared among clients. Must fit one
+client's share of `AWAIT_APPLIED_MAX`.
+"""
 HTTP_WAIT_MS = 60_000
 """Maximum duration of a long poll."""
 HTTP_WATCH_POLL_MS = 1_000
@@ -278,7 +290,7 @@ HTTP_STREAM_BEAT_MS = 10_000
 HTTP_CHANGES_PAUSE_MS = 100
 """Polling interval of a multi-service watch; changes in between are batched."""
 HTTP_CHANGES_TIMEOUT_MS = 2_000
-"""Timeout of a changes request to one node, so that it cannot delay the others' changes."""
+"""Timeout for fetching changes from one node, so that a slow node cannot hold up the rest."""
 HTTP_FOLLOWED_MS = 10_000
 """How long an unused subscription is kept for the next long poll."""
 HTTP_POSITION_CHARS_MAX = 8_000
@@ -293,7 +305,9 @@ HTTP_LEASE_CHARS_MAX = 64
 HTTP_LOGIN_MS = 12 * 3_600_000
 """Lifetime of a console login."""
 HTTP_LOGIN_COOKIE_MS = 90 * 24 * 3_600_000
-"""Lifetime of the login cookie, which exempts a browser from throttling caused by others."""
+"""Lifetime of the login cookie. A browser that has the cookie is not throttled because of other
+clients' failed logins.
+"""
 HTTP_LOGINS_MAX = 10_000
 """Logins per node; a new one evicts the oldest."""
 HTTP_LOGINS_PER_USER_MAX = 1_000
@@ -302,9 +316,13 @@ HTTP_LOGIN_BYTES_MAX = 4 << 10
 HTTP_LOGIN_FAILURES_MAX = 5
 """Consecutive failed logins of one user from one address before throttling starts."""
 HTTP_LOGIN_FAILURES_WIDE_MAX = 100
-"""The same per user or per address alone. Higher, because an address may be a load balancer."""
+"""Failed logins of one user from any address, or of any user from one address, before throttling
+starts. Higher than the limit above, because an address may be a load balancer.
+"""
 HTTP_LOGIN_FAILURES_MS = 15 * 60_000
-"""Failure counts reset this long after the last failure; the wide counts, after the first."""
+"""The failure count of a (user, address) pair resets this long after its last failure. Per-user and
+per-address counts reset this long after their first failure.
+"""
 HTTP_LOGIN_PAUSE_MS_MAX = 60_000
 """Maximum throttling delay. A longer one would let an attacker lock a user out."""
 HTTP_LOGIN_ATTEMPTS_MAX = 10_000
@@ -325,7 +343,7 @@ ACCESS_ROLE_BYTES_MAX = 32 << 10
 REACH_PATTERNS_MAX = ACCESS_GRANTS_MAX * ACCESS_ROLES_EACH_MAX
 """Patterns per action of one user or token."""
 REACHES_KEPT_MAX = 64
-"""Reaches whose lists of matching services a node caches."""
+"""Sets of access patterns (`Reach`) for which a node caches the list of matching services."""
 ACCESS_NAME_BYTES_MAX = 64
 ACCESS_NOTE_BYTES_MAX = 256
 ACCESS_PASSWORD_BYTES_MAX = 256
@@ -369,7 +387,7 @@ CONSOLE_TIMEOUT_MS = 2_000
 CONSOLE_RENDER_WAIT_MS = 150
 """How long a page waits for other nodes before rendering; late data arrives as an update."""
 CONSOLE_STREAMS_MAX = 72
-"""Live-updating pages per node; shared."""
+"""Live-updating pages per node; shared among clients."""
 CONSOLE_STREAM_MS = 25_000
 """Lifetime of a page's update stream, after which the page reconnects."""
 CONSOLE_SERVICES_MAX = 100_000
@@ -403,9 +421,9 @@ WAL_RESERVE_BYTES = 4 << 20
 """Preallocation step of the WAL."""
 WAL_RECORD_BYTES_MAX = 1 << 20
 EPOCH_MAX = (1 << 32) - 2
-"""Also bounds Raft terms. Epochs have 32 bits on disk, and the next one must still fit."""
+"""The highest epoch or Raft term. Both have 32 bits on disk, and this value plus one must fit."""
 REVISION_MAX = (1 << 63) - 1
-"""Also bounds indexes and offsets, so that no received number overflows the disk format."""
+"""The highest revision, index or offset accepted, so that none overflows the disk format."""
 SNAPSHOT_CHUNK_BYTES = 256 << 10
 BACKUP_PIECE_BYTES_MAX = 64 << 20
 """One chunk of a shard's state, or the manifest, in a backup."""
@@ -414,7 +432,7 @@ BACKUP_READS_MAX = 16
 BACKUP_READ_IDLE_MS = 60_000
 """Idle time after which a backup must restart reading a shard."""
 EPOCH_JUMP = 1 << 16
-"""The jump in epochs and similar counters after a restore or a lossy repair."""
+"""How far epochs and similar counters are advanced after a restore or a repair that lost data."""
 
 # --- the controller and its nodes ---------------------------------------------------------
 NODE_HEARTBEAT_MS = 500
@@ -464,7 +482,7 @@ METADATA_PUSHED_BYTES_MAX = 256 << 10
 RAFT_TICK_MS = 100
 RAFT_APPENDS_IN_FLIGHT_MAX = 16
 RAFT_MESSAGE_BYTES_MAX = 128 << 10
-"""Entries, or a piece of a snapshot, in one message between candidates."""
+"""Size of the entries or the snapshot piece in one Raft message."""
 METADATA_ENTRY_BYTES_MAX = 256 << 10
 """Encoded size of one metadata log entry."""
 METADATA_WAITING_MAX = 1024
@@ -533,7 +551,7 @@ REPLICATION_BACKLOG_MAX = 64
 primary resends them.
 """
 REPLICATION_BACKLOG_BYTES_MAX = 1 << 20
-"""Approximate size limit of that queue."""
+"""Approximate size limit of each shard's queue of messages (see `REPLICATION_BACKLOG_MAX`)."""
 REPLICATION_BATCH_BYTES = 512 << 10
 """Target size of one frame of replication messages."""
 REPLICATION_SNAPSHOT_BYTES_MAX = 256 << 20

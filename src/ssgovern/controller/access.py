@@ -21,7 +21,7 @@ from ssgovern.model import check_text
 
 ADMIN = "admin"
 ACTIONS = (*(action for each in capabilities().values() for action in each.actions), ADMIN)
-"""In display order. No action implies another."""
+"""All actions that a role can grant, in display order. No action implies another."""
 ANY = "*"
 TOKEN_HASH_BYTES = 32
 _PER_PART = 100
@@ -49,7 +49,7 @@ class Role:
 
     @property
     def pattern_bytes(self) -> int:
-        """Length of all its patterns."""
+        """The total size of the namespace and service patterns in this role's grants."""
         return sum(len(each.namespace.encode() + each.service.encode()) for each in self.grants)
 
 
@@ -405,7 +405,8 @@ def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
 def _revoke_token(state: AccessState, id_: str) -> AccessDecision:
     token = state.tokens.get(id_)
     if token is None:
-        # "Not found" must not read as "revoked" to an operator hunting a leaked token.
+        # A token set in the configuration is valid but not stored here. Say so, or an operator
+        # revoking a leaked token could conclude that it no longer works.
         raise NotFoundError(
             f"there is no token {id_} to revoke: a token set by access.admin_token_hash stays "
             "valid until you remove that key from every node's configuration and restart the "

@@ -22,7 +22,9 @@ COPY_PAUSE_MS_MAX: Final = 600_000
 HANDOVER_PAUSE_MS: Final = 10_000
 RESIGNED_PAUSE_MS: Final = 3_000
 ALONE_MS: Final = 1_500
-"""Longer than the controller needs to detect a dead replica after its primary has."""
+"""How long a shard must stay below `min_in_sync` before its primary is replaced. The delay lets the
+controller notice if the replicas are dead, rather than unreachable from the primary.
+"""
 
 
 class MoveAttempts:

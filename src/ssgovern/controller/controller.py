@@ -173,7 +173,8 @@ class Controller:
                 outcomes.append(error)
                 continue
             if isinstance(request, NodeRegistration) and not decision.records:
-                # The node missed the response and cannot send heartbeats yet: count the retry.
+                # A retry: the node missed the response, so it has no session to send heartbeats
+                # with. Count the retry as a heartbeat.
                 self.soft.record_heartbeat(request.node, now_ms)
             for record in decision.records:
                 draft.replay(record)
@@ -184,12 +185,14 @@ class Controller:
     # --- periodic pass ---------------------------------------------------------------------
 
     def decide_pass(self, now_ms: float) -> Decision:
-        """Decide the fencing, promotions and moves that are due. Call again after replay.
+        """Decide the fencing, promotions and moves that are due.
 
-        The sentence is empty if there is nothing to log. Cheap when nothing changed.
+        Call again once the records are replayed. `Decision.sentence` is empty if there is nothing
+        to log. Cheap when nothing changed.
         """
         draft = Draft(self.state)
-        # Must precede fencing: a node fenced in this pass has no current away timer yet.
+        # Mark lost nodes before fencing. A node's away timer restarts only when its fencing is
+        # replayed, so a node fenced in this pass could otherwise be marked lost immediately.
         mark_lost_nodes(draft, self.soft, now_ms)
         fence_silent_nodes(draft, self.soft, self.rules, now_ms)
         remove_exited_replicas(draft, self.soft, self.rules)
@@ -209,7 +212,7 @@ class Controller:
         return self._with_alarm(draft.decision(), draft.state)
 
     def _with_alarm(self, decision: Decision, after: ClusterState) -> Decision:
-        """Add an alert to the sentence whenever the set of unavailable shards changes."""
+        """Add an alert to the decision's summary when the set of unavailable shards changes."""
         alarm = describe_unavailable(after)
         if alarm == self._last_alarm:
             return decision

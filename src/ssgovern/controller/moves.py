@@ -83,8 +83,8 @@ def _next_step(
     now_ms: float,
 ) -> tuple[str, PlacementRow | None]:
     if row.primary == NOBODY:
-        # The move cannot progress, so free its slot. Keep the target as a holder: it may have the
-        # only remaining copy of some entries.
+        # The move cannot progress, so stop counting it against `moves_max`. Keep the target as a
+        # holder: it may have the only remaining copy of some entries.
         return "aborted the move (there is no primary) of", rows.move_ended(row)
     if row.successor != NOBODY:
         if not state.nodes[row.successor].accepts_shards:
@@ -115,7 +115,8 @@ def _next_step(
         return "began to hand over", rows.handover_begun(row, row.incoming)
     if may_drop(row, outgoing):
         return "finished the move of", rows.dropped(row, outgoing)
-    # The outgoing copy cannot be dropped yet. Free the slot; `_drop_surplus` drops it later.
+    # The outgoing copy cannot be dropped yet. End the move so that another can start;
+    # `_drop_surplus` drops the copy later.
     return "added a copy of", rows.move_ended(row)
 
 
@@ -184,7 +185,10 @@ def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now
 def _successor(
     state: ClusterState, attempts: MoveAttempts, row: PlacementRow, count: dict[NodeId, int]
 ) -> NodeId:
-    """Pick the in-sync, staying replica with the fewest primaries, avoiding nodes in backoff."""
+    """Pick the in-sync replica that is primary of the fewest shards.
+
+    Leaving nodes are excluded, and nodes in backoff are picked last.
+    """
     able = [
         node for node in row.in_sync if node != row.primary and state.nodes[node].accepts_shards
     ]

@@ -57,13 +57,13 @@ class NodeRegistration:
     cluster_id: bytes = b""
     """The cluster that the node is configured to join; empty for any."""
     directory_cluster_id: bytes = b""
-    """The cluster its data directory belongs to; empty: none yet."""
+    """The cluster that the node's data directory belongs to; empty if it has not joined one."""
     formats: tuple[int, int] = (FORMAT_VERSION, FORMAT_VERSION_MAX)
-    """Oldest and newest format of cluster metadata that it understands."""
+    """The oldest and newest formats of cluster metadata that the node supports."""
     capabilities: tuple[str, ...] = ()
     """The capabilities whose entries the node can apply."""
     damaged: tuple[ShardId, ...] = ()
-    """Shards whose local log is damaged or lost. The node loses its eligibility for them."""
+    """Shards whose local log is damaged or lost. The node is removed from their eligible sets."""
     candidate: bool = False
     access: AccessState = EMPTY_ACCESS
     """The node's users, tokens and roles. Used only if it founds the cluster; never sent."""
@@ -212,7 +212,10 @@ def _check_identity(
 
 
 def add_fencing(draft: Draft, rules: Rules, fenced: Sequence[NodeId], why: str) -> None:
-    """Fence nodes in one record, so that their order does not affect which stay eligible."""
+    """Fence several nodes in one record.
+
+    If they were fenced one by one, only the last ones would stay eligible for promotion.
+    """
     gone: Collection[NodeId] = frozenset(fenced)
     minimum = draft.state.settings.min_in_sync
     changed = [
@@ -269,8 +272,8 @@ def fence_silent_nodes(draft: Draft, soft: SoftState, rules: Rules, now_ms: floa
 def remove_exited_replicas(draft: Draft, soft: SoftState, rules: Rules) -> None:
     """Remove exited nodes from the in-sync sets of shards for which they are replicas.
 
-    They block commits until removed, and a replica needs no lease. Shards for which they are
-    primary must wait for the lease to expire.
+    An exited replica blocks commits, and removing it is safe even before its lease expires. An
+    exited primary is replaced only after its lease has expired.
     """
     minimum = draft.state.settings.min_in_sync
     gone = {

@@ -37,7 +37,7 @@ class Move(NamedTuple):
 
 
 def shares(zones: Mapping[str, list[NodeId]], shards: int, copies: int) -> dict[NodeId, Share]:
-    """Return each node's share: as even as the rule about zones allows."""
+    """Return each node's share of copies, as even as spreading shards over zones allows."""
     spread = min(copies, len(zones))
     least = {zone: shards if len(zones) <= copies else 0 for zone in zones}
     most = {zone: shards * min(len(zones[zone]), copies - spread + 1) for zone in zones}
@@ -125,7 +125,7 @@ class CopyBalance:
         return best
 
     def allows(self, shard: ShardId, source: NodeId, target: NodeId) -> bool:
-        """Whether a copy may go from one node to another without losing a zone."""
+        """Whether moving a copy from `source` to `target` preserves the shard's zone spread."""
         holders = self.holders[shard]
         if target in holders:
             return False

@@ -33,7 +33,10 @@ class InSyncRequest:
 
 @dataclass(frozen=True, slots=True)
 class Resigned:
-    """A primary has stopped for its successor, and all its entries are committed."""
+    """A primary has stopped accepting writes so that another node can take over.
+
+    In a requested hand-over, the primary first commits its pending entries if it can.
+    """
 
     shard: ShardId
     node: NodeId

@@ -32,7 +32,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
 
 _SHARDS = "\0"
-"""Placeholder for the shard numbers in a sentence."""
+"""Placeholder for the shard numbers in a log line."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -53,7 +53,7 @@ class PlacementRow:
     incoming: NodeId = NOBODY
     """The target of a move, which is catching up."""
     outgoing: NodeId = NOBODY
-    """Dropped when `incoming` is in sync."""
+    """The source of a move, whose copy is dropped once `incoming` is in sync."""
     successor: NodeId = NOBODY
     """The target of a hand-over, promoted when the primary resigns."""
 
@@ -122,10 +122,10 @@ def promoted_unclean(row: PlacementRow, node: NodeId) -> PlacementRow:
 
 
 def with_in_sync(row: PlacementRow, in_sync: Iterable[NodeId], min_in_sync: int) -> PlacementRow:
-    """Replace the in-sync set. Removed members become eligible if it is below `min_in_sync`.
+    """Replace the in-sync set. If the primary is removed, the shard has no primary.
 
-    They hold every committed entry, and nothing more commits below the minimum. If the primary is
-    removed, the shard has no primary.
+    If the new set is smaller than `min_in_sync`, the removed members stay eligible for promotion:
+    they hold every committed entry, and no further entry can commit.
     """
     now = _sorted(in_sync)
     eligible: tuple[NodeId, ...] = ()
@@ -153,7 +153,7 @@ def without_eligible(row: PlacementRow, node: NodeId) -> PlacementRow:
 
 
 def move_begun(row: PlacementRow, incoming: NodeId, outgoing: NodeId) -> PlacementRow:
-    """Add a holder that will replace `outgoing`, or add a copy if that is NOBODY."""
+    """Add `incoming` as a holder: to replace `outgoing`, or as an extra copy if that is NOBODY."""
     return replace(
         row,
         version=row.version + 1,
@@ -184,7 +184,7 @@ def move_ended(row: PlacementRow) -> PlacementRow:
 
 
 def handover_begun(row: PlacementRow, successor: NodeId) -> PlacementRow:
-    """Ask the primary to stop in favour of another."""
+    """Start a hand-over, which asks the primary to resign in favour of `successor`."""
     return replace(row, version=row.version + 1, successor=successor)
 
 

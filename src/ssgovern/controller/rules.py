@@ -1,7 +1,7 @@
 """The controller's safety rules, and the building blocks of a decision. Pure.
 
-Each rule is a small method, so a mutant can override it to prove that the random walk detects the
-bug.
+Each rule is a small method, so a mutation test can override it with a faulty version and check that
+the randomised tests detect the bug.
 """
 
 from __future__ import annotations
@@ -118,8 +118,9 @@ def counted(number: int, what: str) -> str:
 def add_promotions(draft: Draft, soft: SoftState, rules: Rules) -> None:
     """Promote a primary for each shard that lacks one, where possible.
 
-    Any in-sync member is safe; the highest log position loses the fewest unacknowledged writes.
-    Ties avoid suspected nodes, which would block the shard until they are fenced too.
+    Any in-sync member is safe; the one with the highest log position loses the fewest
+    unacknowledged writes. On a tie, avoid nodes suspected to be down: a dead primary would block
+    the shard until it is fenced too.
     """
     state = draft.state
     doubtful = soft.doubtful()

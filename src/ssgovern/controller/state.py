@@ -62,7 +62,7 @@ class NodeRow:
     live: bool = True
     leaving: bool = False
     lost: bool = False
-    """Away for so long that its shards are copied elsewhere."""
+    """The node has been fenced for so long that its shards are copied to other nodes."""
     candidate: bool = False
 
     @property
@@ -72,7 +72,7 @@ class NodeRow:
 
     @property
     def stays(self) -> bool:
-        """Whether this node's copies count: it is neither leaving nor lost."""
+        """Whether the node is neither leaving nor lost, so its copies need no replacement."""
         return not self.leaving and not self.lost
 
 
@@ -222,7 +222,7 @@ class ClusterState:
         return found is not None and found.live
 
     def is_session(self, node: NodeId, session: int) -> bool:
-        """Whether this is a node's session, and not fenced."""
+        """Whether `session` is the node's current session and is not fenced."""
         found = self.nodes.get(node)
         return found is not None and found.live and found.session == session
 

@@ -6,7 +6,10 @@ from typing import NamedTuple
 
 
 class LogPosition(NamedTuple):
-    """`(epoch, revision)`: equal positions mean equal prefixes. `(0, 0)` is before everything."""
+    """The position of an entry in a shard's log. `(0, 0)` precedes all entries.
+
+    Two logs that contain the same position are identical up to it.
+    """
 
     epoch: int
     revision: int

@@ -50,6 +50,7 @@ def _regex_of_part(pattern: str) -> str:
     first, *others = map(re.escape, pattern.split("*"))
     if not others:
         return first
-    # The first match of each piece is enough, so atomic groups prevent backtracking.
+    # Matching each literal at its first occurrence never misses a match, so atomic groups can
+    # safely disable backtracking.
     pieces = "".join(f"(?>[^{_JOINT}]*?{piece})" for piece in others[:-1] if piece)
     return f"{first}{pieces}[^{_JOINT}]*{others[-1]}"

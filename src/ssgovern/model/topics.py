@@ -30,7 +30,7 @@ class Usage(NamedTuple):
     rejection: str = ""
     """Why the newest version received is not in use; empty if it is."""
     rejected_revision: int = 0
-    """The revision at which that version was published."""
+    """The revision at which the rejected version was published."""
 
 
 UNVERSIONED = Usage()

@@ -165,8 +165,8 @@ class Raft:
             self.leader.on_tick()
             self._step_down_if_finished()
         elif self._elapsed() >= self._timeout_ticks:
-            # A node that cannot persist its vote cannot win, and its rising terms would disrupt the
-            # other candidates.
+            # Do not campaign until the current term is on disk. A node that cannot persist its vote
+            # cannot win, and its rising terms would disrupt the other candidates.
             is_able = self._durable_term == self.term
             if is_able and self.state.log.may_campaign(self.id):
                 self._pre_campaign()

@@ -48,7 +48,8 @@ class RaftFollower:
         log = self._state.log
         prev_index, prev_term, entries = message.prev_index, message.prev_term, message.entries
         if prev_index < log.commit:
-            # The committed part equals every leader's log; parts of it may be compacted away.
+            # Skip the entries that we have committed: they match every leader's log, and we may
+            # have compacted them already.
             skipped = log.commit - prev_index
             if len(entries) <= skipped:
                 self._answer(message, log.commit)
@@ -64,8 +65,9 @@ class RaftFollower:
         self._answer(message, last_new)
 
     def _store(self, entries: tuple[RaftEntry, ...]) -> None:
-        """Append new entries. Truncate only on a conflict, since the append may be a delayed
-        one.
+        """Append new entries, truncating the log only where an entry conflicts.
+
+        A delayed append must not remove the entries that a later append has added.
         """
         log = self._state.log
         for entry in entries:
@@ -76,7 +78,7 @@ class RaftFollower:
             log.append(entry)
 
     def _follow_commit(self, commit: int, last_new: int) -> None:
-        # Entries after `last_new` may come from another leader.
+        # Our entries after `last_new` may come from an earlier leader, so do not commit them.
         self._state.log.commit_to(min(commit, last_new))
 
     def _cut(self, first: int) -> None:
@@ -138,7 +140,8 @@ class RaftFollower:
             self._answer(message, log.commit)
             return
         if self._holds(message):
-            # The log covers the snapshot. Later entries may be acknowledged and must be kept.
+            # The log already has the snapshot's last entry. Installing the snapshot would discard
+            # later entries, which we may have acknowledged.
             log.commit_to(message.index)
             self._answer(message, message.index)
             return

@@ -98,12 +98,16 @@ class Leader:
         if log.config_index > log.commit or log.config.is_joint:
             return Refusal.CHANGE_IN_PROGRESS
         if log.commit < self.term_start:
-            # Until then we do not know whether the last change is committed (Ongaro's fix).
+            # Until an entry of this term commits, an earlier leader's membership change may still
+            # be uncommitted (Ongaro's fix).
             return Refusal.TERM_NOT_COMMITTED
         return None
 
     def _has_responded(self, node: NodeId) -> bool:
-        """Whether a node has responded in this term. A new leader assumes that all are alive."""
+        """Whether a node has responded in this term.
+
+        `acked_tick` cannot show this, because a new leader initialises it to the current tick.
+        """
         peer = self.progress.get(node)
         return node == self._state.id if peer is None else bool(peer.match or peer.round)
 
@@ -162,7 +166,8 @@ class Leader:
     def on_tick(self) -> None:
         state = self._state
         if self.lease_ticks_left() <= 0:
-            # CheckQuorum: others may have a leader by now, and nothing we do can be confirmed.
+            # CheckQuorum: without a majority we cannot commit entries or confirm reads, and the
+            # other nodes may have elected a new leader.
             self.finished = "a majority is silent"
             return
         if self.transferee is not None and state.now >= self._transfer_until:
@@ -262,7 +267,10 @@ class Leader:
             self._on_config_committed()
 
     def _may_count(self, index: int) -> bool:
-        """An entry of an older term may be on a majority and still be replaced (5.4.2)."""
+        """Whether an entry may be committed by counting replicas: only in the current term.
+
+        An entry of an older term may be on a majority and still be replaced (5.4.2).
+        """
         return self._state.log.term_at(index) == self._state.term
 
     def _on_config_committed(self) -> None:

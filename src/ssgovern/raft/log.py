@@ -81,8 +81,9 @@ class RaftLog:
     def may_campaign(self, node: NodeId) -> bool:
         """Whether a node is a voter in the last committed config or any later one.
 
-        A node removed by an uncommitted entry must still campaign, because nodes that lack the
-        entry cannot get its vote (thesis 4.2.2).
+        A node whose removal is uncommitted may be the only one that can win: nodes that lack the
+        removal entry still need its vote, which it refuses because their logs are older (thesis
+        4.2.2).
         """
         for at, config in reversed(self._configs):
             if config.is_voter(node):
@@ -169,8 +170,9 @@ class RaftLog:
         return found
 
     def compact(self, index: int, payload: bytes, keep: int) -> None:
-        """Replace the log up to `index` with a snapshot, but retain `keep` entries for
-        followers.
+        """Replace the log up to `index` with a snapshot.
+
+        The last `keep` of those entries stay in memory for slightly lagging followers.
         """
         term = self.term_at(index)
         assert self.snapshot.index < index <= self.applied, f"no snapshot at {index}: {self!r}"
@@ -185,7 +187,7 @@ class RaftLog:
         self.base_index, self.base_term = base, base_term
 
     def install(self, snapshot: Snapshot) -> None:
-        """Replace the whole log with a leader's snapshot that it does not cover."""
+        """Replace the whole log with a leader's snapshot whose last entry this log lacks."""
         assert snapshot.index > self.commit, f"{snapshot.index} is below: {self!r}"
         self.snapshot = self._installed = snapshot
         self._entries.clear()

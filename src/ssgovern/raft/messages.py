@@ -16,7 +16,7 @@ Payload: TypeAlias = bytes | RaftConfig | None
 
 
 class RaftEntry(NamedTuple):
-    """One entry of the log. Equal (index, term) means an equal entry and an equal prefix."""
+    """One log entry. Two logs that share an (index, term) are identical up to that entry."""
 
     index: int  # type: ignore[assignment]  # not tuple.index
     term: int

@@ -44,14 +44,14 @@ class FollowerProgress:
         self.waiting = False
         """A probe or snapshot piece is in flight; pause until a response or the next heartbeat."""
         self.needs_probe = False
-        """Something may have been lost: send an append, even an empty one, to find out."""
+        """An append or its response may be lost: send another append, even an empty one."""
         self.in_flight: deque[int] = deque()
         """Last indexes of the appends that were not answered."""
         self.commit_sent = 0
         self.acked_tick = now
         """Our tick when we sent the last heartbeat that the node answered."""
         self.round = 0
-        """The last heartbeat round that it answered."""
+        """The last heartbeat round that the follower answered."""
         self.snapshot: Snapshot | None = None
         self.offset = 0
 

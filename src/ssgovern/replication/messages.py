@@ -120,8 +120,8 @@ class Appended:
     epoch: int
     held: int
     version: int = 0
-    """The replica's row version at send time. Distinguishes its current copy from an earlier one if
-    the shard was moved away and back.
+    """The latest version of the shard's row that the replica has seen. If the shard was moved away
+    and back, the primary uses it to ignore responses about the deleted copy.
     """
 
 

@@ -47,7 +47,7 @@ class Proposal:
         self.waiter = waiter
 
     def answer(self, outcome: Outcome) -> None:
-        """Notify the waiter and release it, since the entry may stay in the log for a long time."""
+        """Notify the waiter, then drop the reference so that the log does not keep it alive."""
         waiter, self.waiter = self.waiter, NO_WAITER
         waiter.on_outcome(self, outcome)
 

@@ -46,9 +46,13 @@ class ReplicaProgress:
     def __init__(self, node: NodeId, node_epoch: int, tail: int, now_ms: int, since: int) -> None:
         self.node = node
         self.since = since
-        """Responses with a lower row version are ignored: they may describe a dropped copy."""
+        """The lowest row version accepted in a response. Older responses may describe a copy of the
+        shard that the replica has since deleted.
+        """
         self.goal = tail
-        """The log's tail at `goal_ms`. Lag is measured from then until the replica reaches it."""
+        """The primary's tail at `goal_ms`. Until the replica reaches this revision, its lag is the
+        time since `goal_ms`.
+        """
         self.goal_ms = now_ms
         self.in_flight: deque[int] = deque()
         """The last revision of each append in flight."""

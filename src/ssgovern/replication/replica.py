@@ -108,7 +108,8 @@ class ReplicaLog:
     def on_disk(self) -> int | None:
         """The revision up to which disk matches memory, or None while a truncation is pending.
 
-        A record written before the truncation would refer to the entries being removed.
+        Until the truncation is written, the disk still holds the discarded entries, and a WAL
+        record that names a revision could refer to one of them.
         """
         return None if self._cut > self.persisted else self._synced
 
@@ -171,8 +172,8 @@ class ReplicaLog:
                 return effects
         self._story.append(f"snapshot at {position} replaces {self.log!r}")
         if self._pending:
-            # Pending writes may still fail and cannot be rolled back after the snapshot, so write
-            # the epoch promise again.
+            # The epoch promise may be in a pending write that can still fail. Installing the
+            # snapshot discards the state needed for a rollback, so write the promise again.
             self._promised = self._pending[0].promised
             effects = self._adopt(self.epoch)
         self.log.reset(position)

@@ -72,7 +72,7 @@ class ReplicationSettings(NamedTuple):
     """A member that lags for longer is removed from the in-sync set."""
     snapshot_ticks_max: int = 20
     catch_up_ticks_max: int = 120
-    """A replica that is silent for longer no longer extends log retention."""
+    """The log stops keeping extra entries for a replica that is silent for more ticks than this."""
     retains: bool = True
     """Keep entries in the `ShardLog`. False only if the shard can never get a replica."""
 
@@ -274,10 +274,11 @@ class ReplicatedPrimary:
         return effects
 
     def release(self, retain: int) -> None:
-        """Compact committed entries except the last `retain`. Older ones need a snapshot.
+        """Compact committed entries except the last `retain`.
 
-        More are kept while a replica catches up. Otherwise a busy shard would compact the entries
-        after a snapshot before it is installed, and send snapshots forever.
+        A replica that needs a compacted entry gets a snapshot. More entries are kept while a
+        replica catches up. Otherwise, on a busy shard, the entries after a snapshot would be gone
+        by the time the replica installed it, and the replica would need snapshots forever.
         """
         following = [
             progress.matched
@@ -307,7 +308,8 @@ class ReplicatedPrimary:
         # would double the number of messages under load.
         self._send_to(progress, effects, allow_empty=False)
         if self._pending_change is None and self._joins(progress):
-            # Do not wait for the tick: a move, or a shard below `min_in_sync`, may be blocked.
+            # Propose adding the replica now, not at the next tick: a shard move may be waiting for
+            # it, or writes may be blocked by `min_in_sync`.
             self._pending_change = self._propose_in_sync(
                 (*self.in_sync, Member(progress.node, progress.node_epoch))
             )
@@ -376,7 +378,7 @@ class ReplicatedPrimary:
         return effects + self.replicate()
 
     def on_settings(self, settings: ReplicationSettings) -> list[Effect]:
-        """Apply new settings. Call before passing any row that was decided under them."""
+        """Apply new settings. Call before `on_assigned` with a row based on these settings."""
         self._settings = settings
         committed = self._advance()
         return [Commit(self.shard, committed)] if committed else []
@@ -406,7 +408,8 @@ class ReplicatedPrimary:
         for progress in self._progress.values():
             progress.on_tick(self._settings.snapshot_ticks_max)
             if self._pending_change is None and self._is_outdated(progress):
-                # Probe for a new session: a replica that is up to date sends nothing by itself.
+                # Probe the replica to learn its new session. It is up to date, so it would
+                # otherwise get no append to respond to.
                 progress.reset(progress.node_epoch, self.tail)
             self._send_to(progress, effects)
         desired = self._desired_in_sync(now_ms)
@@ -428,8 +431,9 @@ class ReplicatedPrimary:
             progress = before.get(node)
             node_epoch = node_epochs.get(node, 0)
             if progress is None:
-                # An in-sync member has kept its copy since it joined. Other replicas may still drop
-                # theirs when they apply earlier rows.
+                # An in-sync member has kept its copy since it joined, so all its responses count.
+                # Any other replica may still apply an older row that makes it delete its copy, so
+                # its responses count only from this row version on.
                 since = 0 if node in node_epochs else row.version
                 progress = ReplicaProgress(node, node_epoch, self.tail, now_ms, since)
             elif node_epoch > progress.node_epoch:
@@ -595,7 +599,8 @@ class ReplicatedPrimary:
     def _may_join(self, progress: ReplicaProgress) -> bool:
         """Whether a replica is live and has every entry that any primary may have committed.
 
-        A rejected proposal would make commits wait for the replica until the next row version.
+        The controller would reject a set with a fenced replica, yet commits would wait for that
+        replica until the row version changes.
         """
         return (
             progress.confirmed

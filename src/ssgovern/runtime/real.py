@@ -242,7 +242,9 @@ class _OpenFile:
         """The offset of the next append, which excludes preallocated space."""
         self.reserved = False
         self.dirty = True
-        """May have unsynced bytes. True at first: another process may have written them."""
+        """Whether the file may have unsynced bytes. Initially true, because an earlier process may
+        have written without syncing.
+        """
 
     def write(self, chunks: Sequence[bytes]) -> None:
         self.dirty = True
@@ -362,7 +364,7 @@ def _sync_directory(descriptor: int) -> None:
     try:
         _sync(descriptor, os.fsync)
     except SyncError as error:
-        # There is no alternative on file systems that cannot sync directories.
+        # Ignore the error if the file system does not support syncing directories.
         if error.errno not in _NO_DIRECTORY_SYNC:
             raise
 

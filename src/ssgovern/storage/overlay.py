@@ -60,7 +60,7 @@ class OverlayDisk:
         self._own(name)[offset : offset + len(written)] = written
 
     async def reserve(self, name: str, size: int) -> None:
-        """Do nothing: it is a hint."""
+        """Do nothing: preallocation is optional."""
 
     async def sync(self, name: str) -> None:
         """Do nothing: a dry run needs no durability."""

@@ -47,7 +47,7 @@ def is_segment_leftover(name: str, suffix: str) -> bool:
 
 
 class SegmentFile(NamedTuple):
-    """A segment as found. `end_lsn` is where the next one begins, None for the last."""
+    """A segment file on disk. `end_lsn` is the next segment's base LSN, or None for the last."""
 
     name: str
     header: SegmentHeader

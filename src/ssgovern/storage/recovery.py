@@ -73,10 +73,11 @@ class RecoveryProgress(NamedTuple):
 
 @dataclass(slots=True)
 class WalSegment:
-    """A live segment. `last` maps each shard with entries or cuts here to its resulting tail.
+    """A WAL segment that has not been released.
 
-    A snapshot of the same log at or after that position covers all of the shard's surviving entries
-    in this segment, even if higher revisions were truncated or replaced in it.
+    `last` maps each shard with entries or cuts in this segment to its log tail after them. Once the
+    shard has a snapshot of the same log at or after that position, it no longer needs the segment:
+    any higher revisions in the segment were truncated or replaced.
     """
 
     sequence: int
@@ -91,8 +92,8 @@ class WalSegment:
     def on_recovered(self, kind: int, shard: int, position: LogPosition) -> None:
         """Update `last` for a recovered entry or cut.
 
-        Only a cut moves it back. A lower entry may come from a `write_again` that a crash
-        interrupted, in which case the later entries are still valid.
+        Only a cut moves `last` backwards. An entry at a lower position may be a copy from a
+        `Wal.write_again` that a crash interrupted, in which case the later entries are still valid.
         """
         if kind == CUT or position > self.last.get(shard, ORIGIN):
             self.last[shard] = position

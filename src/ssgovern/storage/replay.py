@@ -82,8 +82,9 @@ class ShardReplay:
                 return
             self._truncate(revision - 1)
         elif revision != end + 1:
-            # A gap is either data loss, or follows a torn `write_again` that was later repeated in
-            # full. `_has_snapshot` decides once all records are replayed.
+            # A gap in revisions means either lost entries, or that a crash interrupted
+            # `Wal.write_again` and a complete copy follows later in the WAL. `_has_snapshot` checks
+            # for lost entries once all records are replayed.
             self._restart(revision - 1, None)
         if epoch < self.tail.epoch:
             raise self._corruption(f"entry {record.position!r} follows {self.tail!r}")
@@ -158,7 +159,8 @@ class ShardReplay:
             )
         epoch = self._epoch_at(snapshot.revision)
         if epoch is None:
-            # The base epoch is unknown, so decide by the first remaining entry.
+            # The epoch at the snapshot's revision is unknown, so use the next entry: it can follow
+            # the snapshot only if its epoch is not older.
             return bool(self._kept) and self._kept[0].epoch >= snapshot.epoch
         return epoch == snapshot.epoch
 

@@ -181,7 +181,7 @@ def salvage(
         _note_hole(found, salvagers, Hole("wal", 0, "there is no log any more"))
     lost = {bad.shard: bad for bad in found.bad_snapshots}
     for shard, salvager in enumerate(salvagers):
-        # Call before reading `doubt`: this may find a gap after the snapshot.
+        # Call `entries` before reading `doubt`, which it sets if a gap follows the snapshot.
         entries = salvager.entries()
         left = ShardSalvaged(shard, good.get(shard), entries, salvager.doubt)
         bad = lost.get(shard)
@@ -197,7 +197,8 @@ def _read_snapshots(disk: Disk, identity: bytes, found: Salvage) -> dict[int, Sn
     try:
         listed = listed_shards(disk, identity)
     except CorruptionError as error:
-        # Reported at ORIGIN, so that a damaged list puts no shard in doubt.
+        # The list of snapshots holds no shard data. Report it at position ORIGIN, so that no shard
+        # is suspected of having lost entries.
         found.bad_snapshots.append(BadSnapshot(LIST, 0, ORIGIN, error.message))
     for name in disk.names():
         named = snapshot_named(name)
@@ -261,7 +262,7 @@ def _read_headers(
         check_identity(header.identity, identity, name=name)
         headers.append((name, header))
         found.end_lsn = max(found.end_lsn, header.base_lsn, header.synced_lsn)
-    # Allow for the LSNs of segments with unreadable headers.
+    # Segments with unreadable headers have unknown LSNs, so add all file sizes for an upper bound.
     found.end_lsn += file_bytes
     return headers
 

@@ -115,7 +115,7 @@ class Wal:
 
     @property
     def last_synced_lsn(self) -> int:
-        """All records below it are durable."""
+        """The LSN below which all records are durable."""
         return self._state.synced_lsn
 
     @property
@@ -149,8 +149,9 @@ class Wal:
     async def write_again(self, entries: Sequence[LogEntry]) -> int:
         """Copy live entries to the end of the log, so that older segments can be released.
 
-        `entries` must be all of their shards' entries after the snapshots. Returns the sequence
-        number of the first segment that they still need. Raises like `append`.
+        For each shard included, `entries` must hold every entry after that shard's snapshot.
+        Returns the sequence number of the oldest segment that may hold the copies. Raises like
+        `append`.
         """
         sequence = self._state.segments[-1].sequence
         await self.append(entries)
@@ -207,7 +208,8 @@ class Wal:
         if self._deferred:
             # An installed snapshot's cut record may be among the deferred entries.
             return 0
-        # Fix the bound now: `snapshotted` does not cover concurrent appends.
+        # Choose the last segment to remove before awaiting: `snapshotted` does not cover entries
+        # that are appended meanwhile.
         end = segments[-1].sequence if before is None else min(before, segments[-1].sequence)
         while segments[0].sequence < end and _covers(snapshotted, segments[0]):
             self._refuse_if_failed()
@@ -227,7 +229,8 @@ class Wal:
         self._refuse_if_failed()
         if self._busy:
             raise StorageFailedError("another call on the log is under way or was cancelled")
-        # Stays set on cancellation, because the file's length is then unknown.
+        # If the call is cancelled, the file's length is unknown, so `_busy` stays set and later
+        # writes fail.
         self._busy = True
         try:
             await work()

@@ -49,7 +49,7 @@ def key_from_wire(key: model_pb2.ServiceKey) -> ServiceKey:
 
 
 def reach_to_wire(reach: Reach | None) -> list[model_pb2.ServiceKey]:
-    """Encode a reach for a request. None means all services."""
+    """Encode the service patterns that a request is limited to. None means all services."""
     return [] if reach is None else list(map(key_to_wire, reach.patterns))
 
 
@@ -107,7 +107,7 @@ def instance_from_wire(message: model_pb2.Instance) -> Instance:
 
 
 def own_from_wire(message: model_pb2.Instance) -> Instance:
-    """Return an instance as its owner registered it, without operator decisions."""
+    """Return an instance with its registered weight and metadata, ignoring operator overrides."""
     instance = instance_from_wire(message)
     own = message.own
     if own.HasField("weight"):

@@ -106,7 +106,7 @@ class FrameReader:
         self._buffer: bytes | bytearray = b""
         self._offset = 0
         self.body_bytes_max = body_bytes_max
-        """May be raised between two frames."""
+        """The largest frame body accepted. The caller may increase it between frames."""
 
     @property
     def buffered_bytes(self) -> int:
