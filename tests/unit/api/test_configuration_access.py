@@ -75,6 +75,7 @@ def test_items_read_as_topics_require_the_same_right() -> None:
                 (MessageType.SUBSCRIBE, native_pb2.SubscribeRequest(service=topic)),
                 (MessageType.SUBSCRIBE, native_pb2.SubscribeRequest(pattern=pattern)),
                 (MessageType.LIST_SERVICES, listing),
+                (MessageType.CHANGES, native_pb2.ChangesRequest(pattern=pattern)),
             ):
                 with pytest.raises(Exception, match="config-read"):
                     await strange.ask(type_, request)

@@ -126,6 +126,10 @@ def _list_services(access: Access, principal: Principal | None, body: bytes) -> 
     access.reach_like(principal, decode(native_pb2.ListServicesRequest, body).group)
 
 
+def _changes(access: Access, principal: Principal | None, body: bytes) -> None:
+    access.reach_like(principal, decode(native_pb2.ChangesRequest, body).pattern.group)
+
+
 def _events(access: Access, principal: Principal | None, body: bytes) -> None:
     request = decode(native_pb2.EventsRequest, body)
     namespace, group, service = request.namespace, request.group, request.service
@@ -184,7 +188,7 @@ GUARDS: dict[int, Guard] = {
     MessageType.NAMESPACES: _somewhere("read"),
     MessageType.FIND_INSTANCES: _somewhere("read"),
     MessageType.RENEW: _somewhere("register"),
-    MessageType.CHANGES: _somewhere("read"),
+    MessageType.CHANGES: _changes,
     MessageType.SUBSCRIBE: _subscribe,
     MessageType.SUBSCRIBERS: _subscribers,
     MessageType.AWAIT_APPLIED: _await_applied,

@@ -116,7 +116,7 @@ def _changes(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(native_pb2.ChangesRequest, body)
-    reach = connection.reach(request.reach)
+    reach = connection.reach(request.reach, like=request.pattern.group)
     response = changes_of(connection.host.registry, request, reach)
     connection.reply(MessageType.CHANGES, request_id, response.SerializeToString())
 
