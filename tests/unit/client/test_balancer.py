@@ -187,3 +187,11 @@ def test_pauses_grow_with_jitter_to_a_limit() -> None:
         assert most / 2 <= backoff.next_pause_s() <= most
     backoff.reset()
     assert backoff.next_pause_s() <= 0.1
+
+
+def test_an_instance_may_fail_for_days() -> None:
+    """The doubled backoff does not overflow."""
+    chooser = balancer()
+    for minute in range(2_000):
+        chooser.report_failure("i1", minute * AVOID_MOST_S)
+    assert counts(chooser, [instance(1), instance(2)], 4, now_s=1_999 * AVOID_MOST_S) == {"i2": 4}

@@ -91,7 +91,8 @@ class Balancer:
             failure.at_s = now_s
             return
         avoid_s = min(AVOID_MOST_S, AVOID_FIRST_S * 2.0**failure.count)
-        failure.count += 1
+        if avoid_s < AVOID_MOST_S:
+            failure.count += 1
         failure.at_s = now_s
         failure.avoid_until_s = now_s + avoid_s
 
