@@ -261,6 +261,8 @@ class MessageAssembler:
         key = (kind, type_, request_id)
         parts = self._parts.get(key)
         if flags & FLAG_MORE:
+            if not body:
+                raise RemoteProtocolError("an empty frame announces further parts")
             self._bytes += len(body)
             if self._bytes > self._bytes_max:
                 raise RemoteProtocolError(

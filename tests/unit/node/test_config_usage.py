@@ -134,3 +134,15 @@ def test_instance_overrides_service_overrides_group_overrides_namespace() -> Non
         assert layers.explain("pool_size").scope == "service", "the value that is in use"
 
     with_clients(body)
+
+
+def test_binary_content_is_a_fault_of_its_item_alone() -> None:
+    """The other items of a prefix stay usable."""
+
+    async def body(admin: Registry, program: Registry) -> None:
+        await admin.configuration.publish("app.bin", b"\xff\xfe\x00")
+        items = await program.config_prefix("app")
+        assert list(items.values) == [ITEM]
+        assert "UTF-8" in items.faults["app.bin"]
+
+    with_clients(body)

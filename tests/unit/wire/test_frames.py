@@ -116,3 +116,9 @@ def test_no_flipped_bit_passes_a_checked_frame() -> None:
     with pytest.raises(RemoteProtocolError, match="checksum") as refused:
         reader.next_frame()
     assert refused.value.retry is Retry.SAME_NODE
+
+
+def test_an_empty_part_of_a_message_is_rejected() -> None:
+    """Empty parts would use memory without counting towards the limit."""
+    with pytest.raises(RemoteProtocolError, match="empty"):
+        MessageAssembler().add((Kind.PUSH, FLAG_MORE, 1, 0, b""))

@@ -128,7 +128,7 @@ async def transfer(
     target: Target, shard: int | None, node: str | None, controller: str | None
 ) -> int:
     """Make NODE the primary of SHARD, or a candidate the controller."""
-    if (controller is None) == (shard is None or node is None):
+    if (node is None) if controller is None else (shard is not None):
         raise InvalidArgumentError("pass SHARD and NODE, or --controller NODE", field="node")
     async with connected(target) as registry:
         if controller is not None:

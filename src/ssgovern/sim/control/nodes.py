@@ -284,14 +284,14 @@ class ControlNode:
     ) -> None:
         try:
             if self.controller is None:
-                raise UnsupportedTypeError("this not ade is not a candidate")
+                raise UnsupportedTypeError("this node is not a candidate")
             answer(await self.controller.on_request(source, type_, body))
         except SsGovernError as error:
             answer(error)
 
     async def _local(self, type_: int, body: bytes) -> bytes:
         if self.controller is None:
-            raise UnavailableError("this not ade is not a candidate")
+            raise UnavailableError("this node is not a candidate")
         return await self.controller.on_request(self.node, type_, body)
 
     def _on_role(self) -> None:

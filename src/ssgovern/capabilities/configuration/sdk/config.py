@@ -15,7 +15,7 @@ from ssgovern.capabilities.configuration.sdk.following import ItemFollower, Item
 from ssgovern.capabilities.configuration.sdk.model import converted, unknown_names
 from ssgovern.capabilities.configuration.sdk.syntax import plain_value
 from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
-from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import Usage
 
@@ -28,9 +28,15 @@ OnChange = Callable[[T, T], object]
 
 def parse_version(version: ConfigVersion, model: type[T] | None) -> T:
     """Parse a version's content and convert it to `model`. Raises InvalidArgumentError."""
-    if model in (str, bytes):
-        return cast("T", version.text if model is str else version.content)
-    value = plain_value(version.text, version.type)
+    if model is bytes:
+        return cast("T", version.content)
+    try:
+        text = version.text
+    except UnicodeDecodeError:
+        raise InvalidArgumentError("the content is not UTF-8: read it as `bytes`") from None
+    if model is str:
+        return cast("T", text)
+    value = plain_value(text, version.type)
     if model is None:
         return cast("T", value)
     if unknown := unknown_names(value, model):
