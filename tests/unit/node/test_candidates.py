@@ -38,14 +38,19 @@ class FakeLog:
         return 1
 
 
-def change(log: FakeLog, wanted: AddCandidate | RemoveCandidate) -> tuple[str, list[list[int]]]:
+def change(
+    log: FakeLog, wanted: AddCandidate | RemoveCandidate, *, is_applied: bool = True
+) -> tuple[str, list[list[int]]]:
     """Run the change; return its message and the announced member lists, or raise its error."""
     state = ClusterState(4)
-    state.nodes[NEW] = NodeRow(NEW, "n4", "d:1", "", b"d", b"boot", 1)
+    row = NodeRow(NEW, "n4", "d:1", "", b"d", b"boot", 1)
+    if is_applied:
+        state.nodes[NEW] = row
     told: list[list[int]] = []
     outcome: list[str | Exception] = []
 
     async def tell(members: tuple[NodeId, ...]) -> None:
+        state.nodes[NEW] = row
         told.append(list(members))
 
     async def main(_: SimRuntime) -> None:
@@ -70,6 +75,13 @@ def test_adding_a_candidate_waits_for_catch_up() -> None:
     assert told == [[1, 2, 3, 4]]
     assert log.candidates == (1, 2, 3, 4)
     assert log.learners == ()
+
+
+def test_a_node_can_be_added_while_its_registration_is_being_applied() -> None:
+    """The operator may have seen the node in a follower's status; other ids stay unknown."""
+    assert change(FakeLog(0), AddCandidate(NEW), is_applied=False)[1] == [[1, 2, 3], [1, 2, 3, 4]]
+    with pytest.raises(NotFoundError, match="no node 9"):
+        change(FakeLog(0), AddCandidate(NodeId(9)))
 
 
 def test_adding_a_candidate_times_out() -> None:

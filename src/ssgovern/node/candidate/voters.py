@@ -57,6 +57,10 @@ async def _add(
     node: NodeId,
     record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
+    if node not in state.nodes:
+        # A follower can show a new node before the controller has applied its registration. This
+        # request changes nothing, and is answered only after the decision in progress is applied.
+        await record((*members.candidates, *members.learners))
     known = _known(state, node)
     if node in members.candidates:
         return f"Node {node} is a candidate already."
