@@ -1,8 +1,8 @@
 """Derives the blocking SDK from the asynchronous one, with its signatures and docstrings.
 
 A blocking object wraps an asynchronous object and the thread that runs it. Each member is one line,
-such as `status = waits(client.Registry.status)`. Only members whose signature differs (an added
-timeout), is overloaded or is generic are written out.
+such as `status = waits(client.Registry.status)`. A member is written by hand only if it adds a
+timeout, is overloaded or is generic.
 """
 
 from __future__ import annotations

@@ -81,9 +81,9 @@ class RaftLog:
     def may_campaign(self, node: NodeId) -> bool:
         """Whether a node is a voter in the last committed config or any later one.
 
-        A node whose removal is uncommitted may be the only one that can win: nodes that lack the
-        removal entry still need its vote, which it refuses because their logs are older (thesis
-        4.2.2).
+        A node may campaign until its removal commits, because it may be the only electable node.
+        Peers without the removal entry still need its vote, but their logs are too old to get it
+        (thesis 4.2.2).
         """
         for at, config in reversed(self._configs):
             if config.is_voter(node):

@@ -191,9 +191,9 @@ def answer_hello(
 ) -> tuple[PeerHello, peer_pb2.PeerHelloResponse]:
     """Validate a hello and return the dialler's unauthenticated identity and the response.
 
-    For a dialler of the first release, the response includes a proof of the oldest secret. Raises
-    PeerRefusedError or UnsupportedVersionError if the peer is rejected, RemoteProtocolError if the
-    hello is malformed.
+    If the dialler uses the old handshake (`proves_first` is unset), the response includes our proof
+    of the oldest secret. Raises PeerRefusedError or UnsupportedVersionError if the peer is
+    rejected, RemoteProtocolError if the hello is malformed.
     """
     if len(request.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(request.nonce)} bytes")

@@ -94,7 +94,7 @@ _HTTP = int.from_bytes(b"HTTP", "big")
 """The first four bytes of an HTTP/1 response."""
 
 Frame = tuple[int, int, int, int, bytes]
-"""Kind, flags, type, request id, body. A plain tuple: one is made per message."""
+"""Kind, flags, type, request id, body. A plain tuple, because that is the fastest to build."""
 
 
 class FrameReader:

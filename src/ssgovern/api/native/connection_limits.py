@@ -1,8 +1,8 @@
 """Connection limits of the native port, in total and per address.
 
 Invariants: one address cannot use up all connections, even if the configured total or the file
-descriptor limit is below the per-address limit; a rejected client receives the limit; rejections
-are logged at most once per `REJECTIONS_LOG_MS`.
+descriptor limit is below the per-address limit; the error sent to a rejected client includes the
+configured total; rejections are logged at most once per `REJECTIONS_LOG_MS`.
 """
 
 from __future__ import annotations

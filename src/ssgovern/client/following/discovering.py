@@ -56,7 +56,7 @@ class DiscoveryCalls(RegistryBase):
     async def services(
         self, prefix: str = "", *, group: str | None = None, timeout: float | None = None
     ) -> list[ServiceSummary]:
-        """List the services that have instances; `group` None: in all groups.
+        """List the services that have instances, in all groups unless `group` is given.
 
         Read page by page, so the result is not a consistent snapshot. `timeout` applies to each
         page.

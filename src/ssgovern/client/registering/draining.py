@@ -43,7 +43,7 @@ class DrainSteps(NamedTuple):
 async def drain_instance(
     steps: DrainSteps, *, as_owner: bool, deregister: bool, grace_s: float = 0.0
 ) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
-    """Drain an instance; return the delivery of that change, and the removal if there was one."""
+    """Drain an instance; return the result of the wait, and any deregister response."""
     if as_owner:
         # An owner sets the status instead of `out_of_service`, which survives re-registration and
         # would keep the restarted process out of traffic too.

@@ -49,7 +49,7 @@ class SourcedValue:
 
 
 def fault_of(name: str, given: SourcedValue, problem: str) -> ConfigFault:
-    """Return the fault of one key."""
+    """Build a `ConfigFault` for a key, hiding its value if it is secret."""
     value = "…" if _is_secret(name) else given.value
     return ConfigFault(given.source, name, value, problem)
 

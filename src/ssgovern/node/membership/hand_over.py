@@ -27,7 +27,7 @@ _CONTROLLER_TIMEOUT_S = 2.0
 
 
 class ShutdownHandOver:
-    """Created with the node, and run once at shutdown."""
+    """Hands this node's controller and primary roles to other nodes at shutdown."""
 
     def __init__(
         self,

@@ -76,9 +76,9 @@ class Configuration(Approving, ReleaseCalls):
         version, or 0 if the item must not exist; otherwise RevisionConflictError is raised.
         Publishing the present version unchanged creates no new one.
 
-        With an `audience`, only those programs receive the version, until `promote`, `abandon` or
-        the next version for all. With `secret`, nodes store the content encrypted and reading it
-        requires the right `config-read-secret`; None keeps the item's setting.
+        With an `audience`, only matching programs receive the version, until you call `promote` or
+        `abandon`, or publish without an audience. With `secret`, nodes store the content encrypted
+        and reading it requires the right `config-read-secret`; None keeps the item's setting.
 
         `NAME.schema.json` is the JSON Schema of NAME. It is rejected if NAME's present version
         violates it, unless `force` is set.
