@@ -1,4 +1,4 @@
-"""The audit diff between two versions: a few fields with their old and new values.
+"""Lists the differences between two versions of an item, for the audit log.
 
 Pure. Invariants: the diff of a secret only shows that it changed; the cost of a diff is bounded.
 """
@@ -54,12 +54,16 @@ def _text(version: pb.ConfigVersion) -> list[str]:
 
 
 def _lines(old: list[str], new: list[str]) -> Iterator[Changed]:
-    """Yield changed lines, numbered as in the new text; removed lines as in the old text."""
+    """Yield the changed lines.
+
+    A removed line has its line number in the old text; any other has its number in the new text.
+    """
     head = _common_prefix(old, new)
     tail = _common_prefix(old[head:][::-1], new[head:][::-1])
     a, b = old[head : len(old) - tail], new[head : len(new) - tail]
     if len(a) == len(b) or not a or not b:
-        # The common case, and a hundred times cheaper than SequenceMatcher.
+        # Treat the changed region as one replacement. This covers most edits, and is a hundred
+        # times cheaper than running SequenceMatcher.
         steps: Sequence[_Step] = [("replace", 0, len(a), 0, len(b))]
     else:
         a, b = a[:_COMPARED_MAX], b[:_COMPARED_MAX]

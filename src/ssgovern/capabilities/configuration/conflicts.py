@@ -25,7 +25,10 @@ def is_unchanged(new: pb.ConfigVersion, present: pb.ConfigVersion) -> bool:
 
 
 def counterpart_conflict(name: str, version: int) -> RevisionConflictError:
-    """Return the error for an item whose schema changed after validation, or vice versa."""
+    """Return the conflict error for a publish whose validation is out of date.
+
+    Either the item's schema has changed since, or, for a schema, the item that it describes.
+    """
     other = "the item that it describes" if name.endswith(SCHEMA) else "its schema"
     return RevisionConflictError(
         f"{name}: {other} changed during validation: publish again", version=version

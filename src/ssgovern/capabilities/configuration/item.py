@@ -1,7 +1,7 @@
 """A configuration item: its kept versions, and the documents that its followers receive.
 
-Pure. Followers receive the present version and, during a trial, the trial version beside it. The
-next version for all programs ends a trial.
+Pure. Followers receive the present version and, during a trial, also the trial version. Publishing
+a version without an audience ends the trial.
 
 Invariants: versions are numbered from 1 without gaps; a deletion is a version too; the present
 version is never trimmed for its age; secret content is stored encrypted and is never pushed.
@@ -28,17 +28,17 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 CONFIG = "config"
 """Name of the capability."""
 PRESENT = ""
-"""Document id of the version for all programs."""
+"""Document id of the present version, which programs use unless they are in a trial."""
 TRIAL = "trial"
 """Document id of the version on trial."""
 PREPARED = "prepared"
-"""Document id of the marker that an item waits for a release."""
+"""Document id of the marker that is set while an item is prepared for an unfinished release."""
 
 _UNENCRYPTED: Mapping[int, str] = MappingProxyType({})
 
 
 class Location(NamedTuple):
-    """The keys of an item.
+    """The keys under which an item and its schema are looked up.
 
     The shard is left out, because locations are cached and the simulator varies how keys map to
     shards.
@@ -69,7 +69,7 @@ def topics_of(namespace: str, group: str, name: str) -> tuple[ServiceKey, Servic
 
 @lru_cache(maxsize=1_024)
 def _group_topic(namespace: str, group: str) -> ServiceKey:
-    # Cached so that all items of a group share these two strings.
+    # Cached to save memory: all items of a group share the same namespace and group strings.
     return topic_of(CONFIG, ServiceKey(namespace, group, ""))
 
 
@@ -81,16 +81,22 @@ class PushedVersion(NamedTuple):
 
 
 class Item(Topic[PushedVersion]):
-    """An item. It has no versions if it was only ever prepared for a release."""
+    """One configuration item and its version history.
+
+    The history is empty if the item was prepared for a release but has never been published.
+    """
 
     __slots__ = ("is_secret", "key_ids", "last", "stored")
 
     def __init__(self, key: ServiceKey) -> None:
         super().__init__(key)
         self.stored: list[bytes] = []
-        """Encoded ConfigVersions, oldest first. All but the last may be packed (`packing`)."""
+        """Encoded ConfigVersions, oldest first.
+
+        Any entry but the last may be a block that holds several versions; see `packing`.
+        """
         self.last = 0
-        """Number of the newest version, or 0."""
+        """Number of the newest version, or 0 if there is none."""
         self.key_ids = _UNENCRYPTED
         """The key id of each encrypted version, by version number."""
         self.is_secret = False
@@ -115,7 +121,7 @@ class Item(Topic[PushedVersion]):
 
     @property
     def present(self) -> pb.ConfigVersion | None:
-        """The version for all programs; None if the item is deleted."""
+        """The version that programs use outside a trial, or None if the item is deleted."""
         return self.decoded(self.number_of(PRESENT))
 
     @property
@@ -124,7 +130,7 @@ class Item(Topic[PushedVersion]):
         return self.last if PRESENT in self.documents or TRIAL in self.documents else 0
 
     def number_of(self, document_id: str) -> int:
-        """Return the version number of a document, or 0."""
+        """Return the number of the version that a document holds, or 0 if there is none."""
         pushed = self.documents.get(document_id)
         return 0 if pushed is None else pushed.number
 
@@ -224,7 +230,7 @@ def clear_content(version: pb.ConfigVersion) -> None:
     """Remove the content of a version."""
     version.content = b""
     if version.secret:
-        # The checksum would let a reader verify a guess at the secret content.
+        # Clear the checksum too, because it would let a reader verify a guess at the secret.
         version.checksum = b""
         version.key_id = ""
 

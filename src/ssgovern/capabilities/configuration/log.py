@@ -112,7 +112,10 @@ class Items(Part):
     def put(
         self, key: ServiceKey, revision: int, time_ms: int, entry: pb.ConfigPublished
     ) -> Outcome:
-        """Add a version that `refusal` did not reject, and trim old versions. Mutates `entry`."""
+        """Add a version and trim old ones. Mutates `entry`.
+
+        The caller must first have checked the entry with `refusal`.
+        """
         item = self.topics.get(key) or self.get_or_create(key)
         documents, version = item.documents, entry.version
         document_id = version.id = TRIAL if version.HasField("audience") else PRESENT
@@ -151,7 +154,7 @@ class Items(Part):
         return item
 
     def _item(self, key: ServiceKey) -> Item | None:
-        """Return an item that has been published."""
+        """Return an item, or None if it has never been published."""
         item = self.topics.get(key)
         return item if item is not None and item.stored else None
 
@@ -256,7 +259,7 @@ class Items(Part):
                 entry.compared_with,
             )
             if has_same_base and is_same_proposal(version, existing.version):
-                # A duplicate or a retry.
+                # The same proposal is already pending (perhaps this is a retry), so return it.
                 encoded = encode(without_content(existing.version))
                 return Outcome(encoded=encoded, instance_revision=each.number)
             # A person's new proposal replaces their earlier one.
@@ -292,7 +295,7 @@ class Items(Part):
             item = self._item(key)
             last = None if item is None else item.decoded(item.last)
             if last is not None and last.proposal == number and not decided.refused:
-                # A retry of the approval.
+                # The proposal is already published, so this is a retried approval. Report success.
                 return Outcome(
                     encoded=encode(without_content(last)), instance_revision=last.revision
                 )

@@ -200,7 +200,7 @@ def _reveal_or_mask(
     *,
     requested: bool,
 ) -> None:
-    """Decrypt a secret version in place if its content was requested; otherwise strip it."""
+    """Decrypt a secret version in place, or remove its content if that was not requested."""
     if not version.secret:
         return
     if requested:

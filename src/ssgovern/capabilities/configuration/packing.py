@@ -1,4 +1,4 @@
-"""Packs superseded versions into shared blocks, to limit heap fragmentation. Pure; memory only.
+"""Packs superseded versions into shared in-memory blocks, to limit heap fragmentation. Pure.
 
 A version is allocated among short-lived request buffers. Once freed, those buffers leave holes too
 small for the next version; with 1 KB versions the holes take a quarter of the heap. Packing copies
@@ -13,7 +13,7 @@ from itertools import accumulate, count
 from struct import Struct
 
 BLOCK_VERSIONS = 4
-"""A block holds versions 1 to 4, or 5 to 8, and so on."""
+"""Number of versions per block. A block holds versions 1 to 4, or 5 to 8, and so on."""
 
 _HEADER = Struct(f"<x{BLOCK_VERSIONS + 1}H")
 """A block's header: a zero byte, each version's start offset, and the end offset.

@@ -88,7 +88,10 @@ def _in_yaml(text: str, path: Path) -> Place:
 
 
 def _in_toml(text: str, path: Path) -> Place:
-    """Return the position of the longest prefix of `path` that starts a line."""
+    """Return the position of the TOML key or table header that matches most of `path`.
+
+    Only keys and headers at the start of a line are considered.
+    """
     wanted, best, place = [*map(str, path)], 0, _NOWHERE
     for number, column, found in _toml_names(text):
         if len(found) > best and found == wanted[: len(found)]:
@@ -125,7 +128,7 @@ def _toml_names(text: str) -> Iterator[tuple[int, int, list[str]]]:
 
 
 def _names_in(value: Any) -> list[str]:
-    """Return the key path through nested single-key tables."""
+    """Return the keys of nested single-key tables, such as `["a", "b"]` for `a.b = 1`."""
     names = []
     while isinstance(value, dict) and value:
         [(name, value)] = value.items()

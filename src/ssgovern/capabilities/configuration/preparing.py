@@ -68,7 +68,7 @@ class PreparedItems:
         return f"<PreparedItems prepared={len(self.prepared)} {self.releases!r}>"
 
     def find_prepared(self, *keys: ServiceKey) -> Prepared | None:
-        """Return the prepared version of the first of these items that has one."""
+        """Return the first prepared version found among `keys`, or None if there is none."""
         return next((self.prepared[key] for key in keys if key in self.prepared), None)
 
     def apply(self, at: LogPosition, time_ms: int, entry: pb.ConfigReleaseEntry) -> Outcome:
@@ -94,7 +94,7 @@ class PreparedItems:
                 error=RevisionConflictError(str(existing), release=existing.attempt.release)
             )
         if existing is not None and key in self.prepared:
-            # A retry.
+            # This is a retry of a prepare step that was already applied.
             return Outcome(encoded=encode(existing.member))
         if existing is not None:
             return Outcome(
@@ -174,7 +174,7 @@ class FrozenReleases(NamedTuple):
     """A point-in-time view of releases and prepared versions."""
 
     prepared: tuple[tuple[ServiceKey, int, Prepared], ...]
-    """Topic, item revision and prepared version."""
+    """A (topic, item revision, prepared version) tuple for each prepared item."""
     releases: tuple[tuple[ServiceKey, ReleaseAttempt], ...]
 
     def pieces(self) -> Iterator[bytes]:

@@ -94,7 +94,10 @@ def _shard_of(key: ServiceKey) -> ShardId:
 
 
 def _check(attempt: pb.ConfigAttempt, members: Collection[pb.ConfigMember]) -> None:
-    """Check a release's item count and names, which are pushed with every version in it."""
+    """Check the number of items in a release, its name, and the names of its items.
+
+    These are limited because every version in the release carries them to its followers.
+    """
     limit = limits.CONFIG_RELEASE_ITEMS_MAX
     if len(members) > limit:
         raise LimitExceededError(

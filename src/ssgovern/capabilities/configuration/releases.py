@@ -30,12 +30,12 @@ class Attempt(NamedTuple):
 
 
 def attempt_from_wire(message: pb.ConfigAttempt) -> Attempt:
-    """Return an attempt from a message."""
+    """Convert a protobuf message to an `Attempt`."""
     return Attempt(message.release, LogPosition(message.epoch, message.revision))
 
 
 def attempt_to_wire(attempt: Attempt) -> pb.ConfigAttempt:
-    """Return an attempt as a message."""
+    """Convert an `Attempt` to a protobuf message."""
     epoch, revision = attempt.began
     return pb.ConfigAttempt(release=attempt.release, epoch=epoch, revision=revision)
 

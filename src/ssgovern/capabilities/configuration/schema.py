@@ -47,7 +47,8 @@ def check_schema(name: str, text: str) -> None:
         root = Resource.from_contents(schema, default_specification=specification)
         try:
             _check_subschemas(name, root, REGISTRY.resolver_with_root(root))
-            # Detects a schema that only refers to itself: validation recurses forever.
+            # Validate a dummy value to detect a schema that only refers to itself. Such a schema
+            # raises RecursionError.
             _best_error(kind(schema, registry=REGISTRY), None)
         except RecursionError:
             raise InvalidArgumentError(
@@ -122,7 +123,8 @@ def _violation(what: str, text: str, type_: str, error: ValidationError) -> Inva
     line, column = place_of(text, type_, tuple(error.absolute_path))
     message = error.message
     if len(message) > _MESSAGE_CHARS_MAX:
-        # Cut the middle: the message starts with the value and ends with the expectation.
+        # Shorten the message in the middle. Both ends matter: it starts with the offending value
+        # and ends with what the schema expected.
         message = (
             f"{message[: _MESSAGE_CHARS_MAX // 3]} … {message[-_MESSAGE_CHARS_MAX * 2 // 3 :]}"
         )

@@ -39,7 +39,7 @@ class _Key:
     """The cipher and the checksum key derived from one secret."""
 
     def __init__(self, secret: bytes) -> None:
-        # Only nodes that have keys need the library.
+        # Imported lazily, because only nodes with encryption keys need `cryptography`.
         from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
         self.cipher: AESGCM = AESGCM(secret)
@@ -104,7 +104,7 @@ class Keys:
                 f"{version.key_id}, which this node does not have: add it to config.keys_file",
                 key=version.key_id,
             )
-        # Imported lazily: only nodes that have keys need the library.
+        # Imported lazily, because only nodes with encryption keys need `cryptography`.
         from cryptography.exceptions import InvalidTag
 
         nonce, sealed = version.content[:_NONCE_BYTES], version.content[_NONCE_BYTES:]

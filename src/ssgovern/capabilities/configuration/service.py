@@ -74,7 +74,7 @@ class VersionDraft(NamedTuple):
     entry: pb.ConfigEntry
     """The log entry; the version is in its `published` field."""
     validation: Validation | None
-    """If set, the caller must run it before proposing the version."""
+    """The syntax and schema check, if any, that the caller must run before proposing the entry."""
 
 
 class Resealing(NamedTuple):
@@ -85,7 +85,7 @@ class Resealing(NamedTuple):
 
 
 class ConfigService:
-    """The configuration centre of one node."""
+    """Serves one node's configuration requests: reads items and proposes changes to the log."""
 
     def __init__(self, registry: RegistryService) -> None:
         self._registry = registry
@@ -118,7 +118,8 @@ class ConfigService:
         shard = shard_of(*key)
         if sent.key_id:
             self.keys.open(key, sent)
-        # Filled in place: each nested constructor would copy the content once more.
+        # Fill the entry in place for speed. Nested protobuf constructors would each copy the
+        # content.
         entry = pb.ConfigEntry()
         published = entry.published
         published.item.CopyFrom(name)
@@ -186,7 +187,10 @@ class ConfigService:
     def publish(
         self, request: pb.PublishConfigRequest, draft: VersionDraft, waiter: Waiter
     ) -> None:
-        """Propose a validated draft to the log. A protected item's draft then awaits approval."""
+        """Propose a validated draft to the log.
+
+        If the item is protected, the version is not published until a second person approves it.
+        """
         self._finish(request, draft)
         location, entry, _ = draft
         if self.is_protected(location.name):
@@ -219,7 +223,7 @@ class ConfigService:
         """Encrypt a draft if it is secret."""
         key, _, _ = draft.location
         shard = shard_of(*key)
-        # The shard may have moved during validation.
+        # Check again that this node may write the shard, which may have moved during validation.
         self._registry.placement.check_write(shard)
         item = self._items(shard).get(key)
         if _is_secret(item, request):
@@ -232,7 +236,8 @@ class ConfigService:
         if version.restores:
             before = None if item is None else item.decoded(version.restores)
             if before is None or before.deleted or before.secret:
-                # The state machine copies the ciphertext, or rejects the restore.
+                # There is nothing to encrypt. The state machine copies a secret version's
+                # ciphertext, and rejects restoring a missing version or a deletion.
                 return
             restore_from(version, before)
         elif version.deleted:
@@ -291,7 +296,7 @@ class ConfigService:
         return response
 
     def groups(self, namespace: str, reach: Reach | None) -> list[str]:
-        """Return the groups of a namespace that have items on this node within `reach`."""
+        """Return a namespace's groups with items on this node that the caller may see (`reach`)."""
         check_name("namespace", namespace)
         directory = self._registry.directories.like(_ANY_GROUP).part(reach)
         return [split_group(group)[1] for group in directory.groups(namespace)]
@@ -299,7 +304,7 @@ class ConfigService:
     def list_items(
         self, request: pb.ListConfigRequest, reach: Reach | None
     ) -> pb.ListConfigResponse:
-        """Return a page of the items within `reach` that match the search, sorted by name.
+        """Return a page of the matching items that the caller may see (`reach`), sorted by name.
 
         This node must hold all requested shards. An empty shard mask requests all shards.
         """
@@ -400,7 +405,7 @@ class ConfigService:
         )
 
     def has_proposed(self, request: pb.DecideConfigRequest, author: str) -> bool:
-        """Whether the proposal was made by the user that `author` (a user or token) belongs to."""
+        """Whether `author` made the proposal. A user and their tokens count as one person."""
         key = topic_of(CONFIG, checks.service_key(request.item))
         part = self._part(shard_of(*key))
         found = None if part is None else part.proposals.get(key, request.proposal)
@@ -526,7 +531,7 @@ def configure(
 
 
 def _is_secret(item: Item | None, request: pb.PublishConfigRequest) -> bool:
-    """Whether the new version is secret: as requested, or else like the previous one."""
+    """Whether the new version is secret. Unless the request says, the item keeps its setting."""
     if request.HasField("secret"):
         return request.secret
     return item is not None and item.is_secret

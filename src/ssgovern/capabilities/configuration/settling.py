@@ -29,7 +29,10 @@ _logger = logging.getLogger("ssgovern.config")
 
 _SCAN_INTERVAL_S = 1.0
 _SETTLE_AFTER_S = 2.0
-"""A live publisher normally settles an item within this time."""
+"""How long a node leaves a prepared item to its publisher before trying to settle it.
+
+A live publisher normally settles the item within this time.
+"""
 
 
 async def settle_releases(service: ConfigService, gateway: Gateway) -> None:

@@ -35,9 +35,9 @@ class Validation(NamedTuple):
     schema: Text | None = None
     """The schema that `text` must match."""
     present: Text | None = None
-    """If `text` is a schema: the present version of the item that the schema describes."""
+    """The present version of the item that `text` describes. Set only if `text` is a schema."""
     secret: bool = False
-    """Whether to hide error details, which quote the content."""
+    """Whether the item is secret. If so, errors omit their details, which may quote the content."""
 
     @property
     def is_long(self) -> bool:

@@ -41,7 +41,7 @@ class Packed(NamedTuple):
     """An item in a zip file."""
 
     group: str
-    """Empty if the archive names no group."""
+    """The item's group, or an empty string if the archive does not specify one."""
     name: str
     type: str
     description: str
@@ -53,7 +53,11 @@ class Archive:
     """An open zip file of items. The caller must `close` it."""
 
     def __init__(self, file: IO[bytes], layout: str = "", environment: str = "") -> None:
-        """`layout` is nacos, apollo, or empty to detect it. `environment` is for Apollo only."""
+        """Open an archive.
+
+        `layout` is "nacos" or "apollo"; if empty, it is detected. `environment` applies only to
+        Apollo archives.
+        """
         _check_directory(file)
         try:
             self._zip = zipfile.ZipFile(file)
@@ -257,7 +261,7 @@ def _check_directory(file: IO[bytes]) -> None:
 
 
 def _name_of(entry: zipfile.ZipInfo) -> str:
-    """Decode an entry's name. Without the UTF-8 flag, it is in the creator's local encoding."""
+    """Decode an entry's name, which uses the creator's local encoding unless flagged as UTF-8."""
     name = entry.filename
     if entry.flag_bits & _IN_UTF8 or name.isascii():
         return name
@@ -346,6 +350,6 @@ def write_archive(file: IO[bytes], group: str) -> Iterator[Callable[[str, Config
 
     with zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
         yield add
-        # JSON is valid YAML.
+        # Write the YAML metadata file as JSON, which YAML parsers also accept.
         text = json.dumps({"metadata": metadata}, ensure_ascii=False, indent=1)
         archive.writestr(METADATA, text.encode())

@@ -166,7 +166,8 @@ OPERATIONS = (
         "Renew leases of any services with one request",
         bodies.Renewals,
         leases.renew_many,
-        # Each lease's secret authorizes its renewal.
+        # The caller needs no right to a specific service, because each lease's secret authorizes
+        # its renewal.
         anywhere=True,
         method="POST",
         action="register",

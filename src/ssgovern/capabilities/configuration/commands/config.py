@@ -1,4 +1,4 @@
-"""`config`: items of the configuration and their versions."""
+"""The `config` commands, which manage configuration items and their versions."""
 
 from __future__ import annotations
 

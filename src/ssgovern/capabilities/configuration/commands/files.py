@@ -75,7 +75,7 @@ class ConfigFiles:
         tell: Callable[[str], None],
         on_written: Callable[[], None],
     ) -> None:
-        """`on_written` is called when a file changes after the context was entered."""
+        """Set up the mirror. `on_written` is called for file updates after the initial write."""
         self._registry = registry
         self._group = group
         self._files = files

@@ -1,4 +1,4 @@
-"""`config new-key` and `config rotate-key`: the keys of secret items."""
+"""`config new-key` and `config rotate-key`: manage the keys that encrypt secret items."""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ class Sources:
 
     @property
     def have_secret(self) -> bool:
-        """Whether one of the items is secret."""
+        """Whether any item that the template has read is secret."""
         versions = (item.version for item in self._items.values())
         return any(version is not None and version.secret for version in versions)
 

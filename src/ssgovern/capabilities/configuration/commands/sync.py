@@ -29,7 +29,7 @@ class DesiredItem(NamedTuple):
     """The desired state of an item. Fields that are None are left unchanged."""
 
     checksum: str
-    """SHA-256 of its content, in hexadecimal."""
+    """SHA-256 of the desired content, in hexadecimal."""
     read: Callable[[], Awaitable[bytes]]
     type: str | None = None
     description: str | None = None
@@ -53,7 +53,10 @@ class PlannedChange(NamedTuple):
     wanted: DesiredItem | None
     present: ConfigVersion | None
     force: bool = False
-    """Whether to publish this schema without checking its item, which is about to be replaced."""
+    """Whether to publish a schema without validating the item that it describes.
+
+    Set when that item is about to be replaced too.
+    """
 
     @property
     def verb(self) -> str:
@@ -195,7 +198,7 @@ class ItemSync:
     async def _publish(
         self, group: str, change: PlannedChange, content: bytes | None
     ) -> ConfigVersion:
-        """Publish or delete, on condition that the item is still at the compared version."""
+        """Publish or delete an item, on condition that it has not changed since the diff."""
         name, wanted, present = change.name, change.wanted, change.present
         number = 0 if present is None else present.version
         if wanted is None or content is None:
@@ -217,7 +220,7 @@ class ItemSync:
         )
 
     def _to_release(self, change: PlannedChange, content: bytes | None) -> ToRelease:
-        """Convert a change to a release member that is conditional on the compared version."""
+        """Convert a change to a release member that fails if the item changed since the diff."""
         wanted, present = change.wanted, change.present
         number = 0 if present is None else present.version
         if wanted is None or content is None:

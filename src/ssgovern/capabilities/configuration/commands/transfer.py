@@ -1,4 +1,4 @@
-"""`config copy`, `config export` and `config import`: items from one place to another."""
+"""`config copy`, `config export` and `config import`: transfer items in bulk."""
 
 from __future__ import annotations
 

@@ -21,15 +21,18 @@ _LINE_CHARS_MAX = 1_000
 
 
 class DiffLine(NamedTuple):
-    """A diff line with its numbers in the old and new text; 0 if that text lacks the line."""
+    """One line of a diff.
+
+    `old` and `new` are its line numbers in the two texts, or 0 for a text that lacks the line.
+    """
 
     sign: str
-    """+, - or a space; @ stands for lines that are left out."""
+    """`+` if added, `-` if removed, a space if unchanged, or `@` in place of omitted lines."""
     old: int
     new: int
     text: str
     ends: bool = True
-    """False for a last line without a newline."""
+    """Whether the line ends with a newline. Only the last line of a text may lack one."""
 
 
 class Diff(NamedTuple):

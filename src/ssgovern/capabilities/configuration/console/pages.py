@@ -78,7 +78,7 @@ class Content(NamedTuple):
     """An item's content, truncated for display."""
 
     text: str | None
-    """None for binary content."""
+    """The text to display, or None if the content is binary."""
     is_cut: bool
 
 
@@ -95,7 +95,7 @@ def add(site: Site) -> None:
 
 
 class ConfigPages:
-    """The pages of one console."""
+    """Request handlers for the console's configuration pages."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
@@ -106,7 +106,7 @@ class ConfigPages:
     # --- the list --------------------------------------------------------------------------
 
     async def items(self, call: ConsoleCall) -> View:
-        """The items of a group, page by page."""
+        """Render one page of a group's item list."""
         renderer, filters = call.renderer, listing_of(call)
         reach = None if self._access is None else self._access.reach(call.who, "config-read")
         request = pb.ListConfigRequest(
@@ -148,7 +148,7 @@ class ConfigPages:
     # --- an item ---------------------------------------------------------------------------
 
     async def item(self, call: ConsoleCall) -> View:
-        """An item's page: a version or a diff, any trial, and the history."""
+        """Render an item's page, with one version or a diff, any trial, and the history."""
         key, renderer, view = key_of(call), call.renderer, View()
         self._check(call, "config-read", key)
         may_approve = self._access is None or self._access.allows(call.who, "config-approve", key)
@@ -216,7 +216,7 @@ class ConfigPages:
     async def _difference(
         self, call: ConsoleCall, key: ServiceKey, found: History, old: int, new: int
     ) -> tuple[Diff | None, str]:
-        """Return the difference between two versions, or why there is none to show."""
+        """Return `(diff, "")` for two versions, or `(None, reason)` if no diff can be shown."""
         if any(each.secret for each in found.versions if each.version in (old, new)):
             return None, call.renderer.say("secret_compared")
         compared = await difference_of(call, key, old, new, self._compare)
@@ -457,6 +457,6 @@ def _number(text: str) -> int:
 
 
 def _content_of(version: pb.ConfigVersion) -> Content:
-    """Truncate a version's content, because live updates may send it repeatedly."""
+    """Return a version's content for display, truncated to keep live page updates small."""
     text, most = text_of(version), limits.CONFIG_PUSH_BYTES_MAX
     return Content(None if text is None else text[:most], text is not None and len(text) > most)

@@ -24,7 +24,7 @@ class ProposalPreview(NamedTuple):
     base: int
     compared: Diff | None
     fault: str
-    """Why there is no difference to show."""
+    """The reason why the diff cannot be shown, if there is one."""
 
     @property
     def person(self) -> str:
@@ -33,7 +33,7 @@ class ProposalPreview(NamedTuple):
 
 
 def of_proposals(namespace: str, group: str, reach: Reach | None = None) -> tuple[object, ...]:
-    """Return the cache key of a group's proposals, which a change must invalidate."""
+    """Return the cache key of a group's proposals. Invalidate it after changing them."""
     return "config-proposals", namespace, group, reach
 
 

@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 def of_versions(key: ServiceKey) -> tuple[object, ...]:
-    """Return the cache key of an item's versions, which a change must invalidate."""
+    """Return the cache key of an item's version list. Invalidate it after changing the item."""
     return "config-versions", key
 
 
@@ -56,7 +56,10 @@ async def version_of(
     number: int,
     shown: Callable[[pb.ConfigVersion], T],
 ) -> T | SsGovernError:
-    """Return `shown(version)`. Versions are immutable, so the result never goes stale."""
+    """Fetch a version, format it with `shown`, and cache the result.
+
+    Versions are immutable, so the cached result never goes stale.
+    """
 
     async def ask() -> T:
         return shown(await items.version_of(call.queries.gateway, key, number))
@@ -71,7 +74,7 @@ async def difference_of(
     new: int,
     shown: Callable[[str, str], Awaitable[T]],
 ) -> T | SsGovernError:
-    """Return `shown(old text, new text)` for two versions, cached like `version_of`."""
+    """Fetch two versions, compare their texts with `shown(old, new)`, and cache the result."""
 
     async def ask() -> T:
         texts = [

@@ -57,7 +57,7 @@ class ImportPreview(NamedTuple):
 
 
 class Transfers:
-    """The export and import pages."""
+    """Request handlers for the export and import pages."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
@@ -70,7 +70,7 @@ class Transfers:
         site.on("POST", "/do/config/import", self.act)
 
     async def export(self, call: ConsoleCall) -> Response:
-        """Return a zip file of all items of a group that may be read, without secrets."""
+        """Return a zip file of a group's non-secret items that the caller may read."""
         namespace = call.query.get("ns") or DEFAULT_NAMESPACE
         group = call.query.get("group") or DEFAULT_GROUP
         file, size = io.BytesIO(), 0
@@ -128,7 +128,8 @@ class Transfers:
         for each in changes:
             version = _version(each.item, call.renderer.say("config_imported"))
             condition = Condition(each.present)
-            # The old item need not match a new schema if it is about to be replaced too.
+            # Skip validating the existing item against a new schema if this import also replaces
+            # that item.
             force = each.key in schemas
             try:
                 await change(self._backend, call.scope, each.key, version, condition, force=force)

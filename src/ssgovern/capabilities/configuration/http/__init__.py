@@ -1,1 +1,1 @@
-"""Items over HTTP."""
+"""The HTTP API for configuration items."""

@@ -23,7 +23,10 @@ async def followers(context: ApiContext, request: ApiRequest) -> Answer:
 async def followers_of(
     gateway: Gateway, key: ServiceKey, listed_max: int
 ) -> bodies.ConfigFollowers:
-    """Count followers by version; list those with rejections first, then those on rare versions."""
+    """Count an item's followers by version, and list up to `listed_max` of them.
+
+    Followers that rejected a version are listed first, then those on the least common versions.
+    """
     registry = await gateway.registry(key.namespace)
     found = await registry.configuration.followers(
         key.service, group=key.group, timeout=limits.HTTP_FORWARD_MS / 1000.0

@@ -56,7 +56,7 @@ class _ItemFormat:
 
 
 def _present_in(change: TopicDelta) -> Iterator[bodies.ConfigChange]:
-    """Yield the change to the current version; nothing if only a trial version changed."""
+    """Yield an item's change as a response body, unless only its trial version changed."""
     told = (pb.ConfigVersion.FromString(each) for each in change.upserted)
     present = next((each for each in told if each.id == PRESENT), None)
     if present is not None or not change.since or PRESENT in change.removed:
@@ -121,9 +121,9 @@ async def _subscribed(
 async def _other_than(
     context: ApiContext, key: ServiceKey, known: int, notifications: RemoteChanges, until_s: float
 ) -> int | None:
-    """Wait until an item's current version differs from `known`, and return it (0 if absent).
+    """Wait until an item's current version number differs from `known`.
 
-    Returns None on timeout or shutdown.
+    Returns the new number, 0 if the item does not exist, or None on timeout or shutdown.
     """
     while True:
         # Discard pending notifications before reading: the read includes those changes, and any

@@ -37,7 +37,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 _ANY = (1 << 64) - 1
 """A version number higher than any real one.
 
-As `if_version` it always fails, with an error that carries the item's actual version.
+A request that uses it as `if_version` always fails, and the error reports the actual version.
 """
 
 
@@ -68,9 +68,10 @@ async def items(context: ApiContext, asked: ApiRequest) -> Answer:
 async def page_of_items(
     gateway: Gateway, request: pb.ListConfigRequest, reach: Reach | None
 ) -> bodies.ConfigItems:
-    """Return a page of the items within `reach`, from all shards.
+    """Return a page of the items that the caller may see (`reach`), from all shards.
 
-    A search skips a bounded number of empty pages.
+    A search can produce pages without a match. These are skipped, until
+    `limits.HTTP_SCAN_PAGES_MAX` pages have been read.
     """
     if reach is not None:
         reach = Reach(topic_of(CONFIG, pattern) for pattern in reach.patterns)
@@ -166,9 +167,9 @@ async def secret_of(backend: Backend, key: ServiceKey, number: int = 0) -> pb.Co
 
 
 async def version_of(gateway: Gateway, key: ServiceKey, number: int = 0) -> pb.ConfigVersion:
-    """Return a version (0: the current one), with its content unless it is secret.
+    """Return version `number` of an item, or the current version if `number` is 0.
 
-    Raises NotFoundError.
+    The content is included unless it is secret. Raises NotFoundError.
     """
     [found] = (await read_version(gateway, key, number)).versions
     return found
@@ -215,7 +216,7 @@ class History(NamedTuple):
     present: int
     """The version published to all programs; 0 if the item is deleted."""
     trial: int
-    """The version on trial, or 0."""
+    """Number of the version on trial, or 0 if there is no trial."""
 
 
 async def versions_of(
@@ -287,7 +288,10 @@ class Condition(NamedTuple):
     """The precondition of a change."""
 
     version: int | None = None
-    """The version that the item must be at; 0: the item must not exist; None: any version."""
+    """The version that the item must be at, or 0 if the item must not exist.
+
+    If None, the version is not checked.
+    """
     any: bool = False
     """Whether the item must exist."""
 
@@ -368,7 +372,10 @@ def _condition(request: ApiRequest) -> Condition:
 async def check(
     backend: Backend, key: ServiceKey, version: pb.ConfigVersion, secret: bool | None = None
 ) -> None:
-    """Raise InvalidArgumentError if a version would be refused. `secret`: as in `change`."""
+    """Validate a version without publishing it. Raises InvalidArgumentError.
+
+    `secret` has the same meaning as in `change`.
+    """
     request = pb.PublishConfigRequest(item=key_to_wire(key), version=version, secret=secret)
     await seal_if_secret(backend, key, request.version, secret)
     await backend.gateway.call(
@@ -424,7 +431,7 @@ async def change(
             if not current:
                 missing = NotFoundError(f"there is no {key.service}", name=key.service)
                 raise RefusedError(missing, 412) from None
-            # Any version is acceptable, so retry with the current one.
+            # The caller only requires that the item exists, so retry with its current version.
             request.if_version = current
     if not answer.unchanged:
         note_changed(scope, [(each.name, each.before, each.after) for each in answer.changes])
@@ -441,7 +448,7 @@ async def seal_if_secret(
 
 
 async def _is_secret(gateway: Gateway, key: ServiceKey) -> bool:
-    """Whether an item's newest version is secret. New versions inherit this by default."""
+    """Whether an item's newest version is secret, which makes the next one secret by default."""
     try:
         found = await versions_of(gateway, key, size=1)
     except NotFoundError:

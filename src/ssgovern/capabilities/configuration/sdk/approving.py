@@ -50,7 +50,10 @@ class Approving:
         masked: bool = False,
         timeout: float | None = None,
     ) -> ConfigProposal:
-        """Read a proposal with its content. `masked`: as in `get`. Raises NotFoundError."""
+        """Read a proposal with its content. Raises NotFoundError.
+
+        With `masked`, secret content is omitted and `config-read-secret` is not required.
+        """
         key = self._client.key(name, group)
         request = pb.ReadConfigProposalRequest(
             item=key_to_wire(key),

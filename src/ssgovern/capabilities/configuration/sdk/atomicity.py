@@ -31,7 +31,7 @@ def usable(
 ) -> dict[str, ItemState]:
     """Return the pending states that a program can switch to without seeing a partial release.
 
-    Members of a release for which `is_followed` is false are not waited for.
+    A release counts as complete without the items that the program does not follow (`is_followed`).
     """
     candidates = dict(pending)
 

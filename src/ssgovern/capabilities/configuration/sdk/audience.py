@@ -13,7 +13,7 @@ class AudienceIdentity(NamedTuple):
     """The attributes of a program that audiences select on."""
 
     key: str
-    """Stable across restarts; hashed to select a percentage of programs."""
+    """Identifies the program across restarts. It is hashed to select a percentage of programs."""
     names: tuple[str, ...]
     zone: str
     labels: Mapping[str, str]

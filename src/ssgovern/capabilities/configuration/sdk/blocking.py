@@ -1,4 +1,4 @@
-"""The configuration without an event loop: each call waits for its result."""
+"""The blocking configuration API, for programs without an event loop."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ T = TypeVar("T")
 
 
 class Config(Wrapper[AsyncConfig[T]]):
-    """See `ssgovern.Config`."""
+    """The live value of one item. This is the blocking form of `ssgovern.Config`."""
 
     name: Attribute[str] = reads(AsyncConfig, "name")
     fault: Attribute[str] = reads(AsyncConfig, "fault")
@@ -45,7 +45,7 @@ class Config(Wrapper[AsyncConfig[T]]):
 
 
 class ConfigLayers(Wrapper[AsyncConfigLayers[T]]):
-    """See `ssgovern.ConfigLayers`."""
+    """The merged value of several items. This is the blocking form of `ssgovern.ConfigLayers`."""
 
     fault: Attribute[str] = reads(AsyncConfigLayers, "fault")
     value: Attribute[T] = reads(AsyncConfigLayers, "value")
@@ -63,7 +63,7 @@ class ConfigLayers(Wrapper[AsyncConfigLayers[T]]):
 
 
 class ConfigPrefix(Wrapper[AsyncConfigPrefix[T]]):
-    """See `ssgovern.ConfigPrefix`."""
+    """The live items under a prefix. This is the blocking form of `ssgovern.ConfigPrefix`."""
 
     prefix: Attribute[str] = reads(AsyncConfigPrefix, "prefix")
     values: Attribute[Mapping[str, T]] = reads(AsyncConfigPrefix, "values")
@@ -76,14 +76,14 @@ class ConfigPrefix(Wrapper[AsyncConfigPrefix[T]]):
         self._thread.call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> Mapping[str, T]:
-        """Wait for the next new values, and return all. Raises TimeoutError."""
+        """Wait for the next change, and return the values of all items. Raises TimeoutError."""
         return self._wait(self._inner.changed, timeout)
 
     close = closes(runs(AsyncConfigPrefix[Any].close))
 
 
 class Configuration(Wrapper[AsyncConfiguration]):
-    """See `ssgovern.Configuration`."""
+    """Publishes, reads and lists items. This is the blocking form of `ssgovern.Configuration`."""
 
     publish = waits(AsyncConfiguration.publish)
     check = waits(AsyncConfiguration.check)

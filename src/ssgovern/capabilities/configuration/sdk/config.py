@@ -57,7 +57,7 @@ class Config(Generic[T]):
     ) -> None:
         self.name = topic.service
         self.fault = ""
-        """Why the newest version is not in use; empty if it is."""
+        """The error that keeps the newest version from being used; empty if there is none."""
         self._model = model
         self._default = default
         self._value: T | None = default
@@ -125,7 +125,8 @@ class Config(Generic[T]):
     def _apply(self, version: ConfigVersion) -> None:
         present = self._version
         if present is not None and present.says_the_same(version):
-            # Same content, as when this program's trial version is promoted.
+            # The content is unchanged, so do not notify listeners. This happens, for example, when
+            # the trial version that this program uses is promoted.
             self._version, self.fault = version, ""
             return
         try:
@@ -138,7 +139,8 @@ class Config(Generic[T]):
         old, self._value, self._version = self.value, value, version
         self._changed.set()
         for listener in list(self._listeners):
-            # Scheduled, so that a listener's exception goes to the loop's handler.
+            # Use `call_soon`, so that a listener's exception goes to the event loop's exception
+            # handler instead of interrupting this update.
             asyncio.get_running_loop().call_soon(listener, old, value)
 
     def _usage_of(self, _name: str) -> Usage:

@@ -49,7 +49,7 @@ It is later than any real position, so the client never waits for that item to c
 
 
 class Configuration(Approving, ReleaseCalls):
-    """The configuration of a namespace. Use `Registry.configuration`."""
+    """Publishes, reads and lists a namespace's items. Get it from `Registry.configuration`."""
 
     def __init__(self, client: CapabilityClient) -> None:
         self._client = client
@@ -169,9 +169,9 @@ class Configuration(Approving, ReleaseCalls):
         audience: Audience | None = None,
         timeout: float | None = None,
     ) -> ConfigVersion:
-        """Publish the version that is on trial to all, or to another audience.
+        """Publish the trial version to all programs, or to another audience.
 
-        Raises NotFoundError if none is on trial.
+        Raises NotFoundError if the item has no trial.
         """
         trial = await self._on_trial(name, group, timeout)
         return await self.restore(
@@ -192,7 +192,7 @@ class Configuration(Approving, ReleaseCalls):
         comment: str = "",
         timeout: float | None = None,
     ) -> ConfigVersion:
-        """End a trial and return its audience to the present version."""
+        """End a trial, so that the programs in it switch back to the present version."""
         trial = await self._on_trial(name, group, timeout)
         present = await self.get(name, group=group, masked=True, timeout=timeout)
         return await self.restore(
@@ -361,7 +361,10 @@ class Configuration(Approving, ReleaseCalls):
         )
 
     async def _find(self, key: ServiceKey, timeout: float | None) -> ItemState | None:
-        """Return an empty state if the item is deleted or the client may not read it, else None."""
+        """Ask the primary whether an item is deleted or this client is forbidden to read it.
+
+        Returns an `ItemState` without a version in those two cases, and None otherwise.
+        """
         request = pb.ReadConfigRequest(item=key_to_wire(key), before=1)
         try:
             found = await self._read(key, request, timeout)
@@ -404,7 +407,7 @@ class Configuration(Approving, ReleaseCalls):
             request,
             pb.PublishConfigResponse,
             key=key,
-            # Publishing the same version again is a no-op.
+            # Safe to retry: publishing the same version again is a no-op.
             repeatable=True,
             timeout=timeout,
         )
@@ -561,7 +564,7 @@ class ConfigCalls(RegistryBase):
         key: str,
         timeout: float | None,
     ) -> ItemSource:
-        """Return the source of a group's items for a program with these labels and key."""
+        """Build the `ItemSource` for a group. `labels` and `key` are matched against trials."""
         host = socket.gethostname()
         identity = AudienceIdentity(
             arguments.text("key", key) or host,

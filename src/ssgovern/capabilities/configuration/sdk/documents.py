@@ -48,7 +48,7 @@ def write_version(version: ConfigVersion) -> ReceivedDocument:
 
 
 def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:
-    """Return a version from a message."""
+    """Convert a protobuf message to a `ConfigVersion`."""
     return ConfigVersion(
         version=message.version,
         type=message.type,
@@ -73,13 +73,13 @@ def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:
 
 
 def proposal_from_wire(message: pb.ConfigProposal) -> ConfigProposal:
-    """Return a proposal from a message."""
+    """Convert a protobuf message to a `ConfigProposal`."""
     version = version_from_wire(message.version)
     return ConfigProposal(message.item.service, version.proposal, message.base, version)
 
 
 def release_from_wire(message: pb.ConfigRelease) -> ConfigRelease:
-    """Return a release from a message."""
+    """Convert a protobuf message to a `ConfigRelease`."""
     members = (
         ConfigMember(
             each.item,
@@ -118,7 +118,7 @@ def _audience_from_wire(message: pb.ConfigAudience) -> Audience:
 
 
 def audience_to_wire(audience: Audience) -> pb.ConfigAudience:
-    """Return an audience as a message."""
+    """Convert an `Audience` to a protobuf message."""
     return pb.ConfigAudience(
         names=audience.names,
         zones=audience.zones,
@@ -128,7 +128,7 @@ def audience_to_wire(audience: Audience) -> pb.ConfigAudience:
 
 
 def version_to_wire(version: ConfigVersion) -> pb.ConfigVersion:
-    """Return a version as a message."""
+    """Convert a `ConfigVersion` to a protobuf message."""
     return pb.ConfigVersion(
         id=version.id,
         version=version.version,

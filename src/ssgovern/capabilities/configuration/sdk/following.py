@@ -32,10 +32,13 @@ from ssgovern.model.topics import Usage
 Fetch = Callable[[str, int], Awaitable[ConfigVersion]]
 """Reads a version of an item with its content."""
 OnVersions = Callable[[Mapping[str, ConfigVersion | None]], object]
-"""Receives the new versions by item name; None for a deleted item."""
+"""A callback that receives the new versions by item name. A deleted item maps to None."""
 
 UsageOf = Callable[[str], Usage | None]
-"""Returns the version of an item that is in use, and its last error; None if not yet known."""
+"""A callback that returns which version of an item the program uses, and the item's last error.
+
+It returns None if the version is not known yet.
+"""
 
 _CACHE_GRACE_S = 1.0
 """How long a program waits for a node before it starts from the disk cache."""
@@ -46,9 +49,10 @@ _RELEASE_POLL_S = 0.5
 
 
 Find = Callable[[str], Awaitable[ItemState | None]]
-"""Asks the primary about an item that was not pushed.
+"""Asks the primary why a subscription has not delivered an item.
 
-Returns an empty state if the item is deleted or the client may not read it, else None.
+Returns a state without a version if the item is deleted or the client may not read it. Otherwise
+returns None.
 """
 
 
@@ -72,7 +76,10 @@ class ItemFollower:
         on_failed: Callable[[str], object],
         usage_of: UsageOf | None = None,
     ) -> None:
-        """`usage_of` is needed if `on_versions` may reject a version."""
+        """Create a follower.
+
+        If `on_versions` may reject a version, pass `usage_of` to report the one actually in use.
+        """
         self.versions: dict[str, ConfigVersion] = {}
         """The versions in use, by item name."""
         self._watches, self._identity, self._fetch, self._find = source
@@ -89,7 +96,7 @@ class ItemFollower:
         Up to `_ABSENT_MAX` are remembered, because a release may list a deleted item as a member.
         """
         self._pending: dict[str, ItemState] = {}
-        """Received states that wait for the rest of their release."""
+        """Item updates that are held back until the other items of their release arrive."""
         self._unfetched: dict[str, ServiceView] = {}
         """Items whose newest version was pushed without its content."""
         self._fetching: asyncio.Task[None] | None = None
@@ -134,7 +141,7 @@ class ItemFollower:
                 self._watches.report_again(view.key)
 
     def report(self, names: Iterable[str]) -> None:
-        """Report to the nodes which versions of some items are in use now."""
+        """Report to the nodes which version of each named item the program now uses."""
         for name in names:
             if (view := self._view_of(name)) is not None:
                 self._watches.report_again(view.key)
@@ -310,7 +317,7 @@ class ItemFollower:
         for name in missing:
             view = self._view_of(name)
             if view is not None:
-                # The view's position can advance without a change event.
+                # Reread the view, because its log position can advance without a change event.
                 self._receive(view)
             elif (found := await self._find(name)) is not None:
                 # The item is deleted or unreadable, so a prefix subscription will not deliver it.

@@ -36,7 +36,10 @@ class Origin(_NameAndVersion):
 
     group = DEFAULT_GROUP
     scope = ""
-    """`namespace`, `group`, `service` or `instance`; empty if no service was given."""
+    """The scope of the layer: `namespace`, `group`, `service` or `instance`.
+
+    Empty if `config_layers` was called without `service`.
+    """
 
     def __repr__(self) -> str:
         scope = f" ({self.scope})" if self.scope else ""
@@ -54,7 +57,10 @@ class _Layer:
     fault: str = ""
 
     def load(self, version: ConfigVersion | None) -> None:
-        """Replace the value; None empties it. Raises InvalidArgumentError."""
+        """Parse a version into this layer, or empty the layer if `version` is None.
+
+        Raises InvalidArgumentError.
+        """
         # A file that is empty or has only comments is an empty layer.
         value: object = None if version is None else parse_version(version, None)
         if value is not None and not isinstance(value, dict):
@@ -95,7 +101,7 @@ class ConfigLayers(Generic[T]):
         self._in_use: dict[ServiceKey, _Layer] | None = None
         """The layers as they were merged into `value`; None before the first merge."""
         self._fault = ""
-        """An error that concerns all layers."""
+        """The current error that is not specific to one layer; empty if there is none."""
         self._model = model
         self._value: T | None = None
         self._listeners: list[OnChange[T]] = []
@@ -119,7 +125,7 @@ class ConfigLayers(Generic[T]):
 
     @property
     def fault(self) -> str:
-        """Why the newest versions are not in use; empty if they are."""
+        """The error that keeps the newest versions from being used; empty if there is none."""
         faults = (f"{each.topic.service}: {each.fault}" for each in self._layers if each.fault)
         return next(faults, self._fault)
 
@@ -174,7 +180,8 @@ class ConfigLayers(Generic[T]):
             merged = _merged(merged, layer.value)
         value = cast("T", merged) if self._model is None else converted(merged, self._model)
         self._in_use = {layer.topic: replace(layer) for layer in self._layers}
-        # Report all layers: a change to one can make another's rejected version valid.
+        # Report every layer's status to the nodes, because a change to one layer can make a
+        # rejected version of another layer valid.
         for follower, layers in self._followers.items():
             follower.report(layers)
         return value
@@ -191,7 +198,8 @@ class ConfigLayers(Generic[T]):
         self, layers: Mapping[str, _Layer], versions: Mapping[str, ConfigVersion | None]
     ) -> None:
         if self._in_use is None:
-            # `open` still waits for another group, and loads the newest versions afterwards.
+            # Ignore updates while `open` is still waiting for another group's items. It loads the
+            # newest versions of all layers when it finishes.
             return
         for name, version in versions.items():
             layer = layers[name]
@@ -216,7 +224,8 @@ class ConfigLayers(Generic[T]):
             return
         self._changed.set()
         for listener in list(self._listeners):
-            # Scheduled, so that a listener's exception goes to the loop's handler.
+            # Use `call_soon`, so that a listener's exception goes to the event loop's exception
+            # handler instead of interrupting this update.
             asyncio.get_running_loop().call_soon(listener, old, value)
 
     def _on_fault(self, layer: _Layer, reason: str) -> None:

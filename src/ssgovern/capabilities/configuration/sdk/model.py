@@ -44,7 +44,7 @@ def _by_library(convert: Any) -> Any:
     try:
         return convert()
     except ValueError as error:
-        # Both libraries' errors are ValueErrors.
+        # The validation errors of pydantic and msgspec are both subclasses of ValueError.
         raise InvalidArgumentError(str(error), field="content") from error
 
 

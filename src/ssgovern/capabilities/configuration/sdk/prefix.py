@@ -27,7 +27,10 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ConfigChange(Generic[T]):
-    """One update, as values by item name. A removed item has its last value."""
+    """The items that one update added, changed or removed.
+
+    Each field maps item names to values. A removed item maps to the last value that it had.
+    """
 
     added: Mapping[str, T]
     changed: Mapping[str, T]
@@ -46,7 +49,7 @@ class ConfigPrefix(Generic[T]):
         self.faults: Mapping[str, str] = MappingProxyType({})
         """Maps an item's name to the reason why its newest version is not in use."""
         self.fault = ""
-        """Why updates cannot be received; empty if they can."""
+        """The error that prevents updates from being received; empty if there is none."""
         self._model = model
         self._listeners: list[Callable[[ConfigChange[T]], object]] = []
         self._changed = asyncio.Event()
@@ -82,7 +85,8 @@ class ConfigPrefix(Generic[T]):
         if change.added or change.changed or change.removed:
             self._changed.set()
             for listener in list(self._listeners):
-                # Scheduled, so that a listener's exception goes to the loop's handler.
+                # Use `call_soon`, so that a listener's exception goes to the event loop's exception
+                # handler instead of interrupting this update.
                 asyncio.get_running_loop().call_soon(listener, change)
 
     def _apply(self, versions: Mapping[str, ConfigVersion | None]) -> ConfigChange[T]:

@@ -64,8 +64,9 @@ class ReleasePublisher:
     async def publish(self, timeout: float | None) -> ConfigRelease:
         """Publish the release and return it.
 
-        After DeadlineExceededError or UnavailableError, the outcome is unknown, or the release is
-        published but some items are unreachable. After any other error nothing was published.
+        DeadlineExceededError and UnavailableError do not mean that the release failed. Either its
+        outcome is unknown, or it is published but some items are unreachable. Any other error means
+        that nothing was published.
         """
         seconds = self._client.seconds(timeout)
         self._deadline = asyncio.get_running_loop().time() + seconds
@@ -122,7 +123,8 @@ class ReleasePublisher:
             else:
                 members.append(found)
         if failed:
-            # Prefer a permanent error to a transient conflict with another release.
+            # Raise a permanent error if there is one. A conflict with another release is transient
+            # and would make the caller retry in vain.
             raise min(failed, key=lambda error: "release" in error.fields)
         return members
 
@@ -190,7 +192,8 @@ class ReleasePublisher:
             request,
             pb.ReleaseConfigResponse,
             key=key,
-            # A repeated begin starts a new attempt; all other steps are idempotent.
+            # Safe to retry: repeating the begin step just starts a new attempt, and all other steps
+            # are idempotent.
             repeatable=True,
             timeout=max(0.001, self._deadline - asyncio.get_running_loop().time()),
         )

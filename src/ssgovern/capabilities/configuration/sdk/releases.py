@@ -17,7 +17,10 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 def rolled_back(release: ConfigRelease, comment: str = "") -> dict[str, ToRelease]:
-    """Return the versions that undo a release, each conditional on its item being unchanged."""
+    """Return the versions that undo a release.
+
+    Each can be published only if its item has not changed since the release.
+    """
     comment = comment or f"rolled back {release.name}"
     return {
         member.item: ToRelease(

@@ -28,7 +28,7 @@ _XML_PIECE_CHARS = 1 << 16
 
 
 class _SyntaxError(ValueError):
-    """A syntax error at a 1-based line and column; 0 if unknown."""
+    """A syntax error with its position. `line` and `column` are 1-based, or 0 if unknown."""
 
     def __init__(self, problem: str, line: int = 0, column: int = 0) -> None:
         super().__init__(problem)

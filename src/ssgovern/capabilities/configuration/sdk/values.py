@@ -71,7 +71,10 @@ class ConfigVersion:
     audience: Audience | None = None
     secret: bool = False
     proposal: int = 0
-    """The proposal number, if approval was required. `version` is 0 while it is pending."""
+    """The proposal number, or 0 if no approval was required.
+
+    While the proposal is pending, `version` is 0.
+    """
     approved_by: str = ""
     release: ConfigRelease | None = None
     """The release that published this version, if any."""
@@ -92,7 +95,7 @@ class ConfigVersion:
 
     @property
     def published_at(self) -> datetime:
-        """When it was published."""
+        """The time at which this version was published."""
         return datetime.fromtimestamp(self.published_at_ms / 1000.0, UTC)
 
 

@@ -11,7 +11,7 @@ from ssgovern.sim.plans import ClientPlan
 
 
 def _plans(seed: int) -> tuple[ClientPlan, ...]:
-    """Draw the publishers from their own random stream, so that other draws are unaffected."""
+    """Plan the publishers with a separate RNG, so that the seed's other choices stay the same."""
     rng = random.Random(f"{seed}/publishers of a cluster")
     return tuple(
         ClientPlan(

@@ -129,7 +129,7 @@ class ItemsLedger:
         message = published.version
         is_trial = message.HasField("audience")
         if newest is not None and not message.deleted and newest.is_trial == is_trial:
-            # The simulator uses only one audience.
+            # Audiences need no comparison, because all simulated trials use the same one.
             again = newest.restores == message.restores
             if again if message.restores else newest.content == message.content:
                 return

@@ -73,7 +73,8 @@ class Publisher(RawClient):
         number = 0 if version is None else version.version
         before = self._newest.get(name, 0)
         if version is not None and version.audience is not None:
-            # A program may leave a trial and return to an older version.
+            # Exempt trial versions from the check that versions never go backwards: a program may
+            # leave a trial and return to an older version.
             number = 0
         if 0 < number < before and not self.checker.ledger.losses:
             self.checker.fail(f"W1: {self.plan.name} had {name} {before} and then {number}")
@@ -149,7 +150,7 @@ class Publisher(RawClient):
                 )
 
     def _check_atomic(self) -> None:
-        """Check that releases appear atomically (W3).
+        """Check that releases appear atomically (invariant W3).
 
         If the client sees one item of a release, it must see every other item at that release's
         version or later.
@@ -186,7 +187,10 @@ class Publisher(RawClient):
     def _check_published(
         self, name: str, content: str, version: ConfigVersion, condition: int | None
     ) -> None:
-        """Check that an acknowledged version is in the log, right after its `if_version` (D1)."""
+        """Check that an acknowledged version is in the log (invariant D1).
+
+        If the publish had an `if_version`, the new version must directly follow that one.
+        """
         versions = self._items(name).items.get(_key(name), [])
         found = versions[version.version - 1] if version.version <= len(versions) else None
         if found is None or found.content != content.encode():
@@ -207,7 +211,7 @@ class Publisher(RawClient):
         return ledger
 
     def check_converged(self) -> None:
-        """Check that the client has converged (W2) and that no release is left unfinished (W4)."""
+        """Check that the client has converged and all releases have ended (invariants W2, W4)."""
         for shard in self.checker.ledger.shards:
             ledger = shard.parts.get("config")
             if isinstance(ledger, ItemsLedger):
