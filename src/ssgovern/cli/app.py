@@ -170,7 +170,7 @@ class LazyGroup(click.Group):
         try:
             return super().invoke(ctx)
         except BrokenPipeError as error:
-            # click would treat a broken pipe as a failure.
+            # Raise a different exception, because click would treat a broken pipe as a failure.
             raise _ReaderGoneError from error
 
     def main(self, args: Sequence[str] | None = None, *rest: Any, **extra: Any) -> NoReturn:
@@ -188,7 +188,7 @@ class LazyGroup(click.Group):
             result = super().main(given, *rest, **extra)
             sys.stdout.flush()
         except (_ReaderGoneError, BrokenPipeError):
-            # Otherwise the flush at exit would hit the closed pipe again.
+            # Redirect standard output, so that the flush at exit does not hit the closed pipe.
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             sys.exit(EXIT_OK)
         except (KeyboardInterrupt, click.Abort):

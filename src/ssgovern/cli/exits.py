@@ -1,4 +1,4 @@
-"""Exit codes of the command. Stable: scripts rely on them."""
+"""The exit codes of `ss-govern`. Scripts rely on them, so they must not change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Entry point of the command. Without the `[cli]` extra, it explains how to install it."""
+"""Entry point of `ss-govern`. Prints installation advice if the `[cli]` extra is missing."""
 
 from __future__ import annotations
 

@@ -150,12 +150,12 @@ def _encodable(text: str, encoding: str | None) -> bool:
 
 
 def counted(count: int, noun: str) -> str:
-    """Format a count with its noun: `1 segment`, `1,234 segments`."""
+    """Format a count with its noun, such as `1 segment` or `1,234 segments`."""
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
 def bytes_text(count: int) -> str:
-    """Format a size: `64.0 MiB`."""
+    """Format a number of bytes in binary units, such as `64.0 MiB`."""
     size = float(count)
     for unit in ("B", "KiB", "MiB", "GiB"):
         if size < 1024:
@@ -165,7 +165,7 @@ def bytes_text(count: int) -> str:
 
 
 def duration_text(ms: int) -> str:
-    """Format a duration in its two largest units: `3 h 12 min`."""
+    """Format a duration in its two largest units, such as `3 h 12 min`."""
     if ms < 1000:
         return f"{ms} ms"
     seconds = ms // 1000

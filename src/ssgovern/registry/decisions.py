@@ -22,7 +22,7 @@ class OperatorDecision(NamedTuple):
     metadata_set: tuple[tuple[str, str], ...] = ()
     metadata_removed: tuple[str, ...] = ()
     left_ms: int = 0
-    """When the last owner left; 0 if the instance has an owner or the time was not recorded."""
+    """When the last owner left, or 0 if there still is an owner or the time was not recorded."""
 
     @property
     def changes_document(self) -> bool:

@@ -53,7 +53,7 @@ class StoredInstance:
         self.persistent = persistent
         self.available = available
         self.lease_ms = lease_ms
-        """TTL of the owning lease; 0 if the owner is a client session or there is no owner."""
+        """The TTL of the lease that owns the instance, or 0 if no lease owns it."""
 
     def __repr__(self) -> str:
         return f"<StoredInstance {self.key} {self.id}>"
@@ -72,9 +72,9 @@ class Service(Topic[StoredInstance]):
         self.size_bytes = 0
         """Encoded size of all instances, counting each owner's registration."""
         self.owners: dict[str, tuple[StoredInstance, ...]] = {}
-        """For instances with several owners: each owner's registration, oldest first.
+        """Maps the id of each instance with several owners to their registrations, oldest first.
 
-        Subscribers see the one that is also in `instances`.
+        Subscribers see only the registration that is also in `instances`.
         """
         self.decisions: dict[str, OperatorDecision] = {}
         """Operator decisions by instance id, including ids that are not registered."""

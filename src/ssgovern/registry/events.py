@@ -56,13 +56,14 @@ class RecentEvents:
         entries_max: int = limits.EVENTS_MAX,
         bytes_max: int = limits.EVENTS_BYTES_MAX,
     ) -> None:
-        # Plain tuples, converted to events on reading: this halves the cost on the hot path.
+        # Events are stored as plain tuples and converted when read, which halves the cost of
+        # recording one.
         self._events: deque[_Noted] = deque()
         self._bytes = 0
         self._entries_max = entries_max
         self._bytes_max = bytes_max
         self.last = 0
-        """Number of the newest event."""
+        """The sequence number of the newest event."""
 
     def __repr__(self) -> str:
         return f"<RecentEvents {self.first} to {self.last}, {self._bytes} bytes>"
@@ -89,7 +90,7 @@ class RecentEvents:
         session_id: bytes,
         cause: int,
     ) -> None:
-        """Append an event. Hot path: called for every registration."""
+        """Append an event. This runs for every registration, so it must be fast."""
         self.last += 1
         events = self._events
         events.append((time_ms, position, before, after, session_id, cause))

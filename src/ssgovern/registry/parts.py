@@ -51,7 +51,7 @@ class Part(Topics[Topic[Any]]):
         raise NotImplementedError
 
     def restore(self, piece: bytes) -> None:
-        """Add a piece of a snapshot."""
+        """Load one piece of a snapshot, as yielded by `Frozen.pieces`, into this part."""
         raise NotImplementedError
 
 

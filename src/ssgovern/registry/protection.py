@@ -2,8 +2,8 @@
 
 Pure. When more than a set share of a shard's sessions are due together, a fault of this node or its
 network is likelier than the death of all those clients, and expiring them would empty working
-services. So they are held, visibly, and for a capped time: Eureka's self-preservation has no cap
-and keeps dead instances for ever.
+services. So their expiry is delayed, and operators can see that it is. The delay is capped, unlike
+Eureka's self-preservation, which has no cap and keeps dead instances for ever.
 
 Clients cut off at the same moment fall due one after another, because their heartbeats were spread
 over an interval. So "together" means within a window: sessions that expired in the window count as
@@ -19,10 +19,11 @@ once it has had a full TTL to reconnect, with enough other clients connected thr
 it is held like a silent session.
 
 *Enough* is an eighth of the clients that own instances on this node, which excludes the node's own
-clients and read-only ones. A fixed number could be met by the few clients that bypass the load
-balancer; a larger share would keep the dead instances of a service scaled down to a fifth.
-*Throughout*: the first clients to reconnect prove that the node is reachable, and the rest get a
-full TTL from then. Connected but silent clients are due themselves by then, and do not count.
+clients and read-only ones. A fixed number would not do, because the few clients that bypass the
+load balancer could meet it. A larger share would delay removing the dead instances of a service
+that was scaled down to a fifth of its size. They must be connected *throughout* because the first
+clients to reconnect prove that the node is reachable, and the rest get a full TTL from then.
+Connected but silent clients are due themselves by then, and do not count.
 """
 
 from __future__ import annotations
@@ -40,15 +41,20 @@ from ssgovern.registry.sessions import ServerSession, SessionCounts, count_shard
 _CONNECTED_SHARE = 1 / 8
 """Share of instance-owning clients that must be connected for the node to count as reachable."""
 _RECONNECTS_IN_GRACE_MAX = 1_000
-"""More disconnected clients than this always count as a mass disconnect.
+"""If more than this many clients are disconnected, it always counts as a mass disconnect.
 
-So many cannot all reconnect within `close_grace_ms`, even if they are a small share of all clients.
+That many cannot all reconnect within `close_grace_ms`, even if they are a small share of all
+clients.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class ProtectionPolicy:
-    """When protection begins and ends. `share` ranges from 0 to 1; 1 disables protection."""
+    """The thresholds at which a mass expiry is delayed, and the length of the delay.
+
+    Expiry is delayed when more than `share` (0 to 1) of a shard's sessions time out together. A
+    `share` of 1 disables this protection.
+    """
 
     share: float = 0.5
     sessions_min: int = 32
@@ -59,17 +65,21 @@ class ProtectionPolicy:
 
 
 class Protection:
-    """Decides which of the due sessions may expire."""
+    """Decides which timed-out sessions may expire now, and holds back a mass expiry."""
 
     def __init__(self, policy: ProtectionPolicy) -> None:
         self._policy = policy
         self._ended: list[tuple[float, int, bool]] = []
-        """Heap of recently expired sessions: (end of window, shard mask, is a lease)."""
+        """A heap of the recently expired sessions that still count towards a mass expiry.
+
+        Each item holds the time until which the session counts, its shard mask, and whether it is a
+        lease.
+        """
         self._ended_per_shard = [0] * SHARDS
         self._leases_ended_per_shard = [0] * SHARDS
         self._owners_ended = 0
         self._reachable_since_ms: float | None = None
-        """Since when enough clients have been connected without a break; None if too few are."""
+        """The time since which enough clients have stayed connected, or None if too few are."""
         self._many_closed_ms = -math.inf
         """Time of the last node-wide mass disconnect."""
         self._many_closed_per_shard_ms = [-math.inf] * SHARDS
@@ -107,7 +117,7 @@ class Protection:
     def judge(
         self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float
     ) -> tuple[list[ServerSession], list[ServerSession]]:
-        """Split due sessions into those that end now and those held back.
+        """Split timed-out sessions into those that end now and those held back.
 
         Only a limited number end per call, so as not to stall the event loop; the rest are held
         until the next call. `counts` covers all live sessions, including the due ones.

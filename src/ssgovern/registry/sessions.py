@@ -26,9 +26,10 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
 
 _HELD_PER_TICK = 20_000
-"""After a tick that expires nothing, one tick is skipped for every this many held sessions.
+"""The number of held sessions (those whose expiry is delayed) that causes one skipped tick.
 
-Each tick rescans all held sessions, so skipping limits the CPU time spent on them.
+Each tick rescans all held sessions. To limit the CPU time spent on that, some ticks are skipped
+after a tick that expires nothing.
 """
 
 
@@ -46,7 +47,7 @@ class Connection(Protocol):
 
 
 class ServerSession:
-    """One client's identity. Mutable, owned by its `SessionTable`."""
+    """A node's record of one client session or lease. Mutable, and owned by its `SessionTable`."""
 
     __slots__ = (
         "attached_at_ms",
@@ -76,19 +77,23 @@ class ServerSession:
         """When the session was opened or last attached to a connection."""
         self.last_heard_ms = now_ms
         self.closed_at_ms: float | None = None
-        """When the connection was lost; None after a reconnect."""
+        """When the connection was lost, or None if it was not lost or the client reconnected."""
         self.closed_by_peer = False
-        """The client's OS or a middlebox closed the connection, not this node or a timeout.
+        """Whether the client's OS or a middlebox closed the connection, rather than this node.
 
-        If the client does not reconnect, this is evidence that it has exited.
+        It is false after a timeout. If it is true and the client does not reconnect, this is
+        evidence that it has exited.
         """
         self.held_since_ms: float | None = None
         self.protected_at_ms = 0.0
-        """When the session last qualified for protection."""
+        """When the session last qualified for protection against mass expiry."""
         self.ended = False
-        """The session has ended and must not resume, but a shard's log rejected its end record."""
+        """Whether the session has ended but a shard's log rejected its end record.
+
+        Such a session must not be resumed.
+        """
         self.incomplete = False
-        """Registrations may be missing: its client has to register again."""
+        """Whether registrations may have been lost, so that the client has to register again."""
         self.shards = 0
         """Bit i is set if the session may own instances in shard i, which this node leads.
 
@@ -96,7 +101,7 @@ class ServerSession:
         left in it. A client session keeps the bit after deregistering its instances.
         """
         self.in_flight = 0
-        """Leases only: registrations that are proposed but have no outcome yet."""
+        """The number of proposed registrations that have no outcome yet. Used only for leases."""
         self.wheel_slot = 0
 
     def __repr__(self) -> str:
@@ -120,9 +125,10 @@ def _zeros() -> list[int]:
 
 @dataclass(slots=True)
 class SessionCounts:
-    """Session counts per shard, and of *owners*: clients (not leases) that may own instances.
+    """Counts the sessions of each shard, and the owners on the whole node.
 
-    Updated on every change, so that detecting a mass disconnect needs no scan of all sessions.
+    An owner is a client session, not a lease, that may own instances. The counts are updated on
+    every change, so that detecting a mass disconnect needs no scan of all sessions.
     """
 
     per_shard: list[int] = field(default_factory=_zeros)
@@ -133,9 +139,9 @@ class SessionCounts:
     """Sessions per shard that lost their connection and have not reconnected."""
     owners: int = 0
     connected: int = 0
-    """Owners that have a connection."""
+    """How many clients that may own instances are connected."""
     closed: int = 0
-    """Owners that lost their connection and have not reconnected.
+    """How many clients that may own instances lost their connection and have not reconnected.
 
     Excludes sessions recovered after a restart, which have not had a connection to this process.
     """
@@ -186,22 +192,22 @@ def count_shards(per_shard: list[int], mask: int, by: int) -> None:
 
 
 class ExpiryGuard(Protocol):
-    """Decides which due sessions may expire. Implemented by `protection.Protection`."""
+    """Decides which timed-out sessions may expire. Implemented by `protection.Protection`."""
 
     def on_closed(self, session: ServerSession, counts: SessionCounts, now_ms: float) -> None:
         """Handle a lost connection; `counts` already includes it."""
 
     def on_tick(self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float) -> None:
-        """Handle a tick, even one with no due sessions."""
+        """Handle a tick of the expiry timer. Called even if no session has timed out."""
 
     def judge(
         self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float
     ) -> tuple[list[ServerSession], list[ServerSession]]:
-        """Split due sessions into those that end now and those held back."""
+        """Split timed-out sessions into those that end now and those whose expiry is delayed."""
 
 
 class SessionTable:
-    """All sessions of a node."""
+    """Holds all sessions of a node, tracks their heartbeats, and finds those that have expired."""
 
     def __init__(self, timing: SessionTiming, protection: ExpiryGuard) -> None:
         self._timing = timing
@@ -215,7 +221,10 @@ class SessionTable:
         self._last_tick_ms: float | None = None
         self._stalled_ms = 0.0
         self._latest_ms = math.inf
-        """Cap on `_running_ms` until the next tick; any time beyond it is treated as a stall."""
+        """The highest time that `_running_ms` may return before the next tick.
+
+        If more time passes without a tick, the event loop has stalled, and the excess is ignored.
+        """
         self.counts = SessionCounts()
 
     def __len__(self) -> int:
@@ -226,7 +235,7 @@ class SessionTable:
 
     @property
     def held(self) -> int:
-        """Number of sessions that protection keeps from expiring."""
+        """The number of timed-out sessions that are held back to prevent a mass expiry."""
         return len(self._held)
 
     @property
@@ -243,7 +252,7 @@ class SessionTable:
         return max(0.0, self._running_ms(now_ms) - then_ms)
 
     def find(self, session_id: SessionId) -> ServerSession | None:
-        """Return a session that has not ended."""
+        """Return the session with this id, or None if it is not in the table."""
         return self._sessions.get(session_id)
 
     # --- lifecycle -------------------------------------------------------------------------
@@ -289,10 +298,10 @@ class SessionTable:
         session.shards ^= gone
 
     def unclaim_all(self, shards: int) -> int:
-        """Unclaim these shards for every session, because another node leads them now.
+        """Stop expiring sessions in these shards, because another node leads them now.
 
-        Drops the sessions that become idle and returns their number. Each call scans all sessions,
-        so pass all shards in one call.
+        Drops the sessions that are left with neither a shard nor a connection, and returns their
+        number. Each call scans all sessions, so pass all shards in one call.
         """
         shards &= sum(1 << shard for shard, count in enumerate(self.counts.per_shard) if count)
         if not shards:
@@ -337,7 +346,7 @@ class SessionTable:
     def touch(self, session: ServerSession, now_ms: float) -> None:
         """Record a heartbeat, or any other message from the client."""
         heard_ms = now_ms - self._stalled_ms
-        # `_running_ms`, inlined because this runs for every request.
+        # This repeats `_running_ms` inline for speed, because it runs for every request.
         session.last_heard_ms = heard_ms if heard_ms < self._latest_ms else self._latest_ms
 
     def attach(

@@ -105,9 +105,9 @@ def encode_chunks(captured: Captured) -> Iterator[bytes]:
 def _add_decisions(service: log_pb2.SnapshotService, decisions: dict[str, OperatorDecision]) -> int:
     """Add operator decisions to a chunk; return their approximate size in bytes."""
     for instance_id, decision in decisions.items():
-        # Decisions are evicted oldest first, so their order must survive a restore. The compact
-        # `out_of_service` list is restored first, so use it only while `service.decisions` is
-        # empty.
+        # Decisions are evicted oldest first, so their order must survive a restore. A restore reads
+        # the compact `out_of_service` list before `service.decisions`. To keep the order, stop
+        # using the compact list once `service.decisions` has an entry.
         if decision == OUT_OF_SERVICE and not service.decisions:
             service.out_of_service.append(instance_id)
         else:

@@ -45,19 +45,19 @@ from ssgovern.wire.records import InstanceToRegister, Record, registered_of
 
 
 class ShardState(Topics[Service]):
-    """One shard: its services, and the parts of other capabilities."""
+    """The state machine of one shard, holding its services and the state of other capabilities."""
 
     def __init__(self, shard: ShardId) -> None:
         super().__init__()
         self.shard = shard
         self.position = LogPosition(0, 0)
-        """The last entry applied."""
+        """The position of the last applied entry."""
         self.services = self.topics
         self.parts: dict[str, Part] = {}
         """The state of other capabilities, by capability name."""
         self.owned: dict[SessionId, dict[StoredInstance, None]] = {}
         self.emptied: dict[SessionId, None] = {}
-        """Live sessions whose instance count here hit zero since the last `take_changes`."""
+        """Live sessions that lost their last instance in this shard since `take_changes` ran."""
         self.lost: dict[tuple[ServiceKey, str], StoredInstance] = {}
         """Persistent instances whose last owner is gone."""
         self.epoch_starts: list[LogPosition] = []
@@ -65,7 +65,7 @@ class ShardState(Topics[Service]):
         self.events: RecentEvents | None = None
         """Optional buffer that records changes for operators."""
         self._rules = 0
-        """The rules version of the entry being applied."""
+        """The version of the state machine rules under which the current entry was written."""
 
     def __repr__(self) -> str:
         return (
@@ -80,7 +80,7 @@ class ShardState(Topics[Service]):
         assert revision == self.position.revision + 1, (
             f"{self!r} asked to apply {epoch}/{revision}: entries commit in order"
         )
-        # Hot path: skips the named tuple's constructor, which is written in Python.
+        # For speed, bypass the named tuple's constructor, which is written in Python.
         self.position = tuple.__new__(LogPosition, (epoch, revision))
         if isinstance(record, InstanceToRegister):
             return self._registered(revision, record)
@@ -201,7 +201,7 @@ class ShardState(Topics[Service]):
             # Ignore an unchanged renewal. Otherwise each renewal would make its owner the newest,
             # and subscribers would see the owners' registrations alternate.
             return Outcome(before=old.encoded, instance_revision=revision_in(old))
-        # At the limit, a new owner evicts the oldest.
+        # If the instance already has the maximum number of owners, a new one evicts the oldest.
         others = tuple(each for each in before if each is not mine)
         others = others[1 - limits.OWNERS_PER_INSTANCE_MAX :]
         # An owner that restores a lost registration is inserted as the oldest, so that it does not
@@ -268,9 +268,9 @@ class ShardState(Topics[Service]):
             operators.out_of_service = wanted.out_of_service
         has_owner = any(each.session_id for each in owners) or own_document(entry).unhealthy
         if mine is None and change.any_owner and self._rules and has_owner:
-            # Store an operator's change as a decision, so that it survives re-registration. Only
-            # `any_owner` marks an operator: `mine` is also None for an owner whose session has just
-            # ended, and that owner's change must not become a decision.
+            # Store an operator's change as a decision, so that it survives re-registration. An
+            # operator is recognized by `any_owner`. Testing `mine is None` is not enough, because
+            # that also holds for an owner whose session has just ended.
             own, operators = native_pb2.InstanceChange(), wanted
             if wanted.HasField("status"):
                 own.status = wanted.status
@@ -485,7 +485,7 @@ class ShardState(Topics[Service]):
     # --- queries ---------------------------------------------------------------------------
 
     def lease_ms(self, session_id: SessionId) -> int:
-        """Return the lease TTL of a session that owns instances here; 0 if it is not a lease."""
+        """Return the TTL of a lease that owns instances here, or 0 for a client session."""
         owned = self.owned[session_id]
         # All instances of a lease have `lease_ms` set, so if the first lacks it, this is no lease.
         if not next(iter(owned)).lease_ms:

@@ -22,7 +22,7 @@ class MaskedPattern:
     pattern: Pattern
     shards: int
     reach: Reach | None = None
-    """Further limits the pattern to these services; None means no limit."""
+    """If set, the pattern matches only these services, which are those the client may read."""
 
     def matches(self, key: ServiceKey) -> bool:
         """Whether the pattern covers a service."""
@@ -40,11 +40,17 @@ S = TypeVar("S")
 V = TypeVar("V")
 Target = ServiceKey | Pattern | MaskedPattern
 _Patterns = dict[tuple[str, str], dict[str, dict[S, V]]]
-"""(namespace, group) -> prefix -> subscriber -> subscription count or shard masks."""
+"""Pattern subscriptions, indexed by (namespace, group), then by prefix, then by subscriber.
+
+The innermost value is either the subscriber's number of subscriptions or its shard masks.
+"""
 
 
 def within(target: Target, reach: Reach | None) -> Target:
-    """Limit a pattern to a reach. A single key is returned as is; the caller checks access."""
+    """Limit a pattern to the services in `reach`.
+
+    A single key is returned unchanged, so the caller must check access to it.
+    """
     if reach is None or isinstance(target, ServiceKey):
         return target
     if isinstance(target, Pattern):
@@ -68,7 +74,7 @@ class SubscriptionTable(Generic[S]):
         Subscriptions in a nested table are stored with `reach=None`.
         """
         self._covering: dict[ServiceKey, list[SubscriptionTable[S]]] = {}
-        """Cache: for each service, the nested tables whose reach covers it."""
+        """Caches, for each service, the tables in `_within` whose subscribers may read it."""
         self.count = 0
 
     def __repr__(self) -> str:
@@ -173,7 +179,10 @@ class SubscriptionTable(Generic[S]):
         return found
 
     def _tables_of(self, key: ServiceKey) -> list[SubscriptionTable[S]]:
-        """Return the nested tables whose reach covers a service. Called for every change."""
+        """Return the tables in `_within` whose subscribers may read a service.
+
+        The result is cached, because this is called for every change.
+        """
         found = self._covering.get(key)
         if found is None:
             if len(self._covering) >= limits.SERVICES_PER_PATTERN_MAX:

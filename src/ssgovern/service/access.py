@@ -62,12 +62,12 @@ class Principal:
 
     def __init__(self, name: str, credential: str) -> None:
         self.name = name
-        """Shown in messages and in the audit log."""
+        """The name shown in messages and in the audit log."""
         self.credential = credential
         self.everywhere: tuple[str, ...] = ()
         """Actions allowed for all services of all namespaces."""
         self.somewhere: dict[str, Reach] = {}
-        """Other actions, with the services for which they are allowed."""
+        """Maps each action that is allowed for only some services to those services."""
         self.expires_at_ms = 0
         self.refusal = ""
         """Why the principal is no longer valid; empty while it is valid."""
@@ -91,9 +91,10 @@ class Access:
         required: bool = False,
         admin_tokens: Mapping[str, bytes] | None = None,
     ) -> None:
-        """`admin_tokens` maps id to hash for configured tokens that always have admin rights.
+        """Set up access control.
 
-        `nodes` verifies the tokens of cluster nodes; if None, all node tokens are rejected.
+        `admin_tokens` maps the id of each admin token in the configuration to its hash. `nodes`
+        verifies the tokens of cluster nodes; if it is None, all node tokens are rejected.
         """
         self._wall_ms = wall_ms
         self.nodes = nodes
@@ -235,7 +236,10 @@ class Access:
         return principal
 
     def refusal(self, reason: str) -> UnauthenticatedError | UnavailableError:
-        """Return the error for unknown credentials: a retryable one if this node is lagging."""
+        """Return the error with which to reject unknown credentials.
+
+        The error is retryable if this node is lagging, because the credentials may be new.
+        """
         return _behind() if self.is_behind() else UnauthenticatedError(reason)
 
     def check_up_to_date(self) -> None:
@@ -244,11 +248,11 @@ class Access:
             raise _behind()
 
     def user(self, name: str) -> Principal:
-        """Return a user who has logged in. Raises UnauthenticatedError if there is none."""
+        """Return a logged-in user's principal. Raises UnauthenticatedError for an unknown user."""
         return self._principal(name, f"user:{name}")
 
     def password_hash(self, name: str) -> str:
-        """Return a user's password hash; empty if the user is unknown or disabled."""
+        """Return a user's password hash, or "" if the user is unknown or disabled."""
         user = self.state.users.get(name)
         return "" if user is None or user.disabled else user.password_hash
 
@@ -290,8 +294,8 @@ class Access:
     ) -> None:
         """Raise unless an action is allowed for a service.
 
-        Raises UnauthenticatedError without a valid principal, else PermissionDeniedError naming the
-        missing right.
+        Raises UnauthenticatedError if the principal is missing or invalid. If it only lacks the
+        right, raises a PermissionDeniedError that names that right.
         """
         if not self.allows(principal, action, ServiceKey(namespace, group, service)):
             raise _denied(_authenticated(principal), action, namespace, f"{group}/{service}")
@@ -309,8 +313,8 @@ class Access:
     def is_granted(self, action: str, key: ServiceKey) -> bool:
         """Whether any custom role grants an action for a service.
 
-        The role need not be assigned to anyone. Callers use this to find out whether a service
-        requires the action at all, such as the approval of changes.
+        The role need not be assigned to anyone. Callers use this to find out whether an optional
+        step, such as approving changes, is required for the service.
         """
         return self.enforced and any(
             action in grant.actions and Reach([_services_of(grant)]).matches(key)
@@ -329,7 +333,8 @@ class Access:
     ) -> Reach | None:
         """Return the topics that a principal may read, or None for all.
 
-        Covers only the capability that `group` belongs to. See `reach` for `asked`.
+        Covers only the capability that `group` belongs to. `asked` holds the topics to which a
+        forwarding node restricts its request, as in `reach`.
         """
         capability, _ = split_group(group)
         reach = self.reach(principal, TO_READ.get(capability, ADMIN), asked)
@@ -358,9 +363,10 @@ class Access:
     ) -> Reach | None:
         """Return the services for which an action is allowed, or None for all.
 
-        A node that forwards a request sends the services that its own client may access as `asked`.
-        That restriction applies even if this node has not yet learned that access control is on.
-        `asked` is ignored if a user or token sends it. Raises like `check_somewhere`.
+        A node that forwards a request uses `asked` to restrict it to the services that its own
+        client may access. That restriction applies even if this node has not yet learned that
+        access control is on. `asked` is ignored if a user or token sends it. Raises like
+        `check_somewhere`.
         """
         self.check_somewhere(principal, action)
         if principal is None or principal.credential == INTERNAL:
@@ -394,7 +400,7 @@ class NewToken(NamedTuple):
 
 
 def new_token(random_bytes: Callable[[int], bytes]) -> NewToken:
-    """Make a token."""
+    """Generate a token with a random id and secret."""
     id_, secret = random_bytes(5).hex(), random_bytes(_SECRET_BYTES).hex()
     return NewToken(id_, f"{TOKEN_PREFIX}_{id_}_{secret}", token_hash(secret))
 

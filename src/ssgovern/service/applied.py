@@ -1,8 +1,9 @@
 """Tracks the positions that subscribers have applied, and the requests that wait for them.
 
-Subscribers may report the position they have applied for each service (`applied` is None for those
-that never report). This module finds the subscribers that lag and asks them to report. It runs no
-task: the push driver calls `check_wait` and `request_reports`. All state is local and in memory.
+Subscribers may report the position they have applied for each service (`PushReceiver.applied` is
+None for those that never report). This module finds the subscribers that lag and asks them to
+report. It runs no task: the push driver calls `check_wait` and `request_reports`. All state is
+local and in memory.
 
 Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
 position, including recently disconnected ones whose session is alive; a wait is answered exactly
@@ -31,7 +32,7 @@ from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import applied_pb2
 
 _REPUSH_S = 0.5
-"""Push a service again if a subscriber has not reported on it this long after being asked."""
+"""Seconds to wait for a requested report before pushing the service to the subscriber again."""
 _UINT32_MAX = (1 << 32) - 1
 """The largest lag that fits into the `behind_ms` field: about 50 days."""
 _REPORT_REQUEST = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"")
@@ -100,13 +101,19 @@ class Wait:
         self.deadline_s = deadline_s
         self.answer = answer
         self.target: LogPosition | None = None
-        """The position subscribers must reach; None until this node has applied `position`."""
+        """The position subscribers must reach, or None until this node has applied `position`."""
         self.laggards: _Laggards | None = None
-        """The subscribers that lagged at the last check; None before the first."""
+        """The subscribers that lagged at the last check, or None if there has been no check yet."""
         self.asked: dict[PushReceiver, float] = {}
-        """When each subscriber was asked to report; infinity once the service was re-pushed."""
+        """When each subscriber was asked to report.
+
+        The time is set to infinity once the service has been pushed to that subscriber again.
+        """
         self.reported: dict[PushReceiver, None] = {}
-        """Subscribers that reported reaching `target`. Kept here because reports can be evicted."""
+        """The subscribers that reported reaching `target`.
+
+        The wait keeps its own record, because their reports may be evicted before it ends.
+        """
         self.is_over = False
 
     def __repr__(self) -> str:
@@ -172,7 +179,7 @@ class AppliedPositions:
             position = LogPosition(each.epoch, each.revision)
             pushed = self._recent.get(key)
             if pushed is not None and pushed[-1][0] == position:
-                # Share one position object among all subscribers.
+                # Save memory by sharing one position object among all subscribers.
                 position, offered_s = pushed[-1]
                 if position != applied.get(key):
                     self.on_delay(max(0.0, now_s - each.age_ms / 1000.0 - offered_s))
@@ -373,7 +380,8 @@ class AppliedPositions:
     def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
         for subscriber in [each for each in laggards.connected if not self._follows(each, key)]:
             del laggards.connected[subscriber]
-            # A subscriber that disconnected still counts: `_lacking` finds it in `_departed`.
+            # The wait still counts a disconnected subscriber, because `_lacking` finds it in
+            # `_departed`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         return self._push.subscriptions.audience(key)
@@ -462,7 +470,7 @@ class AppliedPositions:
         return response
 
     def _latest(self, key: ServiceKey) -> LogPosition:
-        """Return the position of a service's last change; the origin if that is not known."""
+        """Return the position of a service's last change, or ORIGIN if it is not known."""
         if not self._registry.placement.holds(shard_of(*key)):
             return ORIGIN
         state = self._registry.state_of(key)

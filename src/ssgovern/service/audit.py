@@ -1,4 +1,4 @@
-"""The audit: the newest changes and rejected requests, with the person or token behind each.
+"""Records recent changes and rejected requests, with the person or token behind each.
 
 Does no I/O. Invariants: entries hold no secrets, because only named fields are recorded; memory is
 bounded; entries for failed or anonymous requests are rate-limited by address and in total, and the
@@ -36,10 +36,13 @@ class _RateLimit:
     def __init__(self) -> None:
         self._minute = 0
         self._written: Counter[str] = Counter()
-        """Entries in this minute, by address. The total limit bounds the number of keys."""
+        """The number of entries recorded in the current minute, by client address.
+
+        The limit on entries per minute also bounds the size of this counter.
+        """
         self._total = 0
         self.dropped = 0
-        """Entries dropped since the last recorded one."""
+        """The number of entries dropped since the last one that was recorded."""
 
     def allows(self, origin: str, now_ms: int) -> bool:
         minute = now_ms // 60_000
@@ -59,7 +62,7 @@ class _RateLimit:
 
 
 class Audit:
-    """The audit of one node. `on_entry` is called with each new entry."""
+    """Keeps one node's recent audit entries, and calls `on_entry` with each new one."""
 
     def __init__(self, wall_ms: Callable[[], int]) -> None:
         self._wall_ms = wall_ms
@@ -72,7 +75,7 @@ class Audit:
         self._rate_unknown = _RateLimit()
         self.node_id = 0
         self.lost = 0
-        """Entries that could not be written to disk."""
+        """The number of entries that could not be written to disk."""
         self.on_entry: Callable[[native_pb2.AuditEntry], None] = _ignore
 
     def restore(self, entries: Iterable[native_pb2.AuditEntry]) -> None:

@@ -29,7 +29,7 @@ class TopicDelta(NamedTuple):
 
 
 class ChangeBatch(NamedTuple):
-    """The result of `read_changes`."""
+    """The topic changes that `read_changes` found, and the positions to continue from."""
 
     told: dict[ShardId, LogPosition]
     """The new position of each shard that was read. Shards cut off by a limit are absent."""

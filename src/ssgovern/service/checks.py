@@ -68,7 +68,7 @@ def pattern(message: native_pb2.Pattern) -> Pattern:
 
 
 def reach(patterns: Sequence[model_pb2.ServiceKey]) -> Reach | None:
-    """Return the services that a forwarding node's client may access; None means all."""
+    """Return the services that a forwarding node's client may access, or None if it may use all."""
     if len(patterns) > limits.REACH_PATTERNS_MAX:
         raise LimitExceededError(
             f"a reach of {len(patterns)} patterns: at most {limits.REACH_PATTERNS_MAX} are allowed",
@@ -121,7 +121,7 @@ def registered(
             limit=limits.INSTANCE_BYTES_MAX,
         )
     in_traffic = status == model_pb2.STATUS_UP and weight > 0.0
-    # Use positional arguments: keywords would build a dict for every registration.
+    # Use positional arguments for speed; keywords would build a dict for every registration.
     return InstanceToRegister(
         key,
         name,
@@ -139,9 +139,10 @@ def registered(
 def condition(registration: native_pb2.Registration, *, by_client: bool) -> native_pb2.Condition:
     """Return a registration's condition in the form written to the log.
 
-    `by_client` means that the owner is a client session, not a lease. Clients send `none` (the
-    instance must not exist) only when they re-register, and must then be able to join its other
-    owners. Released SDKs do not set `or_joins` for that, so it is set here.
+    `by_client` means that the owner is a client session, not a lease. Clients send the condition
+    `none` (the instance must not exist) only when they re-register. If the instance has other
+    owners by then, the client must be allowed to join them, which requires `or_joins`. Released
+    SDKs do not set that flag, so it is set here.
     """
     requested = registration.condition
     match requested.WhichOneof("there_is"):
@@ -152,7 +153,7 @@ def condition(registration: native_pb2.Registration, *, by_client: bool) -> nati
         case "none" if requested.none:
             return native_pb2.Condition(none=True, or_joins=requested.or_joins or by_client)
         case _:
-            # Perhaps from a newer client. An unknown condition must not be treated as met.
+            # The condition may come from a newer client. Reject it rather than treat it as met.
             raise InvalidArgumentError(
                 "the condition is empty or of an unknown kind", field="condition"
             )
@@ -234,7 +235,7 @@ def lease_id(session_id: bytes, secret: bytes) -> SessionId:
 
 
 def lease_ttl_ms(ttl_ms: int) -> int:
-    """Validate and return a lease's TTL; 0 selects the default."""
+    """Validate and return a lease's TTL, or return the default if `ttl_ms` is 0."""
     if not ttl_ms:
         return limits.LEASE_TTL_MS_DEFAULT
     if not limits.LEASE_TTL_MS_MIN <= ttl_ms <= limits.LEASE_TTL_MS_MAX:
@@ -296,7 +297,8 @@ def subscription(
 ) -> tuple[Target, dict[ServiceKey, LogPosition]]:
     """Validate a subscription; return its target and the positions the subscriber already has.
 
-    A pattern is limited to `reach`; the known positions may include services outside it.
+    A pattern is limited to `reach`, the services that the subscriber may read. The returned
+    positions are not filtered, so they may include other services.
     """
     target: Target
     known = {topic(item.service): LogPosition(item.epoch, item.revision) for item in request.known}

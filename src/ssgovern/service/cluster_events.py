@@ -54,7 +54,7 @@ class ClusterEvent(NamedTuple):
 
 
 class ClusterEvents:
-    """The newest decisions about the cluster, as this node replayed them."""
+    """Keeps the controller's latest decisions that this node has read from the metadata log."""
 
     def __init__(self, entries_max: int = limits.CLUSTER_EVENTS_MAX) -> None:
         self._events: deque[ClusterEvent] = deque(maxlen=entries_max)
@@ -70,7 +70,7 @@ class ClusterEvents:
             self._events.append(ClusterEvent(index, time_ms, decided))
 
     def after(self, index: int, most: int) -> list[ClusterEvent]:
-        """Return the oldest events after an index."""
+        """Return up to `most` events that follow metadata log entry `index`, oldest first."""
         return list(islice((each for each in self._events if each.log_index > index), most))
 
     def newest(self, most: int, from_ms: int = 0, before_ms: int = 0) -> list[ClusterEvent]:

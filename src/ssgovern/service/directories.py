@@ -15,7 +15,7 @@ from ssgovern.registry.topics import TopicChange
 
 
 class Directories:
-    """Directories by capability name; the registry's name is the empty string."""
+    """Holds the topic directory of each capability. The registry's is stored under the name ""."""
 
     def __init__(self, states: Iterable[ShardState]) -> None:
         self._by_name: dict[str, Directory] = {}

@@ -1,9 +1,9 @@
 """Pages of a node's recent events, in readable form.
 
-The difference between before and after is computed only when an event is read. Replicas report
-events too, so those from just before a primary failed are not lost; a client that queries several
-nodes deduplicates by position. Invariants: events come oldest first; a client that continues after
-`last` misses nothing unless `lost` is set.
+The difference between an instance's old and new state is computed only when an event is read.
+Replicas report events too, so those from just before a primary failed are not lost; a client that
+queries several nodes deduplicates by position. Invariants: events come oldest first; a client that
+continues after `last` misses nothing unless `lost` is set.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class EventReads:
     def read(
         self, request: native_pb2.EventsRequest, reach: Reach | None
     ) -> native_pb2.EventsResponse:
-        """Return a page of the events of the services in `reach` (None means all).
+        """Return a page of events, limited to the services in `reach` if it is given.
 
         Cluster events require unrestricted read access. Raises InvalidArgumentError for invalid
         names.
@@ -201,8 +201,8 @@ _ANY = model_pb2.Instance()
 def _is_of(event: InstanceEvent, kinds: frozenset[int]) -> bool:
     """Whether an event is of one of these kinds.
 
-    Decodes instances only if it must: a query for a rare kind scans 10,000 events and blocks the
-    event loop meanwhile.
+    Avoids decoding instances where possible, because a query for a rare kind scans 10,000 events
+    and blocks the event loop meanwhile.
     """
     before, after = event.before, event.after
     if before is None or after is None or event.cause == REGISTERED:
@@ -237,7 +237,10 @@ def _kind(
 _NOT_COMPARED = frozenset(
     {"id", "revision", "registered_at_ms", "metadata", "own", "unhealthy_since_ms"}
 )
-"""Fields left out of the comparison: metadata is compared by key, the rest is bookkeeping."""
+"""Fields skipped when two instances are compared field by field.
+
+Metadata is compared separately, key by key. The other skipped fields are only bookkeeping.
+"""
 _OPPOSITES = {"persistent": "ephemeral", "unhealthy": "healthy", "out_of_service": "enabled"}
 """Maps wire flags to their opposites, which the SDK, the HTTP API and events use.
 

@@ -30,8 +30,8 @@ class Hosts:
     def warn_of_stored(self, states: Iterable[ShardState]) -> None:
         """Warn at startup about stored instances with an unusable host, such as 0.0.0.0.
 
-        Checks one instance per service: a program makes this mistake in all its instances, and
-        checking a million would delay startup.
+        Checks only one instance per service, to keep startup fast. That is enough, because a
+        program that makes this mistake makes it in all its instances.
         """
         firsts = (
             next(iter(service.instances.values()), None)

@@ -49,7 +49,7 @@ class SessionRegistry(Protocol):
 
 
 class Leases:
-    """The leases of one node."""
+    """Opens and renews one node's leases, and registers instances under them."""
 
     def __init__(self, registry: SessionRegistry) -> None:
         self._registry = registry
@@ -142,7 +142,8 @@ class Leases:
     ) -> ServerSession:
         lease = self._table.find(lease_id)
         if lease is not None and lease.ended:
-            # Some of its instances may be gone already: remove the rest, then start a new lease.
+            # The lease has ended, and some of its instances may be gone already. Remove the rest,
+            # then start a new lease.
             self._registry.end_session(lease, log_pb2.SESSION_END_EXPIRED, end_waiter)
             lease = None
         if lease is None:
@@ -207,7 +208,7 @@ class _LeaseWaiter:
 
 
 def _only_shard(request: native_pb2.RegisterRequest) -> ShardId:
-    """Return the shard of all registrations of a request."""
+    """Return the shard of a request's registrations, which must all be in the same shard."""
     shards = dict.fromkeys(
         shard_of(*checks.service_key(each.service)) for each in request.registrations
     )

@@ -4,8 +4,8 @@ Such a session has all rights, so a token is valid for one connection only: it i
 target's fresh challenge, both node ids and the session id, and cannot be replayed later or at
 another node. The caller supplies the keys.
 
-First-version nodes do not support challenges: their token covers only the session id and never
-expires. It is accepted while `accepts_older` returns true.
+Nodes that run the first release of ss-govern do not support challenges. Their token covers only the
+session id and never expires. It is accepted while `accepts_older` returns true.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class VerifiedNode(NamedTuple):
     """The node that presented a valid token, and the key that verified it."""
 
     node_id: int
-    """0 if the node runs the first release, whose tokens carry no node id."""
+    """The node's id, or 0 if it used the legacy token format, which carries no id."""
     key: bytes
 
     def __repr__(self) -> str:
@@ -41,9 +41,9 @@ class NodeTokens:
         keys: Callable[[], Sequence[bytes]],
         random_bytes: Callable[[int], bytes],
     ) -> None:
-        """`keys` returns the cluster's keys.
+        """Take the cluster's current keys from the `keys` callback.
 
-        There are several during a rotation; a token is valid if it matches any of them.
+        There are several keys during a rotation. A token is valid if it matches any of them.
         """
         self.node_id = node_id
         self._keys = keys
@@ -61,7 +61,7 @@ class NodeTokens:
         return BEGIN + "_".join([str(self.node_id), *proofs])
 
     def older(self, session_id: bytes) -> str:
-        """Return a token in the first release's format; "" if that is no longer accepted."""
+        """Return a legacy token, which answers no challenge, or "" if those are not accepted."""
         if not self.accepts_older():
             return ""
         return BEGIN + hmac.digest(self._keys()[0], _OLDER_PURPOSE + session_id, "sha256").hex()

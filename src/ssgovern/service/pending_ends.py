@@ -1,4 +1,4 @@
-"""Session ends that wait for their shard to accept writes. Pure.
+"""Queues the log records that end sessions until their shard accepts writes. Pure.
 
 A shard rejects writes while its primary has no lease or too few replicas are in sync. Sessions that
 end meanwhile leave the session table, so their ends are queued here. The queue is bounded by the
@@ -15,7 +15,7 @@ from ssgovern.wire.pb import log_pb2
 
 
 class PendingEnds:
-    """Queued session ends, by shard. Also receives their outcomes once they are proposed."""
+    """Queues session ends by shard, and queues a proposed one again if the log rejects it."""
 
     def __init__(self) -> None:
         self.by_shard: dict[ShardId, dict[SessionId, log_pb2.SessionEnd]] = {}

@@ -23,13 +23,13 @@ _MASK_BYTES = SHARDS // 8
 
 
 class Placement(Protocol):
-    """This node's permissions for each shard. Results are valid until the next await."""
+    """Says which shards this node may read or write. Results are valid until the next await."""
 
     def check_write(self, shard: ShardId) -> None:
-        """Raise unless entries of the shard may be proposed here.
+        """Raise unless entries of the shard may be proposed on this node.
 
-        ShardMovedError: another node is the primary. ShardUnavailableError: there is no primary, or
-        it may not act now. OverloadedError: too many entries are pending.
+        Raises ShardMovedError if another node is the primary, ShardUnavailableError if there is no
+        primary or it may not act now, and OverloadedError if too many entries are pending.
         """
 
     def check_read(self, shard: ShardId, *, replica_too: bool) -> None:
@@ -42,7 +42,10 @@ class Placement(Protocol):
         """Whether this node can serve subscriptions to the shard, as its primary or a replica."""
 
     def map_update(self, since: int) -> native_pb2.ShardMapUpdate:
-        """Return the shard map's changes after version `since`; the full map if it is unknown."""
+        """Return the shard map's changes after version `since`.
+
+        Returns the full map if that version is unknown.
+        """
 
     @property
     def map_version(self) -> int:
@@ -50,7 +53,10 @@ class Placement(Protocol):
 
     @property
     def rules(self) -> int:
-        """The version of the state machine rules for new entries: the newest all nodes support."""
+        """The newest version of the state machine rules that all nodes support.
+
+        New entries are written with this version.
+        """
 
     @property
     def capabilities(self) -> Collection[str]:
@@ -69,7 +75,7 @@ def mask_of(shards: Iterable[ShardId]) -> int:
 
 
 def mask_from_wire(shards: bytes) -> int:
-    """Decode a request's shard mask; 0 if it is absent. Raises InvalidArgumentError."""
+    """Decode a request's shard mask, or return 0 if it has none. Raises InvalidArgumentError."""
     mask = int.from_bytes(shards, "little")
     if len(shards) > _MASK_BYTES or (shards and not mask):
         raise InvalidArgumentError(

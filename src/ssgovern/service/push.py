@@ -7,9 +7,9 @@ another.
 
 Owned by one driver, which alternates between `next_change` and `catch_up`.
 
-A shard may leave the node and return. Meanwhile its subscriptions are suspended; on return they are
-caught up. Invariant: only the shard's real state is pushed, and in particular an absent shard's
-services are never reported as empty.
+A shard may leave the node and return. Its subscriptions are suspended while it is away, and its
+subscribers are caught up when it returns. Invariant: only the shard's real state is pushed, and in
+particular an absent shard's services are never reported as empty.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class PushService:
         return key in subscriber.behind or subscriber in self._unsent_frames
 
     def resend(self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition) -> None:
-        """Resend a topic from a position; from ORIGIN, as a snapshot."""
+        """Resend a topic's changes since `known`, or a full snapshot if `known` is ORIGIN."""
         subscriber.behind.setdefault(key, known)
         subscriber.schedule_catch_up()
 
@@ -168,7 +168,7 @@ class PushService:
     ) -> None:
         """Add a subscription. Call `catch_up` for the subscriber afterwards.
 
-        Topics in `known` that are outside the target's reach are pushed as empty.
+        Topics in `known` that the subscriber may not read are pushed as empty.
 
         Raises ShardMovedError if this node lacks a shard that the target covers, LimitExceededError
         if the pattern covers too many services, OverloadedError if the subscriber is too far behind
@@ -239,7 +239,7 @@ class PushService:
         subscriber.behind.clear()
 
     def catch_up(self, subscriber: PushReceiver) -> bool:
-        """Send one slice of missed updates; return whether to call again immediately."""
+        """Send a subscriber one batch of missed updates; return whether to call again at once."""
         # Fetch the batch of keys in one pass: repeatedly finding a dict's first key gets slow after
         # many deletions at the front.
         lacking = list(islice(subscriber.behind, limits.CATCH_UP_SLICE))
@@ -283,7 +283,8 @@ class PushService:
         followed = [each.key for each in state.all_topics() if has_audience(each.key)]
         suspended = self._suspended.get(shard)
         if suspended is not None:
-            # Already suspended and nothing was pushed since, so the recorded positions still hold.
+            # The shard is already suspended. Nothing has been pushed since, so the recorded
+            # positions still hold.
             for key in followed:
                 suspended.known.setdefault(key, suspended.position)
             return

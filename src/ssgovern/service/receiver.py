@@ -21,7 +21,7 @@ class PushReceiver(Protocol):
     behind: dict[ServiceKey, LogPosition]
     """The subscriber's position in each service for which it has missed pushes."""
     applied: dict[ServiceKey, LogPosition] | None
-    """The last applied position reported for each service; None if the client does not report."""
+    """The last applied position reported for each service, or None if the client never reports."""
 
     @property
     def who(self) -> SubscriberIdentity:

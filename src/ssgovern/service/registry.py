@@ -82,7 +82,10 @@ class Followers(Protocol):
 
 
 class _Ending:
-    """Wraps a waiter, and keeps a proposed session end listed in `all_` until it has an outcome."""
+    """Tracks a proposed session end until it has an outcome, which it passes on to a waiter.
+
+    The object is listed in the dict `all_` for as long as the outcome is pending.
+    """
 
     __slots__ = ("_all", "_key", "_waiter")
 
@@ -104,7 +107,7 @@ class _Ending:
 class RegistryService:
     """The registry of one node: all its shards, its sessions and its directory.
 
-    `states` is shared with the caller, which therefore sees replaced states.
+    The `states` list is not copied, so the caller sees it when a shard's state is replaced.
     """
 
     def __init__(
@@ -122,7 +125,7 @@ class RegistryService:
         self._hosts = Hosts()
         self._hosts.warn_of_stored(states)
         self._ending: dict[tuple[SessionId, ShardId], _Ending] = {}
-        """Session ends that are proposed but not applied: their instances still exist."""
+        """Session ends that are proposed but not yet applied, so the instances still exist."""
         self.placement = placement
         self.followers: Followers | None = None
         self.sessions = sessions
@@ -133,7 +136,7 @@ class RegistryService:
         self.directories = Directories(states)
         self.directory = self.directories.like("")
         """The directory of services."""
-        # Requests proposed since startup, whatever their outcome.
+        # These count the requests proposed since startup, whatever their outcome.
         self.registrations = self.deregistrations = self.updates = 0
         self.expirations = 0
 
@@ -259,7 +262,10 @@ class RegistryService:
         entry: log_pb2.CapabilityEntry,
         waiter: Waiter,
     ) -> None:
-        """Propose another capability's entry. The shard must be writable on this node."""
+        """Propose a log entry for a capability other than the registry.
+
+        The shard must be writable on this node.
+        """
         if entry.name not in self.placement.capabilities:
             raise UnsupportedTypeError(
                 f"not every node of the cluster has {entry.name!r} yet: upgrade all, or install"
@@ -297,7 +303,8 @@ class RegistryService:
         """
         session = self.sessions.find(session_id)
         if session is not None and session.ended:
-            # Some of its instances may be gone already: remove the rest, then start a new session.
+            # The session has ended, and some of its instances may be gone already. Remove the rest,
+            # then start a new session.
             self.end_session(session, log_pb2.SESSION_END_EXPIRED, end_waiter)
             session = None
         if session is not None and session.is_lease:
@@ -359,10 +366,11 @@ class RegistryService:
         return len(self._pending_ends)
 
     def retry_end(self, session_id: SessionId, shard: ShardId, now_ms: float) -> None:
-        """Handle a session end that the log rejected: let the session expire again later.
+        """Arrange another attempt to end a session, after the log rejected its end record.
 
-        If the client has reconnected, the end is queued instead, to remove its old instances. This
-        cannot remove new ones, because the log also rejected every write proposed after the end.
+        Normally the session is put back in the table, to expire again later. If the client has
+        reconnected, the end record is queued instead, to remove the client's old instances. It
+        cannot remove newer instances, because the log also rejected every write proposed after it.
         """
         session = self.sessions.find(session_id)
         if session is not None and not session.ended:
@@ -485,7 +493,8 @@ class RegistryService:
     def drop_shard(self, shard: ShardId) -> None:
         """Forget the state of a shard that left this node.
 
-        Its subscriptions stay but receive nothing, in particular no empty list.
+        Its subscriptions are kept but receive no pushes. In particular, subscribers are not told
+        that their services are empty.
         """
         self.unclaim_shards((shard,))
         self._replace(ShardState(shard))
@@ -538,7 +547,7 @@ class RegistryService:
     def list_services(
         self, request: native_pb2.ListServicesRequest, reach: Reach | None
     ) -> native_pb2.ListServicesResponse:
-        """Return a page of the services that have instances and are in `reach` (None means all).
+        """Return a page of the services that have instances, limited to `reach` if it is given.
 
         Covers the requested shards (all by default), each of which this node must hold.
         """

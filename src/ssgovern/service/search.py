@@ -31,7 +31,7 @@ class SearchText:
         self._host = host
         self._port = int(port) if port else 0
         self.bytes = host.encode()
-        """A prefilter: every matching instance has these bytes in its lowercased encoding."""
+        """Bytes that every match contains in its lowercased encoding, for use as a prefilter."""
         self._is_address = _is_address(host)
         # Match an IP address only as a whole: 10.0.0.5 must not find 10.0.0.50 or 110.0.0.5.
         whole = rf"(?<![0-9.]){re.escape(self.text)}(?![0-9])" if self._is_address else ""
@@ -39,7 +39,7 @@ class SearchText:
         self._encoded_part = re.compile(self._part.pattern.encode())
 
     def matches(self, instance: model_pb2.Instance) -> bool:
-        """Whether an instance matches."""
+        """Whether an instance's id or address matches the search text."""
         id_, host = instance.id.lower(), instance.host.lower()
         is_there = host == self._host if self._is_address else self._host in host
         if is_there and self._port in (0, instance.port):
@@ -47,7 +47,7 @@ class SearchText:
         return self._part.search(id_) is not None
 
     def is_in(self, encoded: bytes) -> bool:
-        """Whether an encoded instance matches, or has the text in any other field."""
+        """Whether an encoded instance matches by id or address, or has the text in any field."""
         encoded_lower = encoded.lower()
         if self._encoded_part.search(encoded_lower):
             return True
@@ -74,7 +74,7 @@ def _is_address(text: str) -> bool:
 def find(
     registry: RegistryService, request: native_pb2.FindInstancesRequest, reach: Reach | None
 ) -> native_pb2.FindInstancesResponse:
-    """Return a page of the instances that match, within a reach and in the requested shards.
+    """Return a page of the matching instances in the requested shards, limited to `reach`.
 
     Raises InvalidArgumentError and the errors of `check_holds`.
     """

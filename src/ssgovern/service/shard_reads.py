@@ -2,7 +2,7 @@
 
 The snapshot is captured when its first chunk is requested (cheaply: only references are copied) and
 encoded as it is read, while the shard keeps changing. Invariants: a snapshot holds only committed
-state; each reader has at most one, and their total is limited.
+state; each reader has at most one open snapshot; the number of open snapshots is limited.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class _Reading:
 
 
 class ShardReads(Generic[R]):
-    """The snapshots being read from this node, by reader."""
+    """Serves shard snapshots in chunks, and keeps each reader's snapshot between its requests."""
 
     def __init__(self, registry: RegistryService) -> None:
         self._registry = registry

@@ -68,7 +68,8 @@ async def _follow(reader: AuditTail, target: Target, newest: int, count: int | N
             entries = await reader.read(loop.time() + target.timeout_s, newest)
             began = True
         except (UnavailableError, DeadlineExceededError):
-            # `ConnectionReport` reports outages; fail only if the server never answered.
+            # Fail only if the server has never answered. Later outages are printed by
+            # `ConnectionReport`, and the read is retried.
             if not began:
                 raise
             entries = []

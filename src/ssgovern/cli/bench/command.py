@@ -38,7 +38,7 @@ To compare with etcd and ZooKeeper, run `make bench` in the source tree.
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """One workload's result; times in milliseconds."""
+    """The measurements of one workload. Times are in milliseconds."""
 
     what: str
     connections: int

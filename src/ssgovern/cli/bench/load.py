@@ -67,7 +67,7 @@ class Requests:
         self._numbered = bool(digits)
 
     def frames(self, first: int, count: int) -> bytes:
-        """Return `count` frames from number `first` on."""
+        """Return `count` consecutively numbered frames, starting with number `first`."""
         header, before, after = self._header, self._before, self._after
         numbers = range(first, first + count)
         if self._numbered:
@@ -134,7 +134,7 @@ class LoadSession:
         self.shard = workload.shard
         self.opening = hello(token)
         self.is_over = False
-        """Set after goodbye or abort: the session does not reconnect."""
+        """Whether `goodbye` or `abort` was called, after which the session does not reconnect."""
         self.registered = 0
         self._requests = workload.requests
         self._depth = in_flight

@@ -133,7 +133,8 @@ def join(
     }
     config = load_config(config_file, os.environ, flags)
     if not (given["name"] or os.environ.get(_NAME_VARIABLE)):
-        # The id makes the name unique on one machine and stable across restarts.
+        # Put the node id in the default name, so that the name is unique on this machine and stable
+        # across restarts.
         flags["node.name"] = numbered_name(chosen)
         config = load_config(config_file, os.environ, flags)
     if write is not None:

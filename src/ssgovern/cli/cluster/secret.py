@@ -50,7 +50,7 @@ class NodeSecrets(NamedTuple):
 
 
 class RotationStep(NamedTuple):
-    """The next rotation step: its name for JSON, the nodes that need it, and instructions."""
+    """The next step of a rotation, with its name in JSON output, its nodes and its instructions."""
 
     word: str
     nodes: tuple[int, ...]

@@ -33,9 +33,10 @@ class HealthSummary(NamedTuple):
 
 
 def health_of(status: ClusterStatus) -> HealthSummary:
-    """Rate a cluster: bad if it rejects requests, degraded if one more failure could cause that.
+    """Rate a cluster's health as good, degraded or bad.
 
-    Rejected writes are detected only if `status` was fetched with `shards=True`.
+    It is bad if it rejects requests, and degraded if one more failure could make it do so. Rejected
+    writes are detected only if `status` was fetched with `shards=True`.
     """
     missing = [node for node in status.awaited if not node.live]
     if missing:
@@ -91,7 +92,8 @@ def _not_founded(missing: Sequence[ClusterNode]) -> HealthSummary:
 def _too_few_candidates(status: ClusterStatus) -> str:
     """Return advice if another number of candidates would tolerate more failures, else "".
 
-    With two nodes, one candidate is best: two candidates would both have to be up.
+    Candidates are the nodes that elect the controller. In a cluster of two nodes one candidate is
+    best, because two candidates would both have to be up.
     """
     count = len(status.candidates)
     able = [n.node_id for n in status.nodes if n.live and not n.leaving and not n.candidate]
@@ -309,7 +311,7 @@ def _shard_row(shards: Sequence[ShardRow], copies: int) -> list[str | Cell]:
 
 
 def ranges(numbers: Iterable[int]) -> str:
-    """Format numbers as ranges: `0-3 7 9-12`."""
+    """Format numbers as ranges, such as `0-3 7 9-12`."""
     runs: list[tuple[int, int]] = []
     for number in sorted(numbers):
         if runs and runs[-1][1] == number - 1:

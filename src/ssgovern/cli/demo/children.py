@@ -30,7 +30,7 @@ class Child:
 
     @property
     def pid(self) -> int:
-        """The process id, 0 before the start."""
+        """The process id, or 0 if the process has not been started."""
         return self._process.pid if self._process is not None else 0
 
     @property

@@ -40,7 +40,7 @@ _POLL_S = 0.1
 
 
 class ClusterDemonstration(Demonstration):
-    """A cluster of two to nine nodes on this machine; up to three of them vote."""
+    """Demonstrates failover in a cluster of two to nine nodes on this machine."""
 
     def __init__(self, directory: Path, ports: Sequence[int]) -> None:
         self._ports = list(ports)
@@ -129,7 +129,8 @@ class ClusterDemonstration(Demonstration):
         found = await registry.cluster_status(shards=True)
         primary = _primary(found, shard)
         if len(found.candidates) == 1 and primary in found.candidates:
-            # Move the shard off the only candidate, which must survive to choose the next primary.
+            # Move the shard to the other node before killing its primary. The only controller
+            # candidate must survive to choose the next primary.
             (other,) = (node.node_id for node in found.nodes if node.node_id != primary)
             print_result(await registry.cluster_transfer(shard, other))
             found = await self._until(

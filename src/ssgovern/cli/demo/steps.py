@@ -75,7 +75,7 @@ class Demonstration(ABC):
         ]
 
     console_port = 0
-    """The first node's console port; 0 if it has no console."""
+    """The first node's console port, or 0 if it has no console."""
 
     @abstractmethod
     async def _run_steps(self) -> int:
@@ -218,7 +218,10 @@ def empty(directory: Path) -> None:
 
 
 def free_ports(wanted: int | None, count: int) -> list[int]:
-    """Return ports for the nodes: from `wanted` if given, else the defaults or any free ones."""
+    """Return `count` free ports for the nodes, starting at `wanted` if it is given.
+
+    Otherwise use the default ports, or let the OS choose if any of those is taken.
+    """
     for first in (_PORT, 0) if wanted is None else (wanted,):
         numbers = [first + number * _PORT_STEP if first else 0 for number in range(count)]
         with contextlib.ExitStack() as probes:

@@ -20,7 +20,7 @@ from ssgovern.storage.overlay import OverlayDisk
 
 
 class Stopped:
-    """Directories held open by one command; closed at the end of the `with`."""
+    """Opens directories for an offline command, and closes them when its `with` block ends."""
 
     def __init__(self) -> None:
         self._disks: dict[str, RealDisk] = {}
@@ -48,7 +48,10 @@ class Stopped:
         return self._open(Path(path), read_only=False)
 
     def open_for_backup(self, path: Path) -> RealDisk:
-        """Open a shared directory, creating files with owner-only access. Raises ConfigError."""
+        """Open a directory to write a backup into. Raises ConfigError.
+
+        The directory may be shared with others, so new files are accessible only to their owner.
+        """
         return self._open(path, read_only=False, for_backup=True)
 
     def open_existing(self, path: Path) -> Disk:
@@ -86,7 +89,7 @@ class ProgressLine:
         self._next_s = time.monotonic() + 1.0
 
     def show(self, text: str) -> None:
-        """Print the text, subject to the rate limit."""
+        """Print the text, unless the previous update was too recent."""
         now_s = time.monotonic()
         if now_s < self._next_s:
             return

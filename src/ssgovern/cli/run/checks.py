@@ -33,7 +33,7 @@ class HttpCheck(NamedTuple):
 
 
 def parse_check(text: str, port: int) -> HttpCheck:
-    """Parse a path on the program's port, or a whole URL."""
+    """Parse an HTTP check, given as a full URL or as a path on the program's port."""
     is_printable = text.isascii() and text.isprintable() and " " not in text
     if text.startswith("/") and is_printable:
         return HttpCheck("", port, text)
@@ -82,7 +82,8 @@ class Readiness:
         except ConnectionRefusedError:
             return False
         except OSError:
-            # Remote callers may still get through: not every router supports hairpin NAT.
+            # Remote callers may still get through. Some routers do not let a machine reach its own
+            # public address.
             return True
         writer.close()
         return True
@@ -97,10 +98,10 @@ class Readiness:
             try:
                 return await asyncio.open_connection(each, port, ssl=context, limit=_LINE_BYTES_MAX)
             except UnicodeError:
-                # A DNS label is empty or too long.
+                # Encoding the host name failed, because a DNS label is empty or too long.
                 return f"{each!r} is not a valid host name"
             except OSError as error:
-                # asyncio's message would repeat the address.
+                # Prefer the OS's error text, because asyncio's message would repeat the address.
                 reason = os.strerror(error.errno) if error.errno and error.errno > 0 else str(error)
                 fault = fault or f"port {port}: {reason}"
         return fault

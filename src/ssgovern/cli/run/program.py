@@ -1,8 +1,8 @@
 """Supervises the program that `run` starts, and forwards signals to it.
 
-Independent of the registry. Termination signals are held until `end`; others are forwarded
-immediately. Invariants: the program inherits the standard streams; every child is reaped, including
-orphans inherited as PID 1 of a container.
+Independent of the registry. Termination signals are held back until `Program.end` is called; others
+are forwarded immediately. Invariants: the program inherits the standard streams; every child is
+reaped, including orphans inherited as PID 1 of a container.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class Program:
         process = self._process
         if process is None or process.returncode is not None:
             return
-        # The process is not reaped yet, so its id still belongs to this program.
+        # Signalling by pid is safe, because the pid cannot be reused until the process is reaped.
         if number is signal.SIGINT:
             # Signal the whole process group, as a terminal does.
             os.killpg(process.pid, number)

@@ -53,7 +53,10 @@ Weight, metadata and --disable persist until you undo them, even if the instance
 
 
 def instance_options(function: Callable[..., T]) -> Callable[..., T]:
-    """Add the options that describe an instance; the command receives `port` and `place`."""
+    """Add the options that describe an instance to a command.
+
+    The command receives the port as `port`, and the other options bundled as `place`.
+    """
 
     @functools.wraps(function)
     def placed(
@@ -126,7 +129,8 @@ async def register(target: Target, service: str, port: int, place: Place, persis
                     try:
                         await registration.deregister()
                     except SsGovernError:
-                        # The instance ends with the session, or another process owns it by now.
+                        # The failure is harmless. Either the instance is removed when the session
+                        # ends, or another process owns it by now.
                         stays = True
     _print_event(target, "left" if stays else "deregistered", service, name, "")
     return EXIT_OK
@@ -237,7 +241,7 @@ async def update(
             if_revision=if_revision,
         )
     if not instance.host:
-        # Without read permission, the node returns only these fields.
+        # If the caller lacks read permission, the node returns only these fields.
         known = {"id": instance.id, "revision": instance.revision, "lease_ms": instance.lease_ms}
         if target.json:
             print_json({"service": service, "instance": known})

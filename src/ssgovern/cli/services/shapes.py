@@ -74,7 +74,7 @@ def metadata_text(metadata: Mapping[str, str]) -> str:
 
 
 def difference(old: Instance, new: Instance) -> str:
-    """Describe how an instance changed: `weight 100 -> 50, lane=gray -> blue`."""
+    """Describe how an instance changed, such as `weight 100 -> 50, lane=gray -> blue`."""
     parts = [
         f"{name} {before or '-'} -> {after or '-'}"
         for name, before, after in (
