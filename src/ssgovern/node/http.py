@@ -100,13 +100,13 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
 
 
 def _names(config: ServerConfig) -> tuple[str, ...]:
-    """Return the hosts that the configuration names for this node."""
+    """Return this node's host names and addresses from the configuration."""
     advertised = parse_address(config.advertised(config.listen.port or 1)).host
     return tuple(map(folded, (*config.http.hosts, *config.listen.hosts, advertised)))
 
 
 def _connections_max(config: ServerConfig, descriptors: int) -> int:
-    """Return the HTTP connection limit: `connections_max`, or half the descriptors if fewer.
+    """Return `connections_max`, capped at half the file descriptor limit.
 
     Idle HTTP connections must not starve native clients of descriptors.
     """

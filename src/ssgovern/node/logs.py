@@ -33,7 +33,7 @@ _LOUD_LIBRARIES = ("asyncio",)
 
 
 class LogSetup:
-    """The handlers in force. `close` puts the root logger back as it was."""
+    """Owns the installed log handlers. `close` restores the root logger's previous state."""
 
     def __init__(self, handlers: tuple[logging.Handler, ...], level: int) -> None:
         root = logging.getLogger()
@@ -57,7 +57,7 @@ class LogSetup:
 
 
 def set_up_logs(config: LogConfig, stream: TextIO | None = None) -> LogSetup:
-    """Start logging as configured; `stream` stands in for standard error.
+    """Start logging as configured; write to `stream`, if given, instead of standard error.
 
     Raises ConfigError if the directory of the log files cannot be used.
     """
@@ -105,7 +105,10 @@ def has_colours(stream: TextIO) -> bool:
 
 
 class LineFormatter(logging.Formatter):
-    """`12:31:02.117 INFO  storage.wal  recovered shards=256`, in local time."""
+    """Formats a record as one line of text, in local time.
+
+    For example, `12:31:02.117 INFO  storage.wal  recovered  shards=256`.
+    """
 
     def __init__(self, *, colours: bool, date: bool = False) -> None:
         super().__init__()

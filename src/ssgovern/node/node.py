@@ -114,13 +114,13 @@ class Membership(Protocol):
 
     @property
     def has_lease(self) -> bool:
-        """Whether this node may act for its shards now."""
+        """Whether this node holds the lease that it needs to act as primary for its shards."""
 
     async def attach(self, group: TaskGroup, host: ShardHost, server: NativeServer) -> None:
-        """Prepare for connections. The host is running; the node does not listen yet."""
+        """Prepare for connections. Called after the shard host starts, before the node listens."""
 
     def start(self, address: Address) -> None:
-        """Join the cluster. The node now listens on `address`."""
+        """Start joining the cluster. Called once the node listens on `address`."""
 
     async def leave(self) -> None:
         """Hand the shards to other nodes, as far as possible."""
@@ -174,10 +174,11 @@ class Node:
         descriptors_max: int = 0,
         open_http: OpenHttp | None = None,
     ) -> None:
-        """`clock` times short operations; the loop's clock may not advance within an iteration.
+        """Create a node without starting it.
 
-        `descriptors_max`: file descriptors that the process may have; 0: not known.
-        `open_http`: `node.http.open_http`, required if the configuration has an HTTP port.
+        `clock` is used to time short operations, because the event loop's clock may not advance
+        within an iteration. `descriptors_max` is the process's file descriptor limit, or 0 if it is
+        unknown. Pass `node.http.open_http` as `open_http` if the configuration has an HTTP port.
         """
         assert open_http or not config.http.port, "an HTTP port needs `open_http`"
         self._open_http = open_http if config.http.port else None
@@ -190,7 +191,7 @@ class Node:
         self.descriptors = Descriptors(descriptors_max)
         self.tls: NodeTls | None = None
         self.listening = False
-        """The node is fully assembled and accepts connections."""
+        """Whether the node is fully assembled and accepts connections."""
         self._secrets = ClusterSecrets(config)
         self.access = open_access(config, runtime, self._secrets)
         """Authentication and authorization."""
@@ -256,7 +257,8 @@ class Node:
 
     def _open_tls(self) -> None:
         if self._config.tls.cert:
-            # Imported lazily: only TLS needs its library, and the simulator must not load it.
+            # Imported lazily, so that the simulator and nodes without TLS do not load the
+            # certificate library.
             from ssgovern.node.tls.ports import NodeTls
 
             self.tls = NodeTls(self._config.tls, self._runtime.wall_ms)
@@ -531,7 +533,7 @@ class Node:
             log.info("stopped: all that was acknowledged is on disk")
 
     async def _wait_until_joined(self) -> bool:
-        """Report progress until this node has joined its cluster. False: it was stopped first."""
+        """Report progress until this node joins its cluster; return False if it stops first."""
         reported = ""
         while missing := self.membership.waiting_for():
             if missing != reported:
@@ -548,7 +550,8 @@ class Node:
         if self._failure is not None:
             raise self._failure
         try:
-            # Waits for a snapshot pass in progress, which must not be interrupted.
+            # If background snapshots are being taken, this call waits for them, because they must
+            # not be interrupted.
             await self._snapshot_driver.snapshot_all(empty_too=False)
         except DiskFullError as error:
             log.warning("no snapshots taken, the next start replays the log: %s", error)

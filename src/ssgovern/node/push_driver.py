@@ -32,7 +32,7 @@ class PushDriver:
         self.delays = Histogram(_DELAYS_S)
         """Time from commit to socket write, for subscribers that were up to date."""
         self.applied_delays = Histogram(_DELAYS_S)
-        """Time from commit until a subscriber applied the change, if it reports that in time."""
+        """Time from commit until a subscriber applied the change. Late reports are not counted."""
         self._sent = 0
         """Subscribers written to since the task last yielded."""
         self._checked_s = 0.0
@@ -55,8 +55,8 @@ class PushDriver:
         while True:
             await self._wait_for_work()
             while await self._push_change() or await self._catch_up(server):
-                # Under constant changes this loop never ends, so requests that wait for subscribers
-                # must be checked inside it too.
+                # This loop does not end while changes keep arriving. So check here too for requests
+                # that are waiting for subscribers to apply a change.
                 if loop.time() - self._checked_s >= _CHECK_INTERVAL_S:
                     await self._check_waits(server)
             await self._check_waits(server)

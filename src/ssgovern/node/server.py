@@ -96,7 +96,7 @@ async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenP
 
 
 def _allow_connections() -> int:
-    """Raise the descriptor limit to the maximum, less a reserve for disks; return the limit.
+    """Raise the file descriptor limit, reserve some descriptors for storage; return the limit.
 
     The usual default of 1,024 is too low for client connections.
     """

@@ -26,7 +26,7 @@ _TICKS_UNTIL_LOST = 40
 
 
 class SessionDriver:
-    """Ticks the session table, and handles the outcome of the session ends it proposes."""
+    """Expires sessions on a timer, and retries if the end of a session fails to commit."""
 
     def __init__(self, registry: RegistryService, tick_ms: float) -> None:
         self._registry = registry

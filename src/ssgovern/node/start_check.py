@@ -71,16 +71,16 @@ def _noted(faults: list[str]) -> Iterator[None]:
 
 def _check_tls(config: ServerConfig) -> None:
     if config.tls.cert:
-        # Imported lazily: only TLS needs its library.
+        # Imported lazily, so that a node without TLS does not load the certificate library.
         from ssgovern.node.tls.ports import NodeTls
 
         NodeTls(config.tls, RealRuntime().wall_ms)
 
 
 def _check_directory(key: str, path: Path, ours: str) -> None:
-    """Raise ConfigError unless this user can write `path` and its files matching glob `ours`."""
+    """Raise ConfigError unless `path` and its files that match the glob `ours` are writable."""
     there = path.absolute()
-    # Not `Path.exists`, which raises if this user may not access a parent directory.
+    # Avoid `Path.exists`, which raises if this user may not access a parent directory.
     while not os.path.exists(there):
         there = there.parent
     if not there.is_dir():
@@ -101,7 +101,7 @@ async def _check_data(config: ServerConfig) -> bool:
     known = None
     if Path(config.data_dir).is_dir():
         try:
-            # A shared lock, because another check may run concurrently.
+            # Take the lock in shared mode, because another check may run concurrently.
             await RealDisk(config.data_dir, shared=True).close()
         except BlockingIOError:
             return True

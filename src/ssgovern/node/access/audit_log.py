@@ -1,4 +1,4 @@
-"""Writes the audit to rotating JSON-lines files in the data directory.
+"""Writes audit entries to rotating JSON-lines files in the data directory.
 
 `audit.jsonl` is current; `audit.1.jsonl` and higher are older. Entries are fsynced in batches. A
 failed write is counted and logged, and does not stop the node. Failed requests of unauthenticated
@@ -25,7 +25,10 @@ log = logging.getLogger("ssgovern.node")
 
 
 class AuditLog:
-    """Persists an audit. Call `open` once the directory exists, and run `run` as a task."""
+    """Writes audit entries to disk.
+
+    Call `open` once the directory exists, then start `run` as a task.
+    """
 
     def __init__(self, audit: Audit, file_bytes: int = limits.AUDIT_FILE_BYTES) -> None:
         self._audit = audit
@@ -80,7 +83,7 @@ class _Files:
         self.queued: deque[bytes] = deque()
 
     def open(self, disk: Disk) -> list[native_pb2.AuditEntry]:
-        """Return the newest entries."""
+        """Read the existing files and return their newest entries."""
         names = disk.names()
         found: list[native_pb2.AuditEntry] = []
         # Read the previous file too: rotation may have happened just before the node stopped.

@@ -1,7 +1,7 @@
 """Keeps access control in step with the metadata, and forwards changes to the controller.
 
-Users, tokens and roles from a node's time as a single node stay in its directory (`store`). They
-apply until the cluster is founded, and carry over if this node founds it.
+A node that used to run as a single node still has its users, tokens and roles in a local file (see
+`store`). They apply until the cluster is founded, and carry over if this node founds it.
 """
 
 from __future__ import annotations
@@ -30,10 +30,10 @@ _COMMAND_TIMEOUT_S = 30.0
 
 
 def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) -> AccessState:
-    """Load and return the users, tokens and roles from this node's time as a single node.
+    """Load and return the users, tokens and roles stored while this node ran as a single node.
 
-    Raises ConfigError if an admin is required and missing. For an empty node the check is deferred
-    to the founding, because its cluster may already have an admin.
+    Raises ConfigError if an admin is required and missing. On a node without data, this check is
+    deferred until it founds a cluster, because it may instead join one that already has an admin.
     """
     brought = EMPTY_ACCESS if identity.clustered else load(root)
     access.replace(brought)
@@ -46,7 +46,7 @@ def begin(config: ServerConfig, access: Access, root: Disk, identity: Identity) 
 
 
 def follow(access: Access, metadata: Metadata) -> None:
-    """Keep `access` in step with the metadata, once that holds a cluster's access state."""
+    """Update `access` from the metadata, once the metadata has the cluster's access state."""
 
     def on_change(_change: MetadataChange) -> None:
         state = metadata.state
@@ -80,7 +80,7 @@ def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> Non
 async def command(
     member: MemberDriver, metadata: Metadata, request: native_pb2.ClusterCommandRequest
 ) -> native_pb2.ClusterCommandResponse:
-    """Pass an operator's command on to the controller; return what it decided."""
+    """Forward an operator's command to the controller and return the response."""
     return await _forward(member, metadata, peer_pb2.ForwardedCommandRequest(command=request))
 
 
@@ -104,7 +104,7 @@ async def _forward(
     member: MemberDriver, metadata: Metadata, forwarded: Message
 ) -> native_pb2.ClusterCommandResponse:
     if not metadata.map_version:
-        # The access state is not known yet.
+        # Without metadata, this node does not know the cluster's users, tokens and roles.
         raise UnavailableError("this node does not know its cluster yet: ask another, or wait")
     deadline = asyncio.get_running_loop().time() + _COMMAND_TIMEOUT_S
     answer = await member.ask_controller(

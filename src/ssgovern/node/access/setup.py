@@ -65,7 +65,7 @@ def warn_if_open(config: ServerConfig, access: Access) -> None:
 
 
 def _node_keys(secrets: ClusterSecrets, runtime: Runtime) -> Callable[[], Sequence[bytes]]:
-    """Return a function that derives the keys with which nodes authenticate as clients."""
+    """Return a function that derives the keys that nodes use to log in to each other as clients."""
     own: list[bytes] = []
 
     def keys() -> Sequence[bytes]:

@@ -31,8 +31,8 @@ _FORMAT = b"1"
 def load(disk: Disk) -> AccessState:
     """Return the stored state, or an empty one if there is no file.
 
-    Raises CorruptionError, UnsupportedVersionError: ignoring an unreadable file would admit
-    everyone or lock everyone out.
+    Raises CorruptionError or UnsupportedVersionError if the file is unreadable. Ignoring such a
+    file would admit everyone or lock everyone out.
     """
     if FILE not in disk.names():
         return EMPTY_ACCESS

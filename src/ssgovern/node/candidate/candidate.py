@@ -32,7 +32,10 @@ GROUP = b"metadata"
 
 
 def settings_at_founding(config: ServerConfig, voters: int) -> ClusterSettings:
-    """Return a new cluster's settings, with the newest format: no node runs an older release."""
+    """Return the settings of a new cluster.
+
+    They select the newest format, because a new cluster has no nodes that run an older release.
+    """
     return ClusterSettings(
         capabilities=with_entries(built_in=True),
         format_version=FORMAT_VERSION_MAX,
@@ -43,7 +46,7 @@ def settings_at_founding(config: ServerConfig, voters: int) -> ClusterSettings:
 
 
 class Candidate:
-    """The drivers that only a candidate has. Made by `open`."""
+    """Runs Raft and the controller's driver on a voting node. Create it with `open`."""
 
     def __init__(
         self,
@@ -100,8 +103,9 @@ class Candidate:
     ) -> Candidate:
         """Recover this candidate's Raft state, or initialize it.
 
-        `began_before`: the node was a voter in an earlier run, so the state must exist; a candidate
-        that lost its votes must not start afresh. Raises as `RaftStorage.open`.
+        `began_before` is true if the node was a voter in an earlier run. The state must then exist,
+        because a node that forgot its vote could vote twice. Raises the same errors as
+        `RaftStorage.open`.
         """
         voters = tuple(sorted(node for node, _ in me.candidates))
         if began_before:
@@ -143,13 +147,13 @@ class Candidate:
 
     @property
     def leader(self) -> NodeId:
-        """The Raft leader as known here; 0: none."""
+        """The id of the Raft leader, or 0 if this node knows of none."""
         return self.raft.leader_id or NOBODY
 
     @property
     def replicating_leader(self) -> NodeId:
         """The leader that replicates metadata to this node; 0 if the node must fetch metadata."""
-        # Raft applies no entries while the disk is full.
+        # Raft applies no entries while the disk is full, so the node must fetch them instead.
         return NOBODY if self.raft.disk_full else self.leader
 
     def refused(self, node: NodeId) -> None:

@@ -1,8 +1,8 @@
 """Runs the `Controller` on the Raft leader: serves requests, runs passes, appends decisions.
 
-Decisions are serialized, because each must see the previous one: it is appended directly after the
-last replayed entry, and the next waits until it is replayed. Heartbeats wait neither for decisions
-nor for the disk.
+Decisions are made one at a time, because each must see the result of the previous one. A decision
+is appended directly after the last replayed entry, and must be replayed before the next one is
+made. Heartbeats wait neither for decisions nor for the disk.
 
 Leases (the arithmetic is in `controller.settings`) are granted only if a majority confirmed this
 leader within `CONTROLLER_CONFIRMED_MS`. Any successor is elected after that confirmation, so it can
@@ -117,7 +117,7 @@ class ControllerDriver:
         self._woken = Signal()
         self._last_run_ms = self._now_ms()
         self._changing_candidates = False
-        # Nodes fenced by the entry being appended: they get no further lease.
+        # Nodes that the entry being appended will fence. Their leases must not be renewed.
         self._ending: dict[NodeId, None] = {}
         self._feed = MetadataFeed(metadata, links, self._members)
         self._founder = Founder(
@@ -137,7 +137,7 @@ class ControllerDriver:
 
     @property
     def trouble(self) -> str:
-        """Why the cluster is not founded yet; empty if it is, or the reason is unknown here."""
+        """Why the cluster is not founded yet. Empty after founding, or if the reason is unknown."""
         return "" if self._metadata.state.cluster_id else self._founder.trouble
 
     def wake(self) -> None:
@@ -174,7 +174,7 @@ class ControllerDriver:
             self._note_running()
 
     def _note_running(self) -> float:
-        """Return the time, after extending deadlines by any stall of the event loop.
+        """Extend deadlines by the length of any event loop stall, and return the current time.
 
         Called before every timeout check, because tasks resume in any order after a stall.
         """
@@ -242,7 +242,7 @@ class ControllerDriver:
     # --- deciding --------------------------------------------------------------------------
 
     async def _decide_what_is_due(self) -> None:
-        """Alternate between queued requests and passes until there is no work left."""
+        """Alternate between serving requests and running controller passes until none is due."""
         for _ in range(_PASSES_IN_A_ROW_MAX):
             if not await self._serve_waiting():
                 return
@@ -395,7 +395,8 @@ class ControllerDriver:
         request = _request_of(type_, body)
         _check_source(source, request.node)
         if isinstance(request, NodeRegistration):
-            # Raft membership overrides the node's configuration.
+            # Raft membership decides whether the node is a candidate, whatever its own
+            # configuration says.
             request = replace(request, candidate=request.node in self._members())
         sentence, index = await self._decide(request)
         if not isinstance(request, NodeRegistration):
@@ -472,7 +473,7 @@ class ControllerDriver:
     async def command(self, request: native_pb2.ClusterCommandRequest) -> str:
         """Execute an operator's command; return a one-sentence result.
 
-        Raises NotControllerError, InvalidArgumentError, NotFoundError with the reason.
+        Raises NotControllerError, InvalidArgumentError or NotFoundError.
         """
         wanted = command_of(request)
         if isinstance(wanted, AddCandidate | RemoveCandidate):
@@ -487,7 +488,7 @@ class ControllerDriver:
         if to == self._me:
             return f"Node {to} is the controller already."
         if not await self._log.transfer(to):
-            # Not UnavailableError, which the forwarding node would keep retrying.
+            # Do not raise UnavailableError here: the forwarding node would keep retrying.
             raise InvalidArgumentError(
                 f"node {to} did not take over in time: node {self._me} is still the controller",
                 field="node_id",

@@ -1,4 +1,4 @@
-"""Founds the cluster, on the leader of an empty metadata log, once all candidates are up."""
+"""Founds the cluster once all candidates are up. Runs on the leader of an empty metadata log."""
 
 from __future__ import annotations
 
@@ -46,9 +46,9 @@ class Founder:
         """
         check_settings(settings)
         self.trouble = ""
-        """Why the cluster is not founded yet; empty if it is, or the reason is unknown here."""
+        """Why the cluster is not founded yet. Empty after founding, or if the reason is unknown."""
         self.is_stuck = False
-        """Founding cannot proceed without an operator."""
+        """Whether founding is blocked until an operator intervenes."""
         self._me = me
         self._log = consensus
         self._metadata = metadata

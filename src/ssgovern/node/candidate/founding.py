@@ -16,7 +16,7 @@ from ssgovern.transport.handshake import PeerHello, PeerIdentity
 
 
 class Claim(NamedTuple):
-    """The cluster that a candidate's data directory belongs to; empty: none yet."""
+    """The cluster that a candidate's data directory belongs to. An id is empty if there is none."""
 
     cluster_id: bytes = b""
     single_node_cluster_id: bytes = b""
@@ -24,20 +24,23 @@ class Claim(NamedTuple):
 
 
 class FoundAs(NamedTuple):
-    """Found the cluster now. `inherits`: adopt this node's data and cluster id."""
+    """The decision to found the cluster now.
+
+    If `inherits` is true, the cluster adopts this node's data and cluster id.
+    """
 
     cluster_id: bytes
     inherits: bool
 
 
 class LetFound(NamedTuple):
-    """Transfer leadership to the candidate that must found the cluster."""
+    """The decision to transfer leadership to the candidate that must found the cluster."""
 
     node: NodeId
 
 
 class Waits(NamedTuple):
-    """Founding must wait."""
+    """The decision not to found the cluster yet."""
 
     why: str
     for_ever: bool
@@ -45,7 +48,7 @@ class Waits(NamedTuple):
 
 
 def claims_of(me: PeerIdentity, said: Mapping[NodeId, PeerHello]) -> dict[NodeId, Claim]:
-    """Return the claims of this node and its connected peers."""
+    """Return which cluster this node and each connected peer claim to belong to."""
     claims = {
         node: Claim(hello.cluster_id, hello.single_node_cluster_id) for node, hello in said.items()
     }

@@ -47,7 +47,7 @@ class MetadataFeed:
 
     def _on_change(self, _change: MetadataChange) -> None:
         if self._active and not self._is_due:
-            # Deferred, so that entries committed together share a push.
+            # Defer the push, so that entries committed together are sent together.
             self._is_due = True
             self._loop.call_soon(self._push)
 

@@ -37,12 +37,12 @@ _Wire = peer_pb2.RaftMessage
 
 
 def encode_messages(messages: Sequence[Message]) -> bytes:
-    """Return a batch of messages to one node, in their order."""
+    """Encode the messages for one node as a batch, preserving their order."""
     return peer_pb2.RaftBatch(messages=map(_to_wire, messages)).SerializeToString()
 
 
 def decode_messages(body: bytes) -> list[Message]:
-    """Return the messages of a batch. Raises RemoteProtocolError."""
+    """Decode a batch of Raft messages. Raises RemoteProtocolError if it is malformed."""
     try:
         batch = peer_pb2.RaftBatch.FromString(body)
     except MALFORMED:
@@ -55,14 +55,14 @@ def decode_messages(body: bytes) -> list[Message]:
 
 
 def config_to_wire(config: RaftConfig) -> peer_pb2.RaftConfig:
-    """Return the members as a message."""
+    """Convert a Raft membership configuration to its protobuf message."""
     return peer_pb2.RaftConfig(
         voters=config.voters, outgoing=config.outgoing, learners=config.learners
     )
 
 
 def config_from_wire(message: peer_pb2.RaftConfig) -> RaftConfig:
-    """Return the members that a message names. Raises RemoteProtocolError."""
+    """Convert a protobuf message to a Raft membership configuration. Raises RemoteProtocolError."""
     config = RaftConfig(_ids(message.voters), _ids(message.outgoing), _ids(message.learners))
     for ids in config:
         if any(one >= other for one, other in pairwise(ids)):

@@ -1,11 +1,13 @@
 """Drives a candidate's Raft core with timers, storage and messages; provides the metadata log.
 
-Performs the core's output in the order of `Ready`. Entries and transport are opaque to it.
+The driver processes the core's output in the order that `Ready` specifies. It does not interpret
+entries or know how messages are delivered.
 
 Invariants:
 - One batch is written at a time, with one sync, before any message that depends on it is sent.
   Other messages are sent immediately, so a slow disk causes no election.
-- One tick per wake-up: catching up after an event loop stall would trigger an election.
+- The core gets one tick per wake-up. Replaying the ticks missed during an event loop stall would
+  trigger an election.
 - Entries reach `on_applied` in order and without gaps, before their `append` returns.
 - On a full disk the batch is retried until it fits; nothing is acknowledged or lost. Meanwhile a
   leader tries to transfer leadership, since it cannot make progress.
@@ -58,7 +60,7 @@ SETTINGS: Final = RaftSettings(
     appends_in_flight_max=limits.RAFT_APPENDS_IN_FLIGHT_MAX,
     snapshot_chunk_bytes=limits.RAFT_MESSAGE_BYTES_MAX,
 )
-"""With ticks of 100 ms: elections after 1 to 2 s of silence, heartbeats each 100 ms."""
+"""With 100 ms ticks, the election timeout is 1 to 2 s and the heartbeat interval is 100 ms."""
 
 _MARK_AFTER_S: Final = 1.0
 _MESSAGE_BYTES: Final = 64
@@ -154,15 +156,17 @@ class RaftDriver:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this candidate leads and has applied all that its predecessors committed."""
+        """Whether this node leads and has applied all entries committed in earlier terms."""
         leader = self._raft.leader
         return leader is not None and self.applied_index >= leader.term_start
 
     @property
     def confirmed_at(self) -> float:
-        """Return a `loop.time()` before which no later leader was elected; 0.0 if not leading.
+        """Return the `loop.time()` as of which this node's leadership is confirmed.
 
-        A majority acknowledged this leader after that time, measured on the local clock only.
+        A majority acknowledged this leader after that time, so no successor was elected before it.
+        Only the local clock is used. Returns 0.0 if this node is not the leader.
+
         Another leader may have been elected since; use `confirm_read` for certainty.
         """
         leader = self._raft.leader
@@ -216,9 +220,10 @@ class RaftDriver:
         """Change the voters and learners; return the index at which the change is complete.
 
         A new voter must be a learner that has caught up. Raises NotControllerError,
-        InvalidArgumentError, OverloadedError (no effect, retry; also for a lagging learner), or
-        UnavailableError if leadership was lost: the change may then be committed, discarded, or
-        completed by the next leader.
+        InvalidArgumentError, OverloadedError or UnavailableError. OverloadedError means that
+        nothing changed and the call can be retried, for example when a learner still lags.
+        UnavailableError means that leadership was lost. The change may then be committed,
+        discarded, or completed by the next leader.
         """
         self._check_room()
         voters = tuple(voters)
@@ -242,7 +247,8 @@ class RaftDriver:
     async def transfer(self, target: NodeId) -> bool:
         """Hand leadership to another voter; return whether this node no longer leads.
 
-        Raises NotControllerError, InvalidArgumentError if the node is no voter, OverloadedError.
+        Raises NotControllerError, OverloadedError, or InvalidArgumentError if the target is not a
+        voter.
         """
         term = self.term
         self._refuse(self._raft.transfer(target))
@@ -329,8 +335,8 @@ class RaftDriver:
             for message in messages:
                 self._raft.step(message)
         except (SafetyViolationError, AssertionError) as failure:
-            # The core failed, not the peer, so do not raise into the link. The core can no longer
-            # be trusted: stop all traffic and make `run` raise.
+            # This is a failure of the local Raft core, so do not raise it to the peer's connection.
+            # The core can no longer be trusted, so stop all traffic and make `run` raise.
             self._failure = failure
             self._wake_up()
             return
@@ -457,7 +463,7 @@ class RaftDriver:
         self.disk_full = ""
 
     def _maybe_hand_over(self) -> None:
-        """Transfer leadership to a recently active voter, as the disk is full or stuck."""
+        """Try to transfer leadership to a recently active voter. Called on a full or stuck disk."""
         leader = self._raft.leader
         if leader is None or leader.transferee is not None:
             return

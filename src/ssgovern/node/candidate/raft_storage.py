@@ -4,10 +4,10 @@ Handles layout and compaction, and does not interpret entries. The log is a `Wal
 directory, with two "shards":
 
     0  the log: one record per entry, at (term, index)
-    1  promises: term, vote and the least snapshot that later recoveries have to find; the last
-       one counts
+    1  promises: the term, the vote, and the lowest snapshot index that recovery may accept;
+       only the last record applies
 
-    entry    u8 kind (0 nothing, 1 command, 2 members, 3 the log begins anew after here) | body
+    entry    u8 kind (0 no-op, 1 command, 2 members, 3 log restarts after this index) | body
     promise  u64 term | u64 vote, 0 for none | u64 index of the snapshot
 
 The snapshot has its own directory. Its first chunk holds the members, the others the state.
@@ -87,9 +87,9 @@ class RaftStorage:
     ) -> tuple[RaftStorage, Recovered]:
         """Recover the stored state; if there is none, initialize it from `first`.
 
-        With `first` None the state must exist: a former voter must not start afresh. Raises
-        CorruptionError (all bytes are kept), ConfigError for data of another node or a newer
-        version, DiskFullError, StorageFailedError.
+        If `first` is None, the state must exist, because a former voter must not start afresh.
+        Raises CorruptionError (the files are left unchanged), ConfigError for data of another node
+        or a newer version, DiskFullError, StorageFailedError.
         """
         had_log = bool(find_segments(log))
         replay = _Replay()
@@ -150,7 +150,7 @@ class RaftStorage:
             self._promises += 1
 
     async def compact(self, snapshot: Snapshot) -> int:
-        """Replace the log up to a snapshot by that snapshot; return the bytes freed.
+        """Store a snapshot and release the log segments that it covers; return the bytes freed.
 
         Raises DiskFullError (durable state is intact), StorageFailedError.
         """
@@ -239,7 +239,7 @@ class _Replay:
         self.entries.append(RaftEntry(index, record.epoch, _decode_payload(record)))
 
     def check(self, snapshot: Snapshot) -> None:
-        """Raise CorruptionError unless snapshot, log and promises are consistent."""
+        """Raise CorruptionError unless the snapshot, the log, and the term and vote agree."""
         if snapshot.index < self._least_snapshot:
             raise _damaged(f"the snapshot at {self._least_snapshot} is gone: {snapshot.index}")
         if self._base is not None and self._base > snapshot.index:

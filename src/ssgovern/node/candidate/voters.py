@@ -58,8 +58,9 @@ async def _add(
     record: Callable[[tuple[NodeId, ...]], Awaitable[None]],
 ) -> str:
     if node not in state.nodes:
-        # A follower can show a new node before the controller has applied its registration. This
-        # request changes nothing, and is answered only after the decision in progress is applied.
+        # The node may have just registered: a follower can list it before the controller has
+        # applied its registration. Record the unchanged candidates as a barrier, which returns only
+        # after the decision in progress is applied.
         await record((*members.candidates, *members.learners))
     known = _known(state, node)
     if node in members.candidates:
@@ -77,7 +78,7 @@ async def _add(
             await _change_members(members, (*members.candidates, node), ())
     except TimeoutError:
         await _change_members(members, [voter for voter in members.candidates if voter != node], ())
-        # Not UnavailableError, which the forwarding node would keep retrying.
+        # Do not raise UnavailableError here: the forwarding node would keep retrying.
         raise InvalidArgumentError(
             f"node {node} did not catch up with the metadata log in time: it is no candidate",
             field="node_id",
@@ -133,7 +134,10 @@ async def _change_members(
 
 
 def demote_leaving(state: ClusterState, members: Members) -> NodeId | None:
-    """Return a leaving candidate that holds no shards, unless it is the last voter."""
+    """Return a Raft member that is leaving and holds no more shards, or None if there is none.
+
+    The last voter is never returned.
+    """
     voters = members.candidates if len(members.candidates) > 1 else ()
     holding = frozenset(node for row in state.rows for node in row.holders)
     for node in (*members.learners, *voters):

@@ -84,8 +84,8 @@ def _tls(effective: Mapping[str, SourcedValue]) -> Iterator[ConfigFault]:
         yield fault_of("tls.cert", cert, "tls.key has to name the certificate's key")
     if key.value and not cert.value:
         yield fault_of("tls.key", key, "tls.cert has to name the certificate it belongs to")
-    # Tolerate a lone SS_GOVERN_TLS_CA: the CLI reads that variable too, and it may be set for the
-    # CLI only.
+    # Allow SS_GOVERN_TLS_CA without a certificate. The CLI reads that variable too, so it may not
+    # be meant for the node.
     if ca.value and not cert.value and not ca.source.startswith("environment"):
         yield fault_of("tls.ca", ca, "without tls.cert and tls.key there is no TLS at all")
     if auth.value != "none" and not (cert.value and ca.value):
@@ -227,7 +227,7 @@ def _secret(
 
 
 def _is_secret(key: str) -> bool:
-    # Also matches misspelt names.
+    # Match loosely, so that the value of a misspelt secret key is hidden too.
     name = key.upper().replace("_", ".")
     return ("SECRE" in name or "CONFIG.KEY" in name) and "FILE" not in name
 

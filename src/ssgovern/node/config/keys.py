@@ -95,7 +95,7 @@ class _PortSection(_Section):
 
 
 class ListenConfig(_PortSection):
-    """`[listen]`: where clients and peers connect to."""
+    """`[listen]`: the address on which the node accepts clients and peers."""
 
     host: Annotated[
         str,
@@ -420,12 +420,12 @@ class ServerConfig(_Section):
 
     @property
     def seeds(self) -> tuple[Address, ...]:
-        """Where other nodes of the cluster may be found: `join`, then the other candidates."""
+        """The addresses used to find the cluster: those in `join`, then the other candidates."""
         others = (c.address for c in self.candidates if c.node_id != self.node.id)
         return tuple(dict.fromkeys([*parse_seeds(self.cluster.join), *others]))
 
     def advertised(self, port: int) -> str:
-        """Return host:port at which others reach this node, which listens on `port`."""
+        """Return the host:port that others use to reach this node, given its listening `port`."""
         if self.listen.advertise:
             return self.listen.advertise
         if self._candidate_address is not None:
@@ -435,7 +435,7 @@ class ServerConfig(_Section):
 
     @property
     def cluster_secrets(self) -> tuple[bytes, ...]:
-        """The secrets that authenticate peers, older first. May be empty on loopback."""
+        """The secrets that authenticate peers, older first. A loopback-only cluster needs none."""
         return tuple(map(str.encode, self.cluster.secret.split()))
 
     @property
@@ -447,7 +447,7 @@ class ServerConfig(_Section):
 
     @property
     def copies_at_founding(self) -> int:
-        """Copies of each shard, if this node founds the cluster."""
+        """The number of copies of each shard. Used only if this node founds the cluster."""
         return self.cluster.copies or (3 if len(self.candidates) >= 3 else 2)
 
     @property
@@ -488,12 +488,12 @@ class ConfigKey:
 
     @property
     def variable(self) -> str:
-        """The name in the environment."""
+        """The name of this key's environment variable."""
         return ENV_PREFIX + self.name.replace(".", "_").upper()
 
     @property
     def flag(self) -> str:
-        """The option of `ss-govern server`."""
+        """The `ss-govern server` flag that sets this key."""
         return "--" + self.name.replace(".", "-").replace("_", "-")
 
 

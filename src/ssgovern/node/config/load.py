@@ -1,7 +1,7 @@
 """Loads the configuration from file, environment and flags.
 
 Flags win over the environment, the environment over the file, the file over the defaults. A
-variable that is set but empty counts as not set. Invariant: either all is valid, or every
+variable that is set but empty counts as not set. Invariant: if the configuration is invalid, every
 fault is reported, each with its source, key, value and what is allowed.
 """
 
@@ -222,8 +222,8 @@ def _read_secret(
 def _open_http(given: dict[str, SourcedValue]) -> None:
     """Enable HTTP on its default port if the native port is the default too.
 
-    With another native port, several nodes may share the machine, and the adjacent port may belong
-    to the next node.
+    A non-default native port suggests that several nodes share the machine. HTTP then stays off
+    unless configured, because a port chosen automatically might belong to another node.
     """
     native = given.get("listen.port")
     if "http.port" not in given and (native is None or native.value == LISTEN_PORT):

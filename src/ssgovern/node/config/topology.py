@@ -13,11 +13,11 @@ from ssgovern.model.hosts import Address, is_any, is_loopback
 __all__ = ["Address", "is_any", "is_loopback"]
 
 CANDIDATE_COUNTS = (1, 3, 5)
-"""An even number of voters tolerates no more failures than one voter fewer."""
+"""The allowed numbers of voters. An even number would add a voter but no fault tolerance."""
 
 
 class CandidateAddress(NamedTuple):
-    """A node that votes, as the configuration names it."""
+    """The id and address of a voting node, as given in the configuration."""
 
     node_id: NodeId
     address: Address

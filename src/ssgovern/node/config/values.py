@@ -88,12 +88,12 @@ BACKSLASHES = (
 
 
 def path_or_nothing(text: str) -> str:
-    """Check a path that may be left out."""
+    """Validate an optional path."""
     return printable(text) if text else ""
 
 
 def line_or_nothing(text: str) -> str:
-    """Check text that may be left out."""
+    """Validate an optional line of text."""
     if not text.isprintable():
         raise ValueError
     return text
@@ -144,7 +144,7 @@ _UNIT_MS = {"s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
 def parse_keeping(text: str) -> tuple[RetentionRule, ...]:
-    """Parse the retention rules for lost instances, keeping their order."""
+    """Parse the retention rules for persistent instances whose process is gone, in order."""
     found = []
     for item in filter(None, map(str.strip, text.split(","))):
         matched = _KEEPING.fullmatch(item)
@@ -166,7 +166,7 @@ def keeping(text: str) -> str:
 
 
 def candidates(text: str) -> str:
-    """Check the candidates."""
+    """Validate a list of candidates in the form `1@host:port,2@host:port`."""
     return ",".join(f"{node}@{address}" for node, address in parse_candidates(bare(text)))
 
 
@@ -206,7 +206,7 @@ def admin_tokens(text: str) -> str:
 
 
 def acks(text: str) -> str:
-    """Check the number of copies that must have a write."""
+    """Validate the number of copies that must store a write before it is acknowledged."""
     text = bare(text).lower()
     if not _ACKS.fullmatch(text):
         raise ValueError

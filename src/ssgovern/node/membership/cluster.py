@@ -77,7 +77,7 @@ class ClusterMembership:
         open_disk: Callable[[str], Disk],
         stop: asyncio.Event,
     ) -> None:
-        """`brought`: the users, tokens and roles that this node had before it got peers."""
+        """`brought` holds the users, tokens and roles from when this node ran as a single node."""
         self.identity = identity
         self.metadata = shards.metadata
         self.candidate: Candidate | None = None
@@ -96,7 +96,7 @@ class ClusterMembership:
         self._identity_lock = asyncio.Lock()
         self._joined = asyncio.Event()
         self._joining = False
-        # Raft is open or being opened; it must never be opened twice on one disk.
+        # True once opening Raft has begun. Raft must never be opened twice on one disk.
         self._voting = False
         self._voted_out = False
         self._callers: dict[NodeId, str] = {}
@@ -379,8 +379,8 @@ class ClusterMembership:
         self.metadata.check_directory(said)
         dialled = self.links.hello(said.node_id)
         if dialled is not None and dialled.boot_id != said.boot_id:
-            # The link to another process with this id is still open, so that process is running: a
-            # link closes as soon as its process dies, or soon after a power failure.
+            # Another process with this node id still has an open link, so assume that it is
+            # running. A link closes as soon as its process dies, or soon after a power failure.
             raise PeerRefusedError(
                 f"node {said.node_id} runs already, as another process that answers at its "
                 "address: a copied data directory? Start the copy with another node.id and an "
@@ -428,7 +428,7 @@ class ClusterMembership:
     async def command(
         self, request: native_pb2.ClusterCommandRequest
     ) -> native_pb2.ClusterCommandResponse:
-        """Pass an operator's command on to the controller; return what it decided."""
+        """Forward an operator's command to the controller and return the response."""
         return await access_cluster.command(self.member, self.metadata, request)
 
     async def decide_access(self, request: native_pb2.AccessRequest) -> str:
@@ -438,7 +438,8 @@ class ClusterMembership:
         self, request: native_pb2.ClusterStatusRequest
     ) -> native_pb2.ClusterStatusResponse:
         """Describe the cluster as this node knows it."""
-        # Without a leader the local Raft state may be stale: this voter may have been removed.
+        # Use the local Raft's list of voters only if it knows a leader. Otherwise the list may be
+        # stale, for example because this node was removed from it.
         voting = self.candidate if self._leader() else None
         me = self.identity.node_id
         status = self.metadata.cluster_status(

@@ -91,7 +91,7 @@ class ClusterSecrets:
             self.poll()
 
     def poll(self) -> None:
-        """Poll once. A change is applied when two consecutive polls agree."""
+        """Check the file and apply a change once two consecutive polls read the same content."""
         seen = self._read()
         if seen != self._seen:
             self._seen = seen
@@ -145,5 +145,5 @@ def changed(before: Secrets, text: str) -> Secrets:
 
 
 def split(text: str) -> Secrets:
-    """Return the secrets that a configuration names."""
+    """Split the configured value into its individual secrets."""
     return tuple(map(str.encode, text.split()))

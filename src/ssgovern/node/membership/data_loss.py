@@ -1,8 +1,8 @@
 """Tracks this node's data loss until the cluster knows of it (ADR 9, "My log is not intact").
 
-Owns `damaged.json` while the node runs. Invariant: damaged shards are cleared only after the
-controller has accepted a registration that lists them, and lost votes only after this node has been
-removed from the voters.
+Owns `damaged.json` while the node runs. Invariant: the list of damaged shards is cleared only after
+the controller has accepted a registration that includes it. The flag for lost Raft state is cleared
+only after this node has been removed from the voters.
 """
 
 from __future__ import annotations
@@ -49,14 +49,14 @@ class DataLoss:
         return self._damaged.votes
 
     async def clear_shards(self) -> None:
-        """Clear the damaged shards: the controller has accepted a registration with them."""
+        """Clear the list of damaged shards, once the controller has accepted a report of them."""
         async with self._lock:
             if self._damaged.shards:
                 await write_damaged(self._root, replace(self._damaged, shards=()))
                 self._damaged = replace(self._damaged, shards=())
 
     async def clear_votes(self) -> None:
-        """Clear the lost votes: this node has been removed from the voters."""
+        """Clear the flag for lost Raft state, once this node has been removed from the voters."""
         async with self._lock:
             if self._damaged.votes:
                 await write_damaged(self._root, replace(self._damaged, votes=False))

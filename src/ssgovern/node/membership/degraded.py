@@ -111,8 +111,9 @@ class SlowNodeMonitor:
         log.warning("this node is slow: handing its roles to other nodes until it recovers")
         await hand_over_controller(candidate)
         if not self._member.takes_part:
-            # The node may have begun to shut down during the await. `stand_back` would then keep
-            # the lease, while the controller promotes other nodes without waiting for it to expire.
+            # Shutdown may have begun during the await. Calling `stand_back` would then be unsafe:
+            # this node would keep its lease, but the controller would promote other nodes without
+            # waiting for that lease to expire.
             return
         try:
             await self._member.stand_back("it is slow")
@@ -122,7 +123,7 @@ class SlowNodeMonitor:
 
 
 class MemberStatus(Protocol):
-    """The subset of `MemberDriver` that decides when to disconnect subscribers."""
+    """The subset of `MemberDriver` needed to decide when to disconnect subscribers."""
 
     lease_until_ms: float
     refusal: str

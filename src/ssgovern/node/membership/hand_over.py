@@ -82,8 +82,8 @@ class ShutdownHandOver:
         await hand_over_controller(candidate)
         while host.uncommitted():
             await asyncio.sleep(0.01)
-        # The controller does not wait out a stopping node's lease, so release it first. The node
-        # must not register again either.
+        # Release the lease first, because the controller promotes other nodes without waiting for a
+        # stopping node's lease to expire. The node must also stop registering.
         host.give_up_lease()
         member.leave()
         request = peer_pb2.NodeStoppingRequest(node_id=self._node, session=member.session)

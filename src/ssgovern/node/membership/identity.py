@@ -31,9 +31,9 @@ class Identity(NamedTuple):
     node_id: NodeId
     node_uuid: bytes
     clustered: bool = False
-    """The directory was written by a node with peers."""
+    """Whether the directory was written by a node configured with peers."""
     candidate: bool = False
-    """The node has been a voter, so its Raft state must exist."""
+    """Whether the node has been a voter, in which case its Raft state must exist."""
     peers: tuple[tuple[NodeId, str], ...] = ()
     """Candidate addresses that are not in the configuration, but may be needed to reach a majority.
 
@@ -48,7 +48,7 @@ class Identity(NamedTuple):
     first_epoch: int = 1
     """The log's first epoch, if the node started as a single node (`rows.first_epoch`)."""
     refuses_older: bool = False
-    """Whether to reject the first release's handshake, because all nodes have been upgraded.
+    """Whether to reject the legacy peer handshake. Set once all nodes have been upgraded.
 
     Stored here so that it applies even before the metadata log is replayed.
     """
@@ -118,7 +118,10 @@ def known_candidates(
 
 
 def read(disk: Disk) -> Identity:
-    """Return the identity in `disk`. Raises ConfigError if there is none, CorruptionError."""
+    """Read the identity from `disk`.
+
+    Raises ConfigError if there is none, or CorruptionError if it is malformed.
+    """
     if FILE not in disk.names():
         raise ConfigError(f"there is no {FILE}: this is not the data directory of a node")
     return _parse(disk.read(FILE))

@@ -59,7 +59,7 @@ class RequestLinks(Protocol):
 
 
 class _Target(NamedTuple):
-    """A possible controller: its id (0: unknown) and address."""
+    """A node that may be the controller. Its id is 0 if only its address is known."""
 
     node: NodeId
     address: str
@@ -99,7 +99,7 @@ class MemberDriver:
         leader, the node relies on metadata pushes and fetches any gaps.
         """
         self.session = 0
-        """The current node session; 0: none."""
+        """The number of the current node session, or 0 if there is none."""
         self.lease_until_ms = 0.0
         self.refusal = ""
         """Why the controller rejected the registration; empty if it has not."""
@@ -125,17 +125,18 @@ class MemberDriver:
         self._beats = 0
         self._last_good = _Target(NOBODY, "")
         self._rotation = 0
-        # Targets that timed out, and until when they are tried last.
+        # Maps each target that timed out to the time until which it has the lowest priority.
         self._timed_out: dict[_Target, float] = {}
         self._leaving = False
         self.stands_back = False
-        """This node has given up its roles because it is slow, and does not register."""
+        """Whether this node has given up its roles and paused registration because it is slow."""
         self._woken = Signal()
         self._behind = asyncio.Event()
         # The highest commit index that the controller has reported.
         self._known_index = 0
         self._known: dict[ShardId, LogPosition] = {}
-        # Positions reported in this term and session; a new controller needs them all again.
+        # The log positions already reported to the controller in this term and session. They must
+        # all be sent again to a new controller.
         self._reported: dict[ShardId, LogPosition] = {}
         self._reported_term = 0
 
@@ -158,7 +159,7 @@ class MemberDriver:
         return self.controller_heard and self._metadata.index >= self._known_index
 
     async def run(self) -> None:
-        """Register and send heartbeats, for ever."""
+        """Register with the controller and send heartbeats until cancelled."""
         async with TaskGroup() as self._tasks:
             self._tasks.create_task(self._follow(), name="metadata-follow")
             while not self._leaving:
@@ -424,7 +425,8 @@ class MemberDriver:
                 if isinstance(found, UnavailableError):
                     found = error
                 if self._loop.time() >= deadline:
-                    # Stop here, or the remaining targets would be blamed for this timeout.
+                    # The deadline has passed. Stop here, or the remaining targets would time out
+                    # immediately and be deprioritized too.
                     self._deprioritize(target)
                     raise found from None
             except DeadlineExceededError:
@@ -438,7 +440,7 @@ class MemberDriver:
         raise found
 
     def _deprioritize(self, target: _Target) -> None:
-        """Try a target last for a while, because it timed out."""
+        """Give a target that timed out the lowest priority for a while."""
         self._timed_out[target] = self._loop.time() + limits.NODE_LEASE_MS / 1000.0
         self._last_good = _Target(NOBODY, "")
 

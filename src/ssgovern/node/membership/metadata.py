@@ -49,13 +49,13 @@ class Metadata:
         self.remembered_directories: Mapping[NodeId, bytes] = {}
         """Other candidates' directory ids from an earlier run; used until `state` has them."""
         self.controller_id = NOBODY
-        """The last known controller, in `term`; 0: none."""
+        """The id of the last known controller, elected in `term`, or 0 if none is known."""
         self.term = 0
         self.listeners: list[OnChange] = []
         self.record_listeners: list[OnRecords] = []
         """Called with each entry's records, before `listeners`. Not called for snapshots."""
         self.entry_listeners: list[OnEntry] = []
-        """Called with each entry's index, wall time, records, and its rows' previous values."""
+        """Called for each entry with its index, wall time, records and the rows it replaced."""
         self._entries: deque[tuple[int, bytes]] = deque(maxlen=limits.METADATA_PUSHED_ENTRIES_MAX)
         self._snapshot = (-1, b"")
         """The index and bytes of the last encoded snapshot."""
@@ -76,7 +76,8 @@ class Metadata:
     def check_directory(self, said: PeerHello) -> None:
         """Reject a peer, inbound or outbound, that has a known id but another data directory.
 
-        It lacks the votes and entries acknowledged under that id. Raises PeerRefusedError.
+        Such a peer has lost the votes and log entries that were acknowledged under its id. Raises
+        PeerRefusedError.
         """
         known = self.state.nodes.get(said.node_id)
         if known is None:
@@ -218,7 +219,7 @@ class Metadata:
     # --- for clients -----------------------------------------------------------------------
 
     def map_update(self, since: int, me: NodeId = NOBODY) -> native_pb2.ShardMapUpdate:
-        """Return the shard map's changes since a version; the whole map for 0.
+        """Return the shard map's changes after version `since`, or the whole map if it is 0.
 
         The address of `me` is left empty, so a client keeps the one it connected to. A client that
         is ahead of this node receives only this node's version.
@@ -229,7 +230,7 @@ class Metadata:
         )
         if since > version:
             return update
-        # `>=`, because some node changes do not increase the version.
+        # Compare with `>=`, because some changes to nodes do not increase the map version.
         if since == 0 or self._nodes_changed_at >= since:
             update.nodes.extend(_map_node(node, me) for node in self.state.sorted_nodes())
         for shard, changed_at in enumerate(self._rows_changed_at):

@@ -64,7 +64,8 @@ class SoleMembership:
             format_version=FORMAT_VERSION_MAX,
             capabilities=with_entries(),
             copies=1,
-            # Reported as 0: nothing is ever moved or fenced.
+            # These settings are reported as 0, because a single node never moves a shard or gets
+            # fenced.
             moves_max=0,
             fence_after_ms=0,
             lost_after_ms=0,

@@ -221,7 +221,10 @@ class ProcessMetrics:
         self._resident_bytes = resident_bytes
 
     def __call__(self) -> Families:
-        """Yield the metric families. Avoids listing descriptors: 100,000 would stall the loop."""
+        """Yield the metric families.
+
+        File descriptors are never listed, because listing 100,000 would stall the event loop.
+        """
         used = resource.getrusage(resource.RUSAGE_SELF)
         cpu_s = used.ru_utime + used.ru_stime
         yield CounterMetricFamily("process_cpu_seconds", "CPU time, user and system", cpu_s)
@@ -237,6 +240,6 @@ class ProcessMetrics:
 
 
 def _open_files() -> int:
-    """Return the number of open files; 0 if that would need a listing (Linux before 6.2)."""
+    """Return the number of open files, or 0 if it cannot be read cheaply (Linux before 6.2)."""
     directory = Path("/proc/self/fd")
     return os.stat(directory).st_size if directory.exists() else 0

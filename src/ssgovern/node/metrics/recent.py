@@ -1,6 +1,6 @@
 """A node's metrics for the last few minutes, by period, for the console's charts.
 
-Reads existing counters. Pure: each tick supplies the time. Keeps at most
+Reads existing counters, and uses no clock: the caller passes the time with each tick. Keeps at most
 `limits.CHART_PERIODS_MAX` periods.
 """
 

@@ -7,7 +7,7 @@ from ssgovern.node.tls.ports import NodeTls
 
 
 class TlsMetrics:
-    """Exported only if TLS is enabled."""
+    """Collects the node's TLS metrics. Used only if TLS is enabled."""
 
     def __init__(self, tls: NodeTls) -> None:
         self._tls = tls

@@ -1,8 +1,8 @@
 """Backs up the data directories of stopped nodes, and completes the manifest of any backup.
 
-Normal recovery runs on an overlay, so the directory is unchanged. A cluster node's commit point is
-unknown offline, so its whole log is included, to omit no acknowledged write. Given several nodes of
-one cluster, the longest log of each shard is used.
+Normal recovery runs on a copy-on-write overlay, so the directory is unchanged. A cluster node's
+commit point is unknown offline, so its whole log is included, so that no acknowledged write is
+missed. Given several nodes of one cluster, the longest log of each shard is used.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ async def write_states(
     taken_at_ms: int,
     on_shard: OnShard,
 ) -> Manifest:
-    """Write a backup of states in memory; return its manifest."""
+    """Write the given shard states as a backup, and return its manifest."""
     await writer.begin()
     await write_access(writer, access)
     for number, state in enumerate(found.states):

@@ -57,7 +57,7 @@ async def read_access(open_disk: OpenDisk, data_dir: str) -> AccessFound:
 
 
 def latest_of(found: Sequence[AccessFound]) -> AccessFound:
-    """Choose the state from the most advanced metadata log of one cluster's nodes."""
+    """Given the results from several nodes, choose the one with the most recent metadata log."""
     there = [each for each in found if each.state is not None]
     return max(there, key=lambda each: each.position) if there else found[0]
 

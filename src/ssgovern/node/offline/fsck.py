@@ -1,7 +1,8 @@
 """Checks a stopped node's data directory, and describes any damage and its remedy.
 
-Read-only: normal recovery runs on an overlay, and if it fails, `storage.salvage` determines which
-data is intact. `node.offline.repair` performs repairs.
+The directory is never modified, because normal recovery runs on a copy-on-write overlay. If
+recovery fails, `storage.salvage` determines which data is intact. `node.offline.repair` performs
+repairs.
 """
 
 from __future__ import annotations

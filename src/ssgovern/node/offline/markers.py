@@ -32,7 +32,7 @@ class Damaged:
     shards: tuple[ShardId, ...] = ()
     """Incomplete shards: they must be fetched from other nodes, and not promoted here."""
     votes: bool = False
-    """The Raft state is lost: the node must not vote until removed and added as a candidate."""
+    """Whether the Raft state was lost. If so, the node must be removed and re-added to vote."""
 
     def __bool__(self) -> bool:
         return bool(self.shards) or self.votes

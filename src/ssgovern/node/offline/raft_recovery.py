@@ -68,7 +68,10 @@ class Recovery:
 
 
 async def inspect_candidate(open_disk: OpenDisk, data_dir: str) -> CandidateState:
-    """Read a stopped candidate's state. Raises ConfigError (no candidate), CorruptionError."""
+    """Read a stopped candidate's state.
+
+    Raises ConfigError if the node is not a candidate, or CorruptionError if its data is damaged.
+    """
     _, known = await _open(open_disk, data_dir)
     return known
 
@@ -78,8 +81,8 @@ async def recover_alone(
 ) -> Recovery:
     """Force `voters` to be the candidates, without consensus.
 
-    The other voters must be former candidates with their directories; they adopt this node's state.
-    Raises ConfigError for invalid voters, DiskFullError, StorageFailedError.
+    The other voters must be former candidates that still have their data directories; they adopt
+    this node's state. Raises ConfigError for invalid voters, DiskFullError, StorageFailedError.
     """
     await _keep_aside(open_disk, data_dir, aside := f"set-aside-{runtime.wall_ms()}")
     storage, known = await _open(open_disk, data_dir)

@@ -257,8 +257,8 @@ async def copy_file(source: Disk, target: Disk, name: str, to: str) -> None:
 async def forget_votes(open_disk: OpenDisk, data_dir: str, runtime: Runtime) -> Repaired:
     """Make a candidate an ordinary node: its metadata log is set aside, its data stays.
 
-    For a candidate that was left out of a forced recovery. Raises ConfigError if the node is not a
-    candidate.
+    Use this for a candidate that was left out of a forced recovery. Raises ConfigError if the node
+    is not a candidate.
     """
     identity = identities.read(open_disk(data_dir))
     if not identity.clustered or not identity.candidate:

@@ -3,9 +3,10 @@
 The original cluster may have run on after the backup, so clients' revisions, epochs and cached
 lists must not be mistaken for current ones:
 - The directory gets a **new cluster id**, so clients drop their positions and fetch whole lists.
-- Every shard starts a **new epoch**, `limits.EPOCH_JUMP` (more than a cluster ever uses) above
-  both the backup's highest epoch and that of a log created now. No epoch is reused, even by two
-  nodes restored from one backup. Its start counts as an entry, so each shard advances one revision.
+- Every shard starts a **new epoch**, `limits.EPOCH_JUMP` (more than a cluster ever uses) above both
+  the backup's highest epoch and that of a log created now. No epoch is reused, even by two nodes
+  restored from one backup. The start of the epoch counts as an entry, so each shard advances one
+  revision.
 
 `restored.json` records the change. Sessions and their instances are restored, and expire as usual
 unless their clients reconnect. Users, tokens and roles go into the single node's access file, and
@@ -86,7 +87,7 @@ async def restore_backup(
         state = _state_of(saved, chunks)
         began = LogPosition(epoch, saved.position.revision + 1)
         state.position = began
-        # Positions in older epochs belong to the original cluster, not to this log.
+        # Forget the older epochs: their positions refer to the original cluster's log.
         state.epoch_starts = [began]
         pieces = encode_chunks(capture(state))
         await write_snapshot(snapshot_disk, identity.node_uuid, state.shard, began, pieces)

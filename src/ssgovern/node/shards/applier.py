@@ -63,7 +63,8 @@ class Applier:
     def apply_proposals(self, proposals: Sequence[Proposal]) -> dict[ShardId, None]:
         """Apply proposals, answer their waiters, publish the changes; return the changed shards.
 
-        In that order, so that a client that has its answer can read its own write.
+        Applying comes first, so that a client that has received its response can read its own
+        write.
         """
         states = self._states
         shards: dict[ShardId, None] = {}

@@ -118,7 +118,7 @@ class ShardHost:
         self._lease_until_ms = 0.0
         self.lease_given_up = False
         self.receiving = True
-        """False while the log drains: messages from peers would keep it busy for ever."""
+        """Whether peers' messages are accepted. False while the log drains, so that it can end."""
         self._rows_revisited = False
         """Whether all shard map rows were rechecked once the metadata had this node's session."""
         self.promotions = 0
@@ -172,7 +172,7 @@ class ShardHost:
             self._loop.call_later(limits.COMMIT_ANNOUNCED_MS / 1000.0, self._announce)
 
     def _announce(self) -> None:
-        """Send the commit point to the replicas of shards that have been idle since a commit."""
+        """Send the commit point to replicas, for shards with no new entries to carry it."""
         self._announcing = False
         shards, self._unannounced = self._unannounced, {}
         self._replicate(shards)
@@ -198,7 +198,7 @@ class ShardHost:
             self._on_message(self.hosted[snapshot.shard], snapshot)
 
     def on_peer_lost(self, source: NodeId) -> None:
-        """Handle the loss of the connection on which a node sends to this one."""
+        """Handle the loss of the inbound connection from a peer."""
         self._incoming.discard(source)
 
     def _replay_backlog(self, hosted: HostedShard) -> None:
@@ -264,7 +264,8 @@ class ShardHost:
             return
         for hosted in self.hosted:
             if hosted.replica is not None:
-                # A new session of the same process: no acknowledged entry was lost.
+                # Only the session changed. The process did not restart, so the replica still has
+                # every entry that it acknowledged.
                 hosted.replica.node_epoch = session
             hosted.settled = False
         self.on_rows_changed([hosted.shard for hosted in self.hosted])
@@ -307,12 +308,13 @@ class ShardHost:
             primary.lease_until_ms = 0
 
     def on_rows_changed(self, shards: Iterable[ShardId]) -> None:
-        """Handle a metadata change: assume the roles that these shards' rows assign."""
+        """Update this node's role for each shard whose row in the shard map has changed."""
         self._follow_settings()
         if not self.shards.session:
             return
         if not self._rows_revisited and self.shards.metadata_is_current:
-            # Revisit all rows: until now they could have been stale.
+            # The metadata has just caught up with this node's session. Recheck every shard, because
+            # earlier role decisions may have used stale rows.
             self._rows_revisited = True
             shards = [hosted.shard for hosted in self.hosted]
         for shard in shards:
@@ -328,8 +330,8 @@ class ShardHost:
 
     def _follow_settings(self) -> None:
         # New settings must take effect before new rows. When an in-sync set shrinks below the new
-        # `min_in_sync`, the controller assumes that commits have stopped, and hence that the node
-        # it removed still has every committed entry.
+        # `min_in_sync`, the controller assumes that commits have stopped. From that it concludes
+        # that the node it removed still has every committed entry.
         settings = self._settings()
         if settings != self._in_force:
             self._in_force = settings
@@ -342,7 +344,7 @@ class ShardHost:
                 self._perform(self.hosted[shard], effects)
 
     def _follow(self, hosted: HostedShard) -> None:
-        """Move a shard to the role that its row assigns, as soon as possible."""
+        """Switch a shard to the role that the shard map assigns, as soon as possible."""
         if hosted.switching:
             return
         shard = hosted.shard
@@ -382,7 +384,7 @@ class ShardHost:
             return
         hosted.switching = False
         finish(hosted)
-        # The map may have moved on meanwhile.
+        # The shard map may have changed again during the switch.
         self._follow(hosted)
         self._replay_backlog(hosted)
         self.flush()
@@ -483,9 +485,9 @@ class ShardHost:
         self._drop_from_disk(hosted)
 
     def _drop_from_disk(self, hosted: HostedShard) -> None:
-        # `switching` keeps the shard's snapshot and log segments from being deleted until the cut
-        # record is durable. Without that record, recovery would mistake a partly deleted shard for
-        # a log with a gap.
+        # `switching` keeps the shard's snapshot and log segments from being deleted until the
+        # truncation record is durable. Without that record, recovery would mistake a partly deleted
+        # shard for a log with a gap.
         hosted.switching = True
 
         def again() -> None:
@@ -560,7 +562,7 @@ class ShardHost:
         )
 
     def _maybe_resign(self, hosted: HostedShard, row: PlacementRow) -> None:
-        """Notify the controller if this node is the row's primary but has stopped leading.
+        """Notify the controller if the map lists this node as primary but it has stopped leading.
 
         In a hand-over, the primary stops once its proposals have all committed or cannot commit. It
         also resigns if it was deposed in the row's epoch or has promised a later one, since the

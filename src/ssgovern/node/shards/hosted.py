@@ -2,10 +2,9 @@
 
 State and queries only; `ShardHost` and its parts change it.
 
-Invariants: a shard is
-primary or replica or between the two (`switching`), never both; the log goes with it from role
-to role; nothing is fed to a core while its role is being switched or a snapshot is being put in
-place of its state.
+Invariants: a shard is primary or replica or between the two (`switching`), never both; it keeps its
+log across role changes; its core receives no events during a role change or while a snapshot is
+being installed.
 """
 
 from __future__ import annotations
@@ -56,7 +55,7 @@ class HostedShard:
         self.primary: ReplicatedPrimary | None = None
         self.replica: ReplicaLog | None = None
         self.switching = False
-        """A role change is waiting for pending writes."""
+        """Whether a role change is waiting for pending writes."""
         self.backlog: deque[Message] = deque(maxlen=limits.REPLICATION_BACKLOG_MAX)
         """Messages received during a role change. Any that overflow are resent by the peer."""
         self.writes = 0
@@ -64,22 +63,22 @@ class HostedShard:
         self.last_sent: tuple[ReplicaLog | None, Send] | None = None
         """The replica's last message to a primary."""
         self.installing = False
-        """The core has accepted a snapshot that is not installed yet."""
+        """Whether the replica has accepted a snapshot that is not installed yet."""
         self.held: deque[Effect] = deque()
         """Replica effects that wait for the snapshot to be installed."""
         self.led = 0
-        """The highest epoch in which this process was promoted; it never leads one twice."""
+        """The highest epoch in which this process was primary. It never leads an epoch twice."""
         self.resigned = 0
         """The row version at which the primary resigned, letting its successor take over
         immediately. A later version cancels the resignation.
         """
         self.serving = False
-        """The primary may act, and the shard's sessions have been given a full TTL."""
+        """Whether this node serves the shard as primary and has given its sessions a full TTL."""
         self.settled = False
         """Whether this copy is recent enough to read.
 
-        That is so once, in this process, it has been in the in-sync set of some epoch and has
-        applied everything committed before that epoch.
+        This requires that the copy has been in the in-sync set of some epoch since this process
+        started. It must also have applied everything committed before that epoch.
         """
 
     @property
@@ -101,7 +100,7 @@ class HostedShard:
         return epoch > self.led and epoch >= self.promised_now and epoch > self.log.tail.epoch
 
     def may_read(self, now_ms: int) -> bool:
-        """Return whether reads are current: this node is primary and cannot have a successor."""
+        """Return whether this node is the primary and no other node can have been promoted yet."""
         primary = self.primary
         return (
             primary is not None
@@ -141,17 +140,20 @@ class HostedShards:
         self.metadata = metadata
         self.states = states
         self.exclusive = exclusive
-        """No other node can hold a shard while this process runs (ADR 35). Then every entry on
-        disk is committed, no role changes, no lease is needed and nothing is kept for replicas."""
+        """True if no other node can hold a shard while this process runs (ADR 35).
+
+        In that case every entry on disk is committed and roles never change. No lease is needed,
+        and no entries are retained for replicas.
+        """
         self.hosted = [
             HostedShard(ShardId(shard), log, promises.get(shard, 0))
             for shard, log in enumerate(logs)
         ]
         self.primaries: dict[ShardId, ReplicatedPrimary] = {}
         self.session = 0
-        """The node session that the controller granted to this process; 0: none."""
+        """The node session that the controller granted to this process, or 0 if there is none."""
         self.stopping = False
-        """The shards are being handed over: new writes are rejected."""
+        """Whether the shards are being handed over, in which case new writes are rejected."""
 
     def row(self, shard: ShardId) -> PlacementRow:
         """Return a shard's row of the shard map."""

@@ -1,16 +1,16 @@
 """The node's write-ahead log: the queue in front of it, batches, syncs and marks.
 
-One batch holds this node's proposals as a primary and its other writes (a replica's entries,
-promises, cuts), so they share one sync. The next batch collects while one is being written. The
-shard host runs the loop (`wait`, `next_batch`, `persist`) and acts on the results.
+One batch holds this node's proposals as a primary and its other writes (a replica's entries, epoch
+promises and truncations), so they share one sync. The next batch collects while one is being
+written. The shard host runs the loop (`wait`, `next_batch`, `persist`) and acts on the results.
 
 A full disk rejects the batch and everything queued behind it; the next proposal tries again. Any
 other disk error stops the node, because the file's content is then unknown (fsyncgate).
 
 Invariants:
 - One call on the `Wal` at a time, except for the release of old segments.
-- The records of a shard are written in the order in which they were queued, also across a change
-  of role: that waits for everything queued before it (`after_all`).
+- The records of a shard are written in the order in which they were queued, also across a change of
+  role. A role change waits for everything queued before it (`after_all`).
 - The first entry of an epoch is synced before any entry of that epoch commits (ADR 4).
 """
 
@@ -63,7 +63,7 @@ class Write:
         self.add(entries)
 
     def add(self, entries: Sequence[LogEntry]) -> None:
-        """Add records, which is possible as long as the write is the last in the queue."""
+        """Append records to this write. Allowed only while it is the last one in the queue."""
         self.entries += entries
         for entry in entries:
             self.size_bytes += len(entry.body)
@@ -81,7 +81,7 @@ class LogBatch:
         """The last revision proposed in this batch, by shard."""
         self.refused = False
         self.committed: list[Proposal] = []
-        """Proposals that were waiting only for this node's disk."""
+        """Proposals that this write committed, because only the local copy was still missing."""
         self.deposed: list[ShardId] = []
         """Shards whose primary must step down: the disk rejected entries sent to replicas."""
 
@@ -113,7 +113,7 @@ class LogDriver:
         self._epoch_starts: dict[ShardId, Record] = {}
         """The record that starts each shard's new epoch, until that record is on disk."""
         self._epochs_refused = False
-        """Whether a full disk rejected `_epoch_starts`; requeue them before any new proposal."""
+        """Whether a full disk rejected `_epoch_starts`. They are retried before new proposals."""
         self._writes: deque[Write] = deque()
         self._after: deque[tuple[int, int, Callable[[], None]]] = deque()
         self._proposals_writing = 0
@@ -162,7 +162,7 @@ class LogDriver:
 
     @property
     def uncommitted(self) -> tuple[int, int]:
-        """Entries that wait to be committed, and their bytes."""
+        """The number of uncommitted entries and their total size in bytes."""
         return self._uncommitted, self._uncommitted_bytes
 
     # --- queueing --------------------------------------------------------------------------
@@ -202,7 +202,7 @@ class LogDriver:
         self._epoch_starts[shard] = record
 
     def retry_epochs(self) -> None:
-        """Queue again the first entries of epochs that a full disk rejected."""
+        """Requeue the epoch start records that were rejected because the disk was full."""
         self._epochs_refused = False
         for shard, record in list(self._epoch_starts.items()):
             primary = self._primaries.get(shard)
@@ -222,7 +222,10 @@ class LogDriver:
         return bool(self._writes) and self._writes[-1] is write
 
     def after_all(self, done: Callable[[], None]) -> None:
-        """Let `completions` yield `done` once everything queued so far is written or rejected."""
+        """Schedule `done` for when everything queued so far has been written or rejected.
+
+        The callback is yielded by `completions`.
+        """
         self._after.append(
             (
                 self._proposals_done + len(self._queue) + self._proposals_writing,
@@ -233,10 +236,10 @@ class LogDriver:
         self._wake()
 
     def note_committed(self, states: Iterable[ShardState]) -> None:
-        """Log the commit points that have changed since the last call.
+        """Queue WAL records for the commit points that have changed since the last call.
 
-        Recovery applies entries up to them before the node rejoins. If a full disk rejects the
-        records, more entries are applied after startup instead.
+        Recovery applies entries up to these points before the node rejoins. If a full disk rejects
+        the records, more entries are applied after startup instead.
         """
         moved = {
             state.shard: state.position
@@ -375,7 +378,8 @@ class LogDriver:
         if sync:
             self._unsynced_since, self._unmarked_since = None, now
         else:
-            # No WAL mark is needed: the records just written state how far the log was synced.
+            # No separate sync mark is needed, because the records just written already state how
+            # far the log was synced.
             self._unmarked_since = None
             if self._unsynced_since is None:
                 self._unsynced_since = now
@@ -464,7 +468,7 @@ class LogDriver:
     # --- for snapshots ---------------------------------------------------------------------
 
     async def sync(self) -> None:
-        """Sync pending writes. Does nothing if every batch is synced anyway."""
+        """Sync pending writes. Does nothing in the mode that syncs every batch."""
         if self._sync_interval_s is None:
             return
         async with self._wal_lock:
@@ -482,7 +486,7 @@ class LogDriver:
             await self._wal.roll()
 
     def holding(self, snapshotted: Mapping[int, LogPosition]) -> set[int]:
-        """Return the shards for which old segments are kept."""
+        """Return the shards that prevent old segments from being released."""
         return self._wal.holding(snapshotted)
 
     async def write_again(self, entries: Callable[[], Sequence[LogEntry]]) -> int:

@@ -17,7 +17,7 @@ from ssgovern.wire.pb import native_pb2
 
 
 class ShardPlacement:
-    """The node's `service.placement.Placement`."""
+    """Implements `service.placement.Placement`: decides which shards this node may serve."""
 
     def __init__(self, shards: HostedShards) -> None:
         self._node = shards.node

@@ -1,8 +1,8 @@
-"""From a data directory to the state of all shards: snapshots first, then the log after them.
+"""Recovers all shards from a data directory by loading snapshots and then replaying the log.
 
-Entries that are known to be committed are applied; the rest stay in the shards' logs, where a
-later primary may still cut them. A node without peers has committed everything on its disk, so
-its entries are applied while they are read and never held in memory together.
+Entries that are known to be committed are applied; the rest stay in the shards' logs, where a later
+primary may still truncate them. A node without peers has committed everything on its disk, so its
+entries are applied while they are read and never held in memory together.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class RecoveredShards(NamedTuple):
 
 
 class StartProgress(NamedTuple):
-    """How far recovery is; `total` 0: not known yet."""
+    """The progress of recovery. `total` is 0 until it is known."""
 
     what: str
     done: int
@@ -68,7 +68,7 @@ OnRecovered = Callable[[StartProgress], None]
 
 
 class _RewrittenError(Exception):
-    """The log has cuts or replaced entries, so it must be read fully before it is applied."""
+    """The log has truncations or replaced entries, so it must be read fully before applying it."""
 
 
 async def recover(
@@ -83,13 +83,14 @@ async def recover(
 ) -> RecoveredShards:
     """Rebuild every shard, yielding to the event loop between chunks.
 
-    `apply_all`: treat every entry as committed. `is_member`: the node belongs to a cluster, so it
-    must have a log. Entries that were replaced or cut, or contradict the snapshot, are left out.
-    Raises CorruptionError (also for a gap between a snapshot and its log), ConfigError,
-    DiskFullError, StorageFailedError.
+    If `apply_all` is true, every entry is treated as committed. If `is_member` is true, the node
+    belongs to a cluster, so it must have a log. Entries that were replaced or cut, or contradict
+    the snapshot, are left out. Raises CorruptionError (also for a gap between a snapshot and its
+    log), ConfigError, DiskFullError, StorageFailedError.
     """
     if is_member and not find_segments(wal_disk):
-        # A new, empty log would look complete, and this node could be promoted with it.
+        # Do not create an empty log. It would look complete, so this node could become primary
+        # without its data.
         raise CorruptionError(
             "the log of a node that belongs to a cluster is gone: is its disk mounted?",
             segment="wal",
@@ -138,7 +139,7 @@ class _LogReplay:
         """Number of entries after the snapshots."""
 
     def apply(self, record: WalRecord) -> None:
-        """Apply an entry now. Raises _RewrittenError on a cut, a gap or a replaced entry."""
+        """Apply an entry now. Raises _RewrittenError on a truncation, gap or replaced entry."""
         state = self._states[record.shard]
         epoch, revision = state.position
         if record.kind == ENTRY and record.revision > revision:
@@ -156,7 +157,7 @@ class _LogReplay:
             raise _RewrittenError
 
     def collect(self, record: WalRecord) -> None:
-        """Keep a record until `finish`: a later one may replace it."""
+        """Buffer a record until `finish`, because a later record may replace it."""
         self._shards[record.shard].on_record(record)
 
     async def finish(self, state: ShardState, *, apply_all: bool) -> ShardLog:
@@ -171,7 +172,7 @@ class _LogReplay:
         return log
 
     def missing_cuts(self) -> list[LogEntry]:
-        """Return the cut records missing after a crash during a snapshot's installation."""
+        """Return the truncation records left unwritten by a crash while installing a snapshot."""
         return [cut for replay in self._shards if (cut := replay.missing_cut()) is not None]
 
 

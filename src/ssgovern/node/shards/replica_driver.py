@@ -4,8 +4,8 @@ A shard's effects run in order: immediately if the shard has no pending write, o
 `Write` completes. A snapshot is installed in the background and delays only its own shard.
 
 If a full disk rejects a write, the core rolls it back and only the dependent effects are dropped. A
-snapshot cannot be rolled back, because the core has discarded the log before it, so it waits for
-space. The core receives no events until the snapshot is installed.
+snapshot cannot be rolled back, because the core has discarded the log before it. Its installation
+waits for free space instead. The core receives no events until the snapshot is installed.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class _Work(NamedTuple):
     hosted: HostedShard
     replica: ReplicaLog
     mark: int
-    """Identifies the last `Persist` that the effects depend on; it may precede `effects`."""
+    """Identifies the last `Persist` that the effects depend on, which may be in an earlier list."""
     effects: list[Effect]
 
 
@@ -186,10 +186,11 @@ class ReplicaDriver:
         state.begin_at(position)
         while not await self._is_kept(shard, position, chunks):
             await asyncio.sleep(limits.SHARD_INSTALL_RETRY_MS / 1000.0)
-        # Without the cut, recovery would replay the old entries on top of the snapshot.
+        # Log a truncation record. Without it, recovery would replay the old entries on top of the
+        # snapshot.
         while not await self._is_cut(shard, position):
             await asyncio.sleep(limits.SHARD_INSTALL_RETRY_MS / 1000.0)
-        # No other await may come between this one and adopting the state.
+        # There must be no other await between this call and `adopt_shard` below.
         await self._snapshots.settle(shard, position)
         hosted.installing = False
         if hosted.replica is not replica:
@@ -223,7 +224,7 @@ class ReplicaDriver:
 
 
 def _records_of(effect: Persist, replica: ReplicaLog) -> list[LogEntry]:
-    """Return the records of the log that make `effect` durable: promise, cut, entries."""
+    """Return the WAL records for `effect`: its epoch promise, truncation and entries."""
     shard = effect.shard
     records = [epoch_promise(shard, effect.epoch)] if effect.epoch else []
     if effect.keep is not None:

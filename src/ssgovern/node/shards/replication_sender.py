@@ -80,7 +80,7 @@ class Outbox:
 
 
 def size_of(message: Message) -> int:
-    """Return about how many bytes a message takes."""
+    """Return the approximate encoded size of a message, in bytes."""
     size_bytes = _MESSAGE_BYTES
     if isinstance(message, AppendEntries):
         for entry in message.entries:

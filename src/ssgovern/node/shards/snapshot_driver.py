@@ -34,7 +34,7 @@ _EVERYTHING = LogPosition(1 << 32, 1 << 64)
 
 
 class SnapshotDriver:
-    """Owner of the snapshot directory."""
+    """Takes and stores shard snapshots, and releases the log segments that they cover."""
 
     def __init__(
         self,
@@ -67,7 +67,7 @@ class SnapshotDriver:
         self._gone = is_gone
         self._uncommitted = uncommitted
         self._left_bytes = 0
-        """Log bytes that the last pass could not release: the newest segment."""
+        """Log bytes that the last snapshot pass could not release, such as the newest segment."""
         self._pass_lock = asyncio.Lock()
         """Held for a whole pass over the shards."""
         self._lock = asyncio.Lock()
@@ -220,7 +220,8 @@ class SnapshotDriver:
         return covered
 
     async def _remove(self, shard: ShardId) -> None:
-        # A received snapshot is in `_sizes` but not in `_snapshotted`.
+        # Check both, because a snapshot received from a peer is in `_sizes` but not in
+        # `_snapshotted`.
         if self._snapshotted.pop(shard, None) is not None or shard in self._sizes:
             # Keep the shard in `_sizes` until its files are gone, so that the removal is retried if
             # a full disk rejects the new snapshot list.

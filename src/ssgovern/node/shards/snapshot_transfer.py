@@ -1,4 +1,4 @@
-"""Whole shards in transit between nodes: sent in pieces, a few at a time, and reassembled."""
+"""Sends shard snapshots to other nodes in pieces, with bounded concurrency; reassembles them."""
 
 from __future__ import annotations
 

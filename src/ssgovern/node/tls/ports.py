@@ -89,10 +89,10 @@ def read_material(config: TlsConfig, wall_ms: int) -> Material:
 
 
 class NodeTls:
-    """A node's TLS state: acts as its dialler and owns the listener shared by all ports."""
+    """Provides TLS for a node's outgoing connections, and owns the listener of all its ports."""
 
     def __init__(self, config: TlsConfig, wall_ms: Callable[[], int]) -> None:
-        """Read the files. Raises ConfigError."""
+        """Load the certificate, key and CA files. Raises ConfigError if they are unusable."""
         self._config = config
         self._wall_ms = wall_ms
         self._paths = [path for path in (config.cert, config.key, config.ca) if path]
@@ -162,7 +162,8 @@ class NodeTls:
         try:
             self.material = read_material(self._config, self._wall_ms())
         except InvalidArgumentError as error:
-            # Retried on every poll: a certificate that is not valid yet becomes valid later.
+            # Log each error only once. The load is retried on every poll, because a certificate
+            # that is not valid yet may become valid.
             if error.message != self._fault:
                 self._fault = error.message
                 self.reloads_failed += 1
