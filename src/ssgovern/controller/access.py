@@ -25,17 +25,17 @@ ACTIONS = (*(action for each in capabilities().values() for action in each.actio
 ANY = "*"
 TOKEN_HASH_BYTES = 32
 _PER_PART = 100
-"""Users or tokens per log entry; each takes at most 2 KiB."""
+"""The maximum number of users or tokens in one log entry. Each takes at most 2 KiB."""
 _ROLES_BYTES_PER_PART = 192 << 10
 _ROLE_BYTES_BESIDE_PATTERNS = 2 << 10
-"""Upper bound for a role's name and the actions of its grants."""
+"""An upper bound on the encoded size of a role, not counting its namespace and service patterns."""
 
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Permits actions on the services that match both patterns."""
+    """Permits actions on the services that match a namespace pattern and a service pattern."""
 
     namespace: str
     service: str
@@ -99,7 +99,7 @@ BUILT_IN: Mapping[str, Role] = MappingProxyType(
 
 @dataclass(frozen=True, slots=True)
 class AccessChange:
-    """Upserts, each with its full new value, and removals."""
+    """The users, tokens and roles to store or remove. Stored values are replaced in full."""
 
     users: tuple[User, ...] = ()
     tokens: tuple[Token, ...] = ()
@@ -211,7 +211,7 @@ class SetUser:
     roles: tuple[str, ...] | None = None
     disabled: bool | None = None
     if_password_hash: str | None = field(default=None, repr=False)
-    """Apply only if the current password hash equals this one."""
+    """If set, the command applies only if the user's current password hash equals this value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -251,16 +251,17 @@ class ChangeAccess:
 
 
 class AccessDecision(NamedTuple):
-    """The resulting change, or None for a no-op, and a one-sentence summary."""
+    """The change that a command makes (None for a no-op), with a one-sentence summary."""
 
     change: AccessChange | None
     sentence: str
 
 
 def decide_access(state: AccessState, command: AccessCommand, now_ms: int) -> AccessDecision:
-    """Decide a command. Raises InvalidArgumentError, NotFoundError, LimitExceededError.
+    """Validate an access command and return the change that it would make.
 
-    `now_ms` is the wall time, used to find expired tokens.
+    `now_ms` is the wall time, used to find expired tokens. Raises InvalidArgumentError,
+    NotFoundError or LimitExceededError if the command is rejected.
     """
     decision = _decide(state, command, now_ms)
     if decision.change is not None:
@@ -405,8 +406,9 @@ def _add_token(state: AccessState, token: Token, now_ms: int) -> AccessDecision:
 def _revoke_token(state: AccessState, id_: str) -> AccessDecision:
     token = state.tokens.get(id_)
     if token is None:
-        # A token set in the configuration is valid but not stored here. Say so, or an operator
-        # revoking a leaked token could conclude that it no longer works.
+        # A token from the node's configuration is valid although it is not stored here. The error
+        # mentions this, so that an operator who tries to revoke a leaked token does not conclude
+        # that it no longer works.
         raise NotFoundError(
             f"there is no token {id_} to revoke: a token set by access.admin_token_hash stays "
             "valid until you remove that key from every node's configuration and restart the "

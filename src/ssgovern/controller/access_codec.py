@@ -53,7 +53,7 @@ def change_from_wire(message: access_pb2.AccessChanged) -> AccessChange:
 
 
 def state_to_show(state: AccessState) -> access_pb2.AccessChanged:
-    """Return the state for clients, without hashes. Only backups include them."""
+    """Encode the state for clients, omitting password and token hashes."""
     whole = state.whole()
     return change_to_wire(
         replace(
@@ -117,7 +117,7 @@ def _user_from_wire(message: access_pb2.AccessUser) -> User:
 
 
 def token_to_wire(token: Token) -> access_pb2.AccessToken:
-    """Return a token with its hash."""
+    """Encode a token, including its hash."""
     return access_pb2.AccessToken(
         id=token.id,
         hash=token.hash,

@@ -28,7 +28,10 @@ controller notice if the replicas are dead, rather than unreachable from the pri
 
 
 class MoveAttempts:
-    """Owned by one controller for one term. Times are event loop times in ms."""
+    """Tracks how long shard copies and hand-overs have run, and backs off after failures.
+
+    One controller owns it for one term. Times are event loop times in ms.
+    """
 
     __slots__ = (
         "_alone_since",
@@ -46,10 +49,10 @@ class MoveAttempts:
         self._alone_since: dict[ShardId, tuple[int, float]] = {}
         self._handovers_paused: dict[ShardId, float] = {}
         self._copies_failed: dict[NodeId, int] = {}
-        """Consecutive failures per node."""
+        """The number of consecutive failed copies to each node."""
         self._copies_paused: dict[NodeId, float] = {}
         self._resigned: dict[ShardId, NodeId] = {}
-        """Unrequested resignations since the last pass."""
+        """The primaries, by shard, that resigned on their own since the last `end_pauses` call."""
 
     # --- copies ----------------------------------------------------------------------------
 
@@ -72,11 +75,11 @@ class MoveAttempts:
         self._copies_paused[node] = now_ms + min(COPY_PAUSE_MS << failed, COPY_PAUSE_MS_MAX)
 
     def note_resigned(self, shard: ShardId, node: NodeId) -> None:
-        """Record an unrequested resignation. The backoff starts with the next pass."""
+        """Record that a primary resigned on its own. The next `end_pauses` starts its backoff."""
         self._resigned[shard] = node
 
     def may_copy_to(self, node: NodeId) -> bool:
-        """Whether a node is out of backoff."""
+        """Whether shards may be copied to a node, which is the case unless it is in backoff."""
         return node not in self._copies_paused
 
     # --- hand-overs ------------------------------------------------------------------------
@@ -90,11 +93,11 @@ class MoveAttempts:
         return _since(self._alone_since, shard, version, now_ms)
 
     def pause_hand_over(self, shard: ShardId, now_ms: float) -> None:
-        """Back off a shard's hand-overs: the last one timed out or needs time to take effect."""
+        """Pause a shard's hand-overs, because the last one timed out or has yet to take effect."""
         self._handovers_paused[shard] = now_ms + HANDOVER_PAUSE_MS
 
     def may_hand_over(self, shard: ShardId) -> bool:
-        """Whether a shard is out of hand-over backoff."""
+        """Whether a shard may be handed over, which is the case unless it is in backoff."""
         return shard not in self._handovers_paused
 
     # --- time ------------------------------------------------------------------------------

@@ -68,7 +68,7 @@ def _record_to_wire(record: Record) -> metadata_pb2.MetadataRecord:
 
 
 def decode_record(body: bytes) -> Record:
-    """Return a record. Raises UnsupportedVersionError for a change of a newer version."""
+    """Decode a record. Raises UnsupportedVersionError if it needs a newer release."""
     return _record_from_wire(decode(metadata_pb2.MetadataRecord, body))
 
 
@@ -89,7 +89,9 @@ def encode_entry(records: Iterable[Record], time_ms: int = 0) -> bytes:
 
 
 def decode_timed_entry(body: bytes) -> tuple[int, list[Record]]:
-    """Return an entry's wall time (0 if unknown) and records. Raft's empty entries have none.
+    """Decode an entry into its wall time and its records.
+
+    The time is 0 if it is unknown. Raft's no-op entries contain no records.
 
     Raises InvalidArgumentError, or UnsupportedVersionError for a record of a newer version.
     """
@@ -125,7 +127,7 @@ def _change_from_wire(message: metadata_pb2.MetadataRecord) -> Change:
 
 
 def encode_snapshot(state: ClusterState, index: int) -> bytes:
-    """Return all of a cluster's metadata, as of an index of its log."""
+    """Encode the cluster's metadata as a snapshot taken at log index `index`."""
     message = metadata_pb2.MetadataSnapshot(
         index=index,
         cluster_id=state.cluster_id,

@@ -66,7 +66,8 @@ def decide_founding(
     summary = f"founded cluster {cluster_id.hex()}"
     draft = Draft(state)
     if inherited is not None:
-        # A single node writes the newest format and uses all of its capabilities.
+        # A standalone node already writes the newest format and uses all of its capabilities, so
+        # the cluster that inherits its data must enable them from the start.
         settings = replace(
             settings, format_version=FORMAT_VERSION_MAX, capabilities=inherited[0].capabilities
         )
@@ -101,7 +102,10 @@ class Controller:
         rules: Rules | None = None,
         first_epoch: int = 1,
     ) -> None:
-        """`first_epoch` is the initial epoch of newly placed shards (`rows.first_epoch`)."""
+        """Take over as controller from the replayed `state`.
+
+        `first_epoch` is the initial epoch of newly placed shards (see `rows.first_epoch`).
+        """
         assert state.cluster_id, "the metadata log must be replayed first"
         self.state = state
         self.rules = Rules() if rules is None else rules
@@ -173,8 +177,8 @@ class Controller:
                 outcomes.append(error)
                 continue
             if isinstance(request, NodeRegistration) and not decision.records:
-                # A retry: the node missed the response, so it has no session to send heartbeats
-                # with. Count the retry as a heartbeat.
+                # This registration is a retry. The node missed the response, so it has no session
+                # to send heartbeats with. Count the retry as a heartbeat.
                 self.soft.record_heartbeat(request.node, now_ms)
             for record in decision.records:
                 draft.replay(record)
@@ -191,14 +195,16 @@ class Controller:
         to log. Cheap when nothing changed.
         """
         draft = Draft(self.state)
-        # Mark lost nodes before fencing. A node's away timer restarts only when its fencing is
-        # replayed, so a node fenced in this pass could otherwise be marked lost immediately.
+        # Mark lost nodes before fencing others. The timer for marking a node lost restarts only
+        # when its fencing record is replayed. In the opposite order, a node fenced in this pass
+        # could be marked lost immediately.
         mark_lost_nodes(draft, self.soft, now_ms)
         fence_silent_nodes(draft, self.soft, self.rules, now_ms)
         remove_exited_replicas(draft, self.soft, self.rules)
         add_promotions(draft, self.soft, self.rules)
         enable_supported_features(draft, self.soft)
-        # Timeouts of moves and expired backoffs need a pass even if the state is unchanged.
+        # Plan again even if the state is unchanged when a move may time out or a backoff has
+        # expired.
         timed = any(row.in_flight or row.eligible for row in self.state.rows)
         timed = self.soft.attempts.end_pauses(now_ms) or timed
         key = self.state.map_version, self.state.nodes_version

@@ -1,9 +1,9 @@
 """The interface of the consensus log that stores cluster metadata.
 
-The embedded Raft implements it. An external etcd could too (an entry is a key, `after` a compare on
-the last key). An implementation must order entries totally, acknowledge them only once they are
-durable on a majority, and compare-and-set on the log's tail so that a deposed controller cannot
-append.
+The embedded Raft implements it. An external etcd could too, by storing each entry as a key and
+comparing the last key on append. An implementation must order entries totally, acknowledge them
+only once they are durable on a majority, and compare-and-set on the log's tail so that a deposed
+controller cannot append.
 
 The controller replays each decision before making the next. Committed entries are final, are
 delivered in order to callbacks given at construction, and can be read again.

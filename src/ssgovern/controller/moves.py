@@ -148,7 +148,7 @@ def add_moves(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> Non
 
 
 def _replace_isolated_primaries(draft: Draft, soft: SoftState, rules: Rules, now_ms: float) -> None:
-    """Replace a primary that stays below `min_in_sync` although eligible replicas are live.
+    """Replace a primary whose in-sync set stays too small although eligible replicas are live.
 
     Those replicas have every committed entry, so the primary evidently cannot reach them: a link is
     down or drops large packets.
@@ -208,7 +208,7 @@ def _primaries(state: ClusterState) -> dict[NodeId, int]:
 
 
 def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
-    """Hand over a leaving node's primaries first, so that clients stop depending on it."""
+    """Move the primary role off leaving nodes first, so that clients stop depending on them."""
     state = draft.state
     if not any(node.leaving and node.live for node in state.nodes.values()):
         return
@@ -233,7 +233,7 @@ def _empty_leaving_primaries(draft: Draft, attempts: MoveAttempts, rules: Rules)
 
 
 def _departing_holder(state: ClusterState, row: PlacementRow) -> NodeId:
-    """Return a lost holder, else a leaving one, else NOBODY."""
+    """Return the holder to replace, preferring a lost node to a leaving one, or NOBODY if none."""
     going = [node for node in row.holders if not state.nodes[node].stays]
     return min(going, key=lambda node: (not state.nodes[node].lost, node), default=NOBODY)
 

@@ -55,7 +55,7 @@ class NodeRegistration:
     directory_id: bytes
     boot_id: bytes
     cluster_id: bytes = b""
-    """The cluster that the node is configured to join; empty for any."""
+    """The cluster that the node is configured to join. If empty, the node accepts any cluster."""
     directory_cluster_id: bytes = b""
     """The cluster that the node's data directory belongs to; empty if it has not joined one."""
     formats: tuple[int, int] = (FORMAT_VERSION, FORMAT_VERSION_MAX)
@@ -66,17 +66,18 @@ class NodeRegistration:
     """Shards whose local log is damaged or lost. The node is removed from their eligible sets."""
     candidate: bool = False
     access: AccessState = EMPTY_ACCESS
-    """The node's users, tokens and roles. Used only if it founds the cluster; never sent."""
+    """The node's users, tokens and roles, which are imported if it founds the cluster. This field
+    is not sent over the network."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStopping:
-    """A node has stopped accepting writes because it is shutting down or is slow."""
+    """A node's notice that it no longer accepts writes, because it is shutting down or is slow."""
 
     node: NodeId
     session: int
     if_spared: bool = False
-    """Fence the node only if its shards stay writable without it."""
+    """If true, the node is fenced only if its shards stay writable without it."""
 
 
 def decide_registration(
@@ -311,7 +312,7 @@ def remove_emptied_nodes(draft: Draft) -> None:
     """Remove leaving nodes that no longer hold any shard."""
     holding = {node for row in draft.state.rows for node in row.holders}
     for node in draft.state.sorted_nodes():
-        # A candidate must first be removed from the Raft voters.
+        # A controller candidate is skipped until it has been removed from the Raft voters.
         if node.leaving and node.id not in holding and not node.candidate:
             summary = f"node {node.id} ({node.name}) has left: it holds nothing any more"
             draft.add(Record(summary, NodeRemoved(node.id)))

@@ -1,8 +1,8 @@
 """Shard placement: balanced, spread over zones, with few moves.
 
 Pure. Moves in progress count as done. The first rule is that a shard's copies span as many zones as
-possible; the second, that each node holds its fair share, within one. With enough zones, a zone
-holds each shard at most once, so the nodes of a small zone may hold more.
+possible; the second, that each node holds its fair share of copies, give or take one. With enough
+zones, a zone holds each shard at most once, so the nodes of a small zone may hold more.
 
 A move transfers one copy between two nodes. If no single move helps, the shortest chain of moves is
 found (an augmenting path, as in maximum flow) and its last move is returned. Each step is valid by
@@ -94,7 +94,7 @@ class CopyBalance:
         return len(self.held[node])
 
     def zones_of(self, holders: Iterable[NodeId]) -> int:
-        """Count the zones of the holders that are neither leaving nor lost."""
+        """Count the distinct zones of `holders`, ignoring nodes that are leaving or lost."""
         return len({self.zone_of[node] for node in holders if node in self.shares})
 
     def staying(self, shard: ShardId) -> list[NodeId]:
@@ -171,7 +171,8 @@ class CopyBalance:
             if self.movable[shard] and self.allows(shard, source, target):
                 if self._primary[shard] != source:
                     return Move(shard, source, target)
-                # Last resort: moving the primary's copy costs one or two hand-overs.
+                # Move the primary's own copy only as a last resort, because that costs one or two
+                # hand-overs.
                 found = found or Move(shard, source, target)
         return found
 
@@ -229,7 +230,7 @@ class PrimaryBalance:
 
 
 def _mixed(shard: ShardId, node: NodeId) -> int:
-    """Break ties differently for each shard.
+    """Return a tie-breaking key that orders the nodes differently for each shard.
 
     Otherwise the same nodes would always share shards, and a failed node's whole load would go to
     one other node.

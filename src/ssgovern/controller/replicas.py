@@ -20,7 +20,7 @@ from ssgovern.model import NodeId, ShardId
 
 @dataclass(frozen=True, slots=True)
 class InSyncRequest:
-    """The primary of a shard asks for another in-sync set."""
+    """A primary's request to change the in-sync set of its shard."""
 
     shard: ShardId
     node: NodeId
@@ -28,7 +28,7 @@ class InSyncRequest:
     epoch: int
     version: int
     in_sync: tuple[tuple[NodeId, int], ...]
-    """(node, session) pairs."""
+    """The members of the requested set, as (node, session) pairs."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,9 +108,9 @@ def decide_resigned(
 ) -> Decision:
     """Promote a successor for a primary that has resigned.
 
-    If no hand-over was requested (the primary failed to write entries that replicas may have),
-    another up-to-date node is promoted, or else the same node in a new epoch. A resignation for a
-    cancelled hand-over has a stale version.
+    A primary resigns without being asked if it fails to write entries that replicas may already
+    have. Another up-to-date node is then promoted or, if there is none, the same node in a new
+    epoch. A resignation for a cancelled hand-over is rejected, because its row version is stale.
 
     Raises FencedError if the row is stale or the successor is fenced. Raises OverloadedError if the
     shard and all possible successors are in backoff: another change would not help, and each one is

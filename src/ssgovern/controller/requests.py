@@ -53,7 +53,7 @@ class Transfer:
 
 @dataclass(frozen=True, slots=True)
 class ChangeSettings:
-    """Fields that are None keep their current value."""
+    """A request to change cluster settings. Fields that are None keep their current value."""
 
     copies: int | None = None
     min_in_sync: int | None = None
@@ -70,7 +70,7 @@ class Unclean:
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """The new set of voters of the metadata log."""
+    """A request to record which nodes are now the Raft voters of the metadata log."""
 
     nodes: tuple[NodeId, ...]
 

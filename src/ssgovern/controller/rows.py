@@ -22,7 +22,7 @@ from ssgovern.model import NodeId
 
 NOBODY: Final = NodeId(0)
 _EPOCHS_SINCE_MS: Final = 1_735_689_600_000
-"""2025-01-01T00:00:00Z."""
+"""The time from which `first_epoch` counts, 2025-01-01T00:00:00Z."""
 _EPOCH_STEP_MS: Final = 500
 
 
@@ -33,8 +33,9 @@ def first_epoch(wall_ms: int) -> int:
     two logs must not share an epoch. The result increases twice a second, faster than a log uses
     epochs (one per start or new primary), and fits its 32 bits on disk until 2059.
 
-    Logs created in the same half second still share it. If the clock was set back, the new log's
-    positions compare as older, so look a position up in the log instead of relying on order.
+    Logs created in the same half second still get the same epoch. If the clock was set back, the
+    new log's positions compare as older than the old log's. Callers must therefore look a position
+    up in the log instead of only comparing it.
     """
     steps = (wall_ms - _EPOCHS_SINCE_MS) // _EPOCH_STEP_MS
     return max(1, min(steps, limits.EPOCH_MAX // 2))
@@ -59,7 +60,7 @@ class PlacementRow:
 
     @property
     def in_flight(self) -> bool:
-        """A move or a hand-over is under way."""
+        """Whether a move or a hand-over is in progress."""
         return self.incoming != NOBODY or self.successor != NOBODY
 
     @property
@@ -153,7 +154,10 @@ def without_eligible(row: PlacementRow, node: NodeId) -> PlacementRow:
 
 
 def move_begun(row: PlacementRow, incoming: NodeId, outgoing: NodeId) -> PlacementRow:
-    """Add `incoming` as a holder: to replace `outgoing`, or as an extra copy if that is NOBODY."""
+    """Start a move by adding `incoming` as a holder.
+
+    It will replace `outgoing`. If `outgoing` is NOBODY, the shard gains an extra copy.
+    """
     return replace(
         row,
         version=row.version + 1,

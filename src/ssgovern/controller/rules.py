@@ -43,7 +43,10 @@ class Rules:
         return node is not None and node.live and node.session == session
 
     def candidates(self, state: ClusterState, row: PlacementRow) -> tuple[NodeId, ...]:
-        """Return the live nodes that may become primary: in-sync ones, else eligible ones."""
+        """Return the live nodes that may become primary.
+
+        These are the in-sync nodes or, if none of those is live, the nodes in `row.eligible`.
+        """
         in_sync = tuple(node for node in row.in_sync if state.is_live(node))
         return in_sync or tuple(node for node in row.eligible if state.is_live(node))
 
@@ -101,7 +104,7 @@ class Draft:
 
 
 def named(things: Iterable[int], what: str) -> str:
-    """Return "node 3", "nodes 3, 4 and 7" or "87 nodes"."""
+    """Format ids for a log line, such as "node 3", "nodes 3, 4 and 7" or "87 nodes"."""
     numbers = [str(thing) for thing in things]
     if len(numbers) == 1:
         return f"{what} {numbers[0]}"
@@ -111,7 +114,7 @@ def named(things: Iterable[int], what: str) -> str:
 
 
 def counted(number: int, what: str) -> str:
-    """Return "1 node" or "3 nodes"."""
+    """Format a count with its noun, such as "1 node" or "3 nodes"."""
     return f"{number} {what}" if number == 1 else f"{number} {what}s"
 
 
@@ -163,7 +166,7 @@ def refusing_writes(state: ClusterState) -> list[ShardId]:
 
 
 def can_spare(state: ClusterState, node: NodeId) -> bool:
-    """Whether every shard for which a node is in sync stays writable without it."""
+    """Whether every shard that has `node` in its in-sync set would stay writable without it."""
     minimum = max(1, state.settings.min_in_sync)
     return all(
         sum(map(state.is_live, row.in_sync)) > minimum for row in state.rows if node in row.in_sync

@@ -66,8 +66,8 @@ def check_settings(settings: ClusterSettings) -> None:
 def enable_supported_features(draft: Draft, soft: SoftState) -> None:
     """Enable a newer format or a capability once every node has reported support for it.
 
-    Fenced nodes count, because they may return with their old version. Lost nodes do not, and are
-    rejected if they return without support.
+    This includes fenced nodes, because they may come back running their old release. Lost nodes are
+    ignored, and are rejected if they come back without the required support.
     """
     settings = draft.state.settings
     known = [soft.known_by(node.id) for node in draft.state.nodes.values() if not node.lost]

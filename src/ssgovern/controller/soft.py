@@ -18,7 +18,10 @@ DOUBTFUL_AFTER_MS: Final = 3 * limits.NODE_HEARTBEAT_MS
 
 
 class SoftState:
-    """Owned by one controller for one term. Times are event loop times in ms."""
+    """Tracks each node's heartbeats, reported log positions and timers, in memory only.
+
+    One controller owns it for one term. Times are event loop times in ms.
+    """
 
     __slots__ = (
         "_away_since",
@@ -93,7 +96,10 @@ class SoftState:
         self._known[node] = newest, frozenset(capabilities)
 
     def known_by(self, node: NodeId) -> tuple[int, frozenset[str]]:
-        """Return a node's newest format and its capabilities; 0 and none if not reported."""
+        """Return the newest format and the capabilities that a node supports.
+
+        Returns 0 and an empty set if the node has not reported them.
+        """
         return self._known.get(node, (0, frozenset()))
 
     def is_full(self, node: NodeId) -> bool:
@@ -109,7 +115,10 @@ class SoftState:
         return now_ms - self._heartbeat_ms.setdefault(node, now_ms)
 
     def doubtful(self) -> frozenset[NodeId]:
-        """Return suspected nodes: exited, or silent while other nodes sent heartbeats."""
+        """Return the nodes suspected to be down.
+
+        A node is suspected if its process exited, or if it was silent while others sent heartbeats.
+        """
         latest = max(self._heartbeat_ms.values(), default=0.0)
         return frozenset(
             node

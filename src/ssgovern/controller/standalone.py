@@ -1,4 +1,4 @@
-"""The decisions of a cluster of one node."""
+"""Build the shard map of a standalone node, which runs without a controller."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ def decide_shard_map(
     """Make a node primary of all its shards, each at an epoch never used before.
 
     `recovered` is each shard's log tail, `promised` its highest promised epoch, and `first_epoch`
-    the directory's initial epoch. The map version is the number of epochs granted since then; it
-    grows with every start, because each start logs its epochs. It is kept small because a cluster
+    the directory's initial epoch.
+
+    The map version is the number of epochs granted since `first_epoch`. It grows with every start
+    of the node, because each start logs its epochs. The version is kept small because a cluster
     founded by this node counts versions from 1, and clients reject a map older than their own.
     """
     shards = tuple(

@@ -3,7 +3,7 @@
 `replay` makes no decisions and cannot fail, because each record contains its full result.
 Heartbeats, log positions and timers are in `soft`.
 
-Invariants (`validate`): those in `rows`, and no fenced node is in an in-sync set.
+`validate` checks the invariants listed in `rows`, and that no fenced node is in an in-sync set.
 """
 
 from __future__ import annotations
@@ -17,9 +17,8 @@ from ssgovern.model import NodeId, ShardId
 FORMAT_VERSION = 1
 """The format of a new cluster, supported by every release."""
 FORMAT_VERSION_MAX = 2
-"""The newest supported format. Format 2 adds `Record.rules` to shard entries and disables the first
-release's node authentication (`ClusterSettings.accepts_older`).
-"""
+"""The newest format that this release supports. Format 2 adds `Record.rules` to shard entries. It
+also stops nodes from authenticating with the legacy handshake (`ClusterSettings.accepts_older`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +34,8 @@ class ClusterSettings:
     lost_after_ms: int = 60_000
     handover_timeout_ms: int = 5_000
     capabilities: tuple[str, ...] = ()
-    """Capabilities that every node supports; only their entries may be written."""
+    """The capabilities that every node supports. Entries of other capabilities may not be
+    written."""
 
     @property
     def rules(self) -> int:
@@ -44,7 +44,7 @@ class ClusterSettings:
 
     @property
     def accepts_older(self) -> bool:
-        """Whether nodes may authenticate with the first release's handshake."""
+        """Whether nodes may authenticate with the legacy handshake, which format 2 disables."""
         return self.format_version < 2
 
 
@@ -78,7 +78,7 @@ class NodeRow:
 
 @dataclass(frozen=True, slots=True)
 class Founded:
-    """The first record of a log."""
+    """The record that creates a cluster, with its id and initial settings."""
 
     cluster_id: bytes
     settings: ClusterSettings

@@ -54,7 +54,7 @@ from ssgovern.raft.state import (
 )
 
 GONE_TICKS = 3
-"""Time for all voters to notice that their leader is dead."""
+"""The number of ticks allowed for all voters to notice that their leader's process has exited."""
 
 _EMPTY_HARD_STATE = HardState()
 _EMPTY_SNAPSHOT = Snapshot()
@@ -72,7 +72,7 @@ class Ready(NamedTuple):
     """A batch of work for the driver, to be done in field order."""
 
     snapshot: Snapshot | None
-    """Replaces the whole log on disk (and, when it is applied, the state)."""
+    """A snapshot from the leader. It replaces the log on disk, and then the application's state."""
     hard_state: HardState | None
     entries: tuple[RaftEntry, ...]
     """Entries to append after truncating the log on disk from `entries[0].index` on."""
@@ -82,7 +82,7 @@ class Ready(NamedTuple):
     """The index and term of the last entry on disk after this batch."""
     committed: tuple[RaftEntry, ...]
     reads: tuple[tuple[int, object], ...]
-    """(index, context) of the reads to serve after applying `committed`."""
+    """The reads to serve after applying `committed`, each as (read index, caller's context)."""
     lost_reads: tuple[object, ...]
     """Contexts of reads that this node can no longer confirm; retry them at the next leader."""
 
@@ -92,7 +92,7 @@ class Ready(NamedTuple):
 
 
 class Raft:
-    """The core of one node. Owned by one task."""
+    """The Raft state machine of one node. It does no I/O, and only one task may use it."""
 
     leader_type: type[Leader] = Leader
     follower_type: type[RaftFollower] = RaftFollower
@@ -121,7 +121,7 @@ class Raft:
         self.role = RaftRole.FOLLOWER
         self.leader_id: NodeId | None = None
         self.leader: Leader | None = None
-        """Present while this node leads."""
+        """The leader's state, or None if this node is not the leader."""
         self.dropped = 0
         """The number of messages dropped because they were for another cluster or node."""
         self._follower = self.follower_type(self.state)
@@ -178,10 +178,11 @@ class Raft:
         return self.state.now - self._timer_start
 
     def _reset_timer(self) -> None:
-        """Pick a timeout in [1, 2) times `election_ticks`, from a separate band for each voter.
+        """Restart the election timer with a timeout between one and two times `election_ticks`.
 
-        The highest id has the earliest band, so the winner among equal logs is predictable. Jitter
-        within the band keeps nodes out of lockstep.
+        That range is split into one band per voter. The highest id gets the earliest band, so the
+        winner is predictable when the logs are equal. Jitter within the band keeps nodes from
+        timing out in lockstep.
         """
         self._timer_start = self.state.now
         voters = self.state.log.config.all_voters()
@@ -328,12 +329,15 @@ class Raft:
             case TimeoutNow():
                 self._on_timeout_now(message)
             case NewerTerm():
-                pass  # Only its term mattered.
+                pass  # This message only carries a term, which was handled above.
             case _:
                 assert_never(message)
 
     def _adopt_term(self, message: Message) -> bool:
-        """Adopt a higher term. Return False if the message must be ignored instead."""
+        """Adopt a message's higher term, unless it is only proposed by a pre-vote.
+
+        Returns False if the message must be ignored instead.
+        """
         match message:
             case PreVote():
                 return not self._has_active_leader()
@@ -473,7 +477,7 @@ class Raft:
         return messages
 
     def has_ready(self) -> bool:
-        """Whether there is a next batch."""
+        """Whether `ready` would return a batch."""
         state, log = self.state, self.state.log
         return bool(
             state.hard_changed
@@ -485,7 +489,10 @@ class Raft:
         )
 
     def ready(self) -> Ready | None:
-        """Return the next batch, None if there is nothing to do. One batch at a time."""
+        """Return the next batch, or None if there is nothing to do.
+
+        The previous batch must have been passed to `persisted` first.
+        """
         assert self._batch is None, "the previous batch was not reported as persisted"
         state, log = self.state, self.state.log
         if not self.has_ready():
@@ -524,7 +531,7 @@ class Raft:
             self._step_down_if_finished()
 
     def validate(self) -> None:
-        """Check every invariant; a failure is a bug here."""
+        """Assert every invariant. A failure means a bug in this implementation."""
         state = self.state
         state.log.validate()
         state.log.config.validate()

@@ -33,7 +33,8 @@ class _IncomingSnapshot:
         self.payload = bytearray()
 
     def belongs_with(self, message: SnapshotPiece) -> bool:
-        # Two leaders may encode the snapshot of the same index differently.
+        # Compare the term too, because two leaders may encode the snapshot at the same index
+        # differently.
         return (self.term, self.index) == (message.term, message.index)
 
 

@@ -35,7 +35,7 @@ class Leader:
         self.progress: dict[NodeId, FollowerProgress] = {}
         self.reads = Reads()
         self.finished: str = ""
-        """The reason to step down, or empty."""
+        """Why this leader must step down. Empty as long as it may keep leading."""
         self.transferee: NodeId | None = None
         self._transfer_until = 0
         self._next_heartbeat = state.now
@@ -86,7 +86,8 @@ class Leader:
         if not config.has_majority(filter(self._has_responded, config.members())):
             return Refusal.NOT_HEARD
         if config.agreed(self.match_of) < log.commit:
-            # A node may respond to heartbeats yet be unable to write, which would block commits.
+            # A majority of the new config must hold all committed entries. A node may respond to
+            # heartbeats yet be unable to write, which would block commits.
             return Refusal.NOT_HELD
         return self._append_config(config)
 
@@ -112,7 +113,7 @@ class Leader:
         return node == self._state.id if peer is None else bool(peer.match or peer.round)
 
     def is_caught_up(self, node: NodeId) -> bool:
-        """Whether a learner is close enough to become a voter without delaying commits."""
+        """Whether a learner's lag is small enough for it to vote without delaying commits."""
         peer = self.progress.get(node)
         if peer is None or not peer.match:
             return False
@@ -179,12 +180,13 @@ class Leader:
     def lease_ticks_left(self) -> int:
         """Return the number of ticks for which a majority will still reject other candidates.
 
-        Counted from when the acknowledged heartbeats were sent. Invalid once a transfer starts.
+        The lease counts from when the acknowledged heartbeats were sent. The result must not be
+        relied on once a leadership transfer has started.
         """
         return self._ticks_agreed(self._state.log.config)
 
     def _ticks_agreed(self, config: RaftConfig) -> int:
-        """Return the rest of the election timeout since the last contact with a majority."""
+        """Return the ticks left until a majority has been silent for an election timeout."""
         state = self._state
 
         def acked_tick(node: NodeId) -> int:
@@ -267,9 +269,10 @@ class Leader:
             self._on_config_committed()
 
     def _may_count(self, index: int) -> bool:
-        """Whether an entry may be committed by counting replicas: only in the current term.
+        """Whether an entry may be committed by counting the replicas that hold it.
 
-        An entry of an older term may be on a majority and still be replaced (5.4.2).
+        This is allowed only for entries of the current term. An older entry may be stored on a
+        majority and still be replaced (Raft paper, 5.4.2).
         """
         return self._state.log.term_at(index) == self._state.term
 

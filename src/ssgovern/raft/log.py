@@ -82,8 +82,8 @@ class RaftLog:
         """Whether a node is a voter in the last committed config or any later one.
 
         A node may campaign until its removal commits, because it may be the only electable node.
-        Peers without the removal entry still need its vote, but their logs are too old to get it
-        (thesis 4.2.2).
+        Peers that lack the removal entry still need this node's vote, and it rejects them because
+        their logs are behind its own (thesis 4.2.2).
         """
         for at, config in reversed(self._configs):
             if config.is_voter(node):
@@ -93,7 +93,7 @@ class RaftLog:
         return False
 
     def term_at(self, index: int) -> int | None:
-        """Return the term of an entry, None if this log does not hold it (any more)."""
+        """Return the term of the entry at `index`, or None if it is absent or compacted."""
         offset = index - self.base_index
         if offset == 0:
             return self.base_term
@@ -107,7 +107,10 @@ class RaftLog:
         return self._entries[first - self.base_index - 1 : last - self.base_index]
 
     def batch(self, first: int, bytes_max: int, count_max: int) -> tuple[RaftEntry, ...]:
-        """Return entries from `first` on, at least one if there is one."""
+        """Return entries from index `first` on, up to the size and count limits.
+
+        The first entry is included even if it alone exceeds `bytes_max`.
+        """
         found = self.entries(first, first + count_max - 1)
         size_bytes = 0
         for count, entry in enumerate(found):
@@ -121,7 +124,10 @@ class RaftLog:
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def last_not_after(self, index: int, term: int) -> int:
-        """Return the last index <= `index` whose term is <= `term`: the last possible match."""
+        """Return the highest index up to `index` whose entry's term is at most `term`.
+
+        This is the last point at which our log can match a log that contains that position.
+        """
         index = min(index, self.last_index)
         while (found := self.term_at(index)) is not None and found > term:
             index -= 1

@@ -15,14 +15,17 @@ from ssgovern.model import NodeId
 
 
 class RaftConfig(NamedTuple):
-    """The group's membership. If `outgoing` is set, it is joint and needs both majorities.
+    """The group's membership.
+
+    If `outgoing` is not empty, this is a joint config, in which decisions need a majority of both
+    `voters` and `outgoing`.
 
     A node that has not joined yet has a config without voters.
     """
 
     voters: tuple[NodeId, ...] = ()
     outgoing: tuple[NodeId, ...] = ()
-    """The voters before this change, until the change is committed."""
+    """The old voters during joint consensus. Empty at all other times."""
     learners: tuple[NodeId, ...] = ()
     """Non-voting members. One that is also in `outgoing` votes until the joint config ends."""
 
@@ -61,7 +64,10 @@ class RaftConfig(NamedTuple):
         return bool(self.voters) and self.agreed(lambda node: node in found) == 1
 
     def towards(self, voters: Iterable[NodeId], learners: Iterable[NodeId]) -> RaftConfig:
-        """Return the next step from this config to the wanted one; joint if voters change."""
+        """Return the next config on the way to the given membership.
+
+        The result is a joint config if the voters change.
+        """
         assert not self.outgoing, "one change at a time"
         wanted = tuple(sorted(set(voters)))
         outgoing = self.voters if wanted != self.voters else ()

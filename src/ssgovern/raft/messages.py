@@ -55,7 +55,10 @@ class PreVote(NamedTuple):
 
 
 class PreVoteAnswer(NamedTuple):
-    """`term` is the requested term if granted, else the responder's current term."""
+    """The response to a `PreVote`.
+
+    `term` is the requested term if the vote is granted, and otherwise the responder's current term.
+    """
 
     cluster: bytes
     source: NodeId
@@ -72,7 +75,7 @@ class Vote(NamedTuple):
     last_index: int
     last_term: int
     transfer: bool
-    """Set for a leadership transfer, which overrides leader stickiness."""
+    """True during a leadership transfer, so that nodes vote even though their leader is active."""
 
 
 class VoteAnswer(NamedTuple):
@@ -95,9 +98,11 @@ class Append(NamedTuple):
 
 
 class AppendAnswer(NamedTuple):
-    """If `ok`, the follower's log is durable and matches the leader's up to `index`.
+    """A follower's response to an append or to a complete snapshot.
 
-    Otherwise it does not match at `index`, and the hint is its last position that may match.
+    If `ok` is true, the follower's log is durable and matches the leader's up to `index`. Otherwise
+    the logs do not match at `index`, and the hint fields give the follower's last position that may
+    match.
     """
 
     cluster: bytes
@@ -111,7 +116,11 @@ class AppendAnswer(NamedTuple):
 
 
 class Heartbeat(NamedTuple):
-    """The follower echoes `round` and `tick`, which the leader uses for reads and its lease."""
+    """A leader's heartbeat.
+
+    The follower echoes `round` and `tick`. The leader uses `round` to confirm reads and `tick` to
+    extend its lease.
+    """
 
     cluster: bytes
     source: NodeId
@@ -205,7 +214,7 @@ def describe_entry(entry: RaftEntry) -> str:
 
 
 def describe(message: Message) -> str:
-    """Return one line that a person can read; positions are written term/index."""
+    """Format a message as one readable line, with log positions written as term/index."""
     head = f"{message.source}->{message.target} {type(message).__name__} term={message.term}"
     match message:
         case PreVote() | Vote():

@@ -42,14 +42,16 @@ class FollowerProgress:
         """The follower's log is durable and matches ours up to this index."""
         self.next = next_index
         self.waiting = False
-        """A probe or snapshot piece is in flight; pause until a response or the next heartbeat."""
+        """Whether a probe or snapshot piece is in flight. If so, sending pauses until the follower
+        responds to it or to a heartbeat."""
         self.needs_probe = False
-        """An append or its response may be lost: send another append, even an empty one."""
+        """Whether to send another append, even an empty one, because an earlier append or its
+        response may have been lost."""
         self.in_flight: deque[int] = deque()
-        """Last indexes of the appends that were not answered."""
+        """The index of the last entry in each unacknowledged append."""
         self.commit_sent = 0
         self.acked_tick = now
-        """Our tick when we sent the last heartbeat that the node answered."""
+        """The tick at which the leader sent the latest heartbeat that the follower answered."""
         self.round = 0
         """The last heartbeat round that the follower answered."""
         self.snapshot: Snapshot | None = None

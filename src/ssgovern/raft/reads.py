@@ -17,7 +17,7 @@ class Reads:
 
     def __init__(self) -> None:
         self.round = 0
-        """The last heartbeat round that was begun."""
+        """The number of the most recently started heartbeat round."""
         self._new: list[tuple[int, object]] = []
         self._confirming: deque[tuple[int, int, object]] = deque()
 

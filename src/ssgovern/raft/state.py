@@ -31,8 +31,10 @@ class SafetyViolationError(Exception):
 
 
 class RaftSettings(NamedTuple):
-    """Times are in ticks. Keep the election timeout at least ten times the worst-case latency of a
-    message plus a sync.
+    """Raft's timeouts and size limits.
+
+    Times are in ticks. Keep the election timeout at least ten times the worst-case time to deliver
+    a message and sync the disk.
     """
 
     election_ticks: int = 10
@@ -66,14 +68,20 @@ class Refusal(StrEnum):
 
 
 class Accepted(NamedTuple):
-    """A proposal's position. It has committed if the entry applied at `index` has this `term`."""
+    """The log position given to an accepted proposal.
+
+    The proposal has committed if the entry that is later applied at `index` has this `term`.
+    """
 
     index: int  # type: ignore[assignment]  # not tuple.index
     term: int
 
 
 class RaftState:
-    """Owned by one `Raft` and shared with its `Leader` and `RaftFollower`."""
+    """A node's term, vote, log and outgoing messages.
+
+    One `Raft` owns this object and shares it with its `Leader` and `RaftFollower`.
+    """
 
     __slots__ = (
         "_story",
@@ -104,7 +112,7 @@ class RaftState:
         self.immediate: list[Message] = []
         self.after_sync: list[Message] = []
         self.reads: deque[tuple[int, object]] = deque()
-        """Confirmed reads: the index to be applied first, and the caller's context."""
+        """Confirmed reads as (index, context). Each is served once its index is applied."""
         self.lost_reads: list[object] = []
         self._story: deque[str] = deque(maxlen=STORY_LINES_MAX)
 

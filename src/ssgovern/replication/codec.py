@@ -34,7 +34,7 @@ _REVISION_MAX: Final = limits.REVISION_MAX
 _ENTRIES_MAX: Final = limits.BATCH_ENTRIES_MAX
 _BODY_BYTES_MAX: Final = limits.WAL_RECORD_BYTES_MAX
 _NO_PIECE: Final = (1 << 32) - 1
-"""A piece number that no snapshot reaches."""
+"""A piece number higher than that of any real snapshot piece, used to abort a transfer."""
 
 
 EncodedAppends = dict[ShardId, tuple[AppendEntries, bytes]]
@@ -127,7 +127,8 @@ def decode_batch(source: NodeId, body: bytes) -> list[Message]:
 
 def _append_to_wire(message: AppendEntries) -> bytes:
     entries, epoch = message.entries, message.epoch
-    # Epochs never decrease, so if the first entry is in the current epoch, all are.
+    # Epochs never decrease along the log. If the first entry is from the current epoch, so are all
+    # the others.
     mixed = bool(entries) and entries[0].epoch != epoch
     return append_entries(
         message.shard,
@@ -270,7 +271,7 @@ class _PartialSnapshot:
         self.position = position
         self.replaces = replaces
         self.parts: list[bytes] = []
-        """Two items per piece: length prefix and payload."""
+        """The length prefix and the payload of each received piece, as two consecutive items."""
         self.size_bytes = 0
 
     @property
@@ -292,7 +293,7 @@ class SnapshotAssembler:
     def __init__(
         self, source: NodeId, *, bytes_max: int = limits.REPLICATION_SNAPSHOT_BYTES_MAX
     ) -> None:
-        """`bytes_max` limits the total over all shards."""
+        """Create an assembler that buffers at most `bytes_max` bytes across all shards."""
         self._source = source
         self._bytes_max = bytes_max
         self._arriving: dict[ShardId, _PartialSnapshot] = {}
@@ -367,7 +368,7 @@ def state_of(chunks: Iterable[bytes]) -> bytes:
 
 
 def chunks_of(state: bytes) -> Iterator[bytes]:
-    """Yield the chunks of a `state` that `SnapshotAssembler` or `state_of` made."""
+    """Split the `state` of an `InstallSnapshot` back into its chunks."""
     start, size = 0, len(state)
     while start < size:
         chunk = start + _LENGTH_BYTES

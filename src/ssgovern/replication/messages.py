@@ -95,8 +95,9 @@ class AppendEntries:
 class InstallSnapshot:
     """The shard's whole state at a committed position, reassembled by the driver.
 
-    `replaces` is the replica's commit position if it conflicts with the primary's log, else None.
-    Such a conflict is impossible with `ACKS_ALL`.
+    `replaces` is normally None. If the replica has committed entries that conflict with the
+    primary's log, it is the replica's commit position. Such a conflict is impossible with
+    `ACKS_ALL`.
     """
 
     shard: ShardId
@@ -112,7 +113,7 @@ class InstallSnapshot:
 
 @dataclass(slots=True)
 class Appended:
-    """The replica's log is durable and matches this epoch's primary up to `held`."""
+    """Acknowledges that the replica's log is durable and matches the primary's up to `held`."""
 
     shard: ShardId
     source: NodeId
@@ -127,9 +128,10 @@ class Appended:
 
 @dataclass(slots=True)
 class Mismatch:
-    """The replica does not have `prev`. `hint` is its highest position that may match.
+    """A replica's rejection of an append, because its log does not contain position `prev`.
 
-    `floor` is its commit position: entries up to it cannot be truncated.
+    `hint` is the replica's highest position that may match the primary's log. `floor` is the
+    replica's commit position; entries up to it cannot be truncated.
     """
 
     shard: ShardId
@@ -144,7 +146,7 @@ class Mismatch:
 
 @dataclass(slots=True)
 class Fenced:
-    """The replica has adopted `epoch` and rejects older ones."""
+    """A replica's reply to a stale primary, which reports the newer `epoch` that it has adopted."""
 
     shard: ShardId
     source: NodeId
@@ -175,11 +177,13 @@ class SendSnapshot:
 
 @dataclass(slots=True)
 class Persist:
-    """Write the epoch promise, the truncation and the entries in that order, and sync them before
-    any later effect.
+    """Write a replica's log changes to disk, and sync them before performing any later effect.
 
-    `epoch` is 0 if there is no promise. `keep` is the last revision to keep, or None for no
-    truncation. The driver reports completion with `on_persisted(mark)`.
+    The driver writes three things in order. First comes a promise to reject epochs below `epoch`,
+    unless `epoch` is 0. Then the log is truncated after revision `keep`, unless `keep` is None.
+    Last come the entries.
+
+    `mark` identifies this write. The driver passes it to `on_persisted` after the sync.
     """
 
     shard: ShardId
@@ -224,7 +228,7 @@ class StepDown:
 
 @dataclass(slots=True)
 class ProposeInSync:
-    """Ask the controller for another in-sync set: compare-and-set on (epoch, version)."""
+    """Ask the controller to change the in-sync set, if the row still has this epoch and version."""
 
     shard: ShardId
     source: NodeId
@@ -238,4 +242,4 @@ Effect: TypeAlias = (
 )
 
 ACKS_ALL: Final = 0
-"""Every member of the in-sync set must hold an entry before it commits."""
+"""The `acks` value with which an entry commits only once every in-sync member holds it."""

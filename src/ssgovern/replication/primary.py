@@ -1,4 +1,4 @@
-"""A proposal: an entry that a primary has given a log position, and the party waiting for it."""
+"""Log entries proposed by a primary, and the waiters that are notified of their outcome."""
 
 from __future__ import annotations
 

@@ -22,7 +22,7 @@ class ReplicaMode(Enum):
 
 
 class ReplicaProgress:
-    """One replica, as its primary sees it."""
+    """Tracks how much of the primary's log one replica holds, and what is in flight to it."""
 
     __slots__ = (
         "answered",
@@ -50,9 +50,8 @@ class ReplicaProgress:
         shard that the replica has since deleted.
         """
         self.goal = tail
-        """The primary's tail at `goal_ms`. Until the replica reaches this revision, its lag is the
-        time since `goal_ms`.
-        """
+        """The primary's last revision as of the time `goal_ms`. Until the replica reaches this
+        revision, its lag is the time elapsed since `goal_ms`."""
         self.goal_ms = now_ms
         self.in_flight: deque[int] = deque()
         """The last revision of each append in flight."""
@@ -135,7 +134,10 @@ class ReplicaProgress:
             self.probe(self.next_revision)
 
     def lag_ms(self, tail: int, now_ms: int) -> int:
-        """Return how long the replica has been behind an earlier tail of the log (KIP-16)."""
+        """Return how long the replica has been catching up to `goal` (as in Kafka's KIP-16).
+
+        If it has reached `goal`, return 0 and make the current `tail` the new goal.
+        """
         if self.confirmed and self.matched >= self.goal:
             lag_ms = 0
             self.goal = tail

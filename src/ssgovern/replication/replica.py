@@ -48,7 +48,7 @@ class _PendingWrite:
 
 
 class ReplicaLog:
-    """A replica's promises, log and commit position for one shard."""
+    """The replica's state machine for one shard. It tracks the epoch, log and commit position."""
 
     __slots__ = (
         "_cut",
@@ -70,7 +70,10 @@ class ReplicaLog:
     def __init__(
         self, node: NodeId, node_epoch: int, epoch: int, log: ShardLog, committed: int
     ) -> None:
-        """`epoch` is the highest promised on disk; all of `log` is on disk."""
+        """Start from persisted state.
+
+        `epoch` is the highest epoch promised on disk. Every entry of `log` must be durable.
+        """
         assert epoch >= log.tail.epoch, f"shard {log.shard}: promised {epoch}, holds {log.tail}"
         self.shard: ShardId = log.shard
         self.node = node
@@ -80,16 +83,16 @@ class ReplicaLog:
         self.log = log
         self.committed = committed
         self.version = 0
-        """The highest row version seen."""
+        """The highest version of this shard's row in the shard map that the replica has seen."""
         self._promised = epoch
         """The highest epoch on disk or in a pending `Persist`."""
         self._synced = log.tail_revision
         """The log on disk matches the log in memory up to this revision."""
         self._cut = 0
-        """The mark of the latest `Persist` that truncates entries on disk."""
+        """The sequence number (`mark`) of the latest `Persist` that truncates entries on disk."""
         self._writes = 0
         self.persisted = 0
-        """The mark of the newest `Persist` that is on disk."""
+        """The sequence number (`mark`) of the latest `Persist` that has completed."""
         self._pending: deque[_PendingWrite] = deque()
         self._story: deque[str] = deque(maxlen=STORY_LINES)
 
@@ -115,7 +118,7 @@ class ReplicaLog:
 
     @property
     def persist_mark(self) -> int:
-        """The mark of the newest `Persist`."""
+        """The sequence number (`mark`) of the latest `Persist` that was issued."""
         return self._writes
 
     def story(self) -> list[str]:
@@ -182,7 +185,7 @@ class ReplicaLog:
         return [*effects, Install(event), self._appended(event.source, position.revision)]
 
     def on_persisted(self, mark: int) -> None:
-        """The `Persist` with this mark, and all before it, are on disk."""
+        """Record that the `Persist` numbered `mark` and all earlier ones are durable."""
         self.persisted = max(self.persisted, mark)
         pending = self._pending
         while pending and pending[0].mark <= mark:
@@ -191,9 +194,9 @@ class ReplicaLog:
     def on_append_failed(self) -> None:
         """Roll back every pending `Persist` after a failed write.
 
-        The driver drops them and all later effects; if it drops an `Install`, it rebuilds the core
-        from disk. A truncation that happened only in memory is harmless: the entries were
-        uncommitted, and later appends overwrite them.
+        The driver discards those writes and all later effects. If that includes an `Install`, the
+        driver must rebuild this object from disk. A truncation that happened only in memory is
+        harmless: the entries were uncommitted, and later appends overwrite them.
         """
         if not self._pending:
             return
@@ -218,7 +221,7 @@ class ReplicaLog:
         return floor
 
     def _hint(self, prev: LogPosition) -> LogPosition:
-        """Return the last position of ours that may agree with a log that has `prev`."""
+        """Return the last position at which our log may match a log that contains `prev`."""
         log = self.log
         limit = LogPosition(prev.epoch, min(prev.revision - 1, log.tail_revision))
         return log.last_up_to(limit) or log.base

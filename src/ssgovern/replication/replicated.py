@@ -56,15 +56,17 @@ _CATCH_UP_RETENTION_FACTOR = 16
 
 
 class ReplicationSettings(NamedTuple):
-    """`acks` is the number of in-sync members needed to commit, including this node, or ACKS_ALL.
+    """The commit rule, flow control and log retention settings of a primary.
 
-    Fewer than all can lose data: a promoted member may lack acknowledged writes.
+    `acks` is the number of in-sync members, including the primary, that must hold an entry before
+    it commits. `ACKS_ALL` requires all of them. Requiring fewer can lose data, because a promoted
+    member may lack acknowledged writes.
     """
 
     acks: int = ACKS_ALL
     min_in_sync: int = 1
     in_flight_max: int = 8
-    """Appends in flight per replica."""
+    """The maximum number of unacknowledged appends per replica."""
     append_entries_max: int = 512
     append_bytes_max: int = 256 << 10
     uncommitted_max: int = 65_536
@@ -74,11 +76,11 @@ class ReplicationSettings(NamedTuple):
     catch_up_ticks_max: int = 120
     """The log stops keeping extra entries for a replica that is silent for more ticks than this."""
     retains: bool = True
-    """Keep entries in the `ShardLog`. False only if the shard can never get a replica."""
+    """Whether to keep entries in the `ShardLog`. False only if there can never be a replica."""
 
 
 class ReplicatedPrimary:
-    """Positions, waiting proposals, replicas and in-sync set of one shard."""
+    """The primary's state machine for one shard. It orders, replicates and commits proposals."""
 
     __slots__ = (
         "_counted",
@@ -116,8 +118,10 @@ class ReplicatedPrimary:
         now_ms: int,
         lives: Callable[[Member], bool] = lambda _: True,
     ) -> None:
-        """`inherited` are the entries after `committed`; all of `log` must be on disk. `lives`
-        returns whether a member's session is current according to the local metadata.
+        """Start as primary from an existing log, all of which must be on disk.
+
+        `inherited` holds the log's entries after `committed`. The callback `lives` returns whether
+        a member's session is current according to the local metadata.
 
         The first proposal must be the record that starts the epoch.
         """
@@ -141,7 +145,7 @@ class ReplicatedPrimary:
         self.version = assigned.version
         self.in_sync = assigned.in_sync
         self.deposed = ""
-        """Why this node is no longer the primary; empty while it is."""
+        """The reason why this node stepped down, or an empty string if it is still primary."""
         self.lease_until_ms = 0
         self._proposed: list[tuple[Member, ...]] = []
         """In-sync sets proposed at this row version; the controller may have accepted one."""
@@ -179,16 +183,20 @@ class ReplicatedPrimary:
 
     @property
     def awaited(self) -> int:
-        """The number of entries awaiting commit, or 0 while below `min_in_sync`."""
+        """The number of entries awaiting commit, or 0 if too few members are in sync to commit."""
         return self.tail - self.committed if self._has_minimum() else 0
 
     @property
     def may_stop(self) -> bool:
-        """Whether every proposal has committed, or none can (below `min_in_sync`)."""
+        """Whether the primary can stop without waiting for further commits.
+
+        This is true if every proposal has committed, or if none can commit because fewer than
+        `min_in_sync` members are in sync.
+        """
         return not self._has_minimum() or (self.serving and self.committed == self.tail)
 
     def may_read(self, now_ms: int) -> bool:
-        """Whether a local read is up to date: the lease rules out another primary."""
+        """Whether this primary is serving and holds a lease, so that local reads are current."""
         return self.serving and now_ms < self.lease_until_ms
 
     def refusal(self, now_ms: int) -> SsGovernError | None:
@@ -236,7 +244,8 @@ class ReplicatedPrimary:
         if revision > self.on_disk:
             self.on_disk = revision
         if revision == self.tail and not self._settings.retains and not self.deposed:
-            # Hot path of a single node: no replica to wait for, and nothing left in flight.
+            # Fast path for a single node. There is no replica to wait for and the whole log is on
+            # disk, so every waiting proposal commits.
             committed = [*self._waiting]
             self._waiting.clear()
             self.committed = revision
@@ -329,8 +338,8 @@ class ReplicatedPrimary:
         log, floor = self._log, event.floor
         agreed = log.last_up_to(event.hint)
         if log.position_at(floor.revision) != floor:
-            # Either our log starts later, or (without ACKS_ALL) the replica committed entries that
-            # we never had.
+            # The replica's commit position is not in our log. Either we have compacted past it, or
+            # the replica committed entries that we never had (impossible with ACKS_ALL).
             lacking = floor.revision < log.base.revision
             return [self._send_snapshot(progress, None if lacking else floor)]
         if agreed is None:
@@ -378,7 +387,10 @@ class ReplicatedPrimary:
         return effects + self.replicate()
 
     def on_settings(self, settings: ReplicationSettings) -> list[Effect]:
-        """Apply new settings. Call before `on_assigned` with a row based on these settings."""
+        """Apply new settings.
+
+        If the shard's row changed along with the settings, call this before `on_assigned`.
+        """
         self._settings = settings
         committed = self._advance()
         return [Commit(self.shard, committed)] if committed else []
@@ -386,8 +398,8 @@ class ReplicatedPrimary:
     def on_in_sync_refused(self, event: InSyncRefused) -> None:
         """Allow a new in-sync proposal, and require new responses from joining replicas.
 
-        The rejected set still counts until the row version increases: the controller may yet accept
-        a duplicate of the request.
+        Commits keep waiting for the members of the rejected set until the row version increases,
+        because the controller may yet accept a duplicate of the request.
         """
         if self._pending_change is None or (event.epoch, event.version) != (
             self.epoch,
@@ -473,7 +485,10 @@ class ReplicatedPrimary:
     def _send_to(
         self, progress: ReplicaProgress, effects: list[Effect], *, allow_empty: bool = True
     ) -> None:
-        """Fill a replica's send window. `allow_empty` permits commit-only appends."""
+        """Send appends to a replica until it has all entries or its in-flight limit is reached.
+
+        With `allow_empty`, an append without entries may be sent to carry the commit position.
+        """
         settings = self._settings
         while progress.mode is not ReplicaMode.SNAPSHOT:
             streaming = progress.mode is ReplicaMode.STREAM
@@ -526,7 +541,10 @@ class ReplicatedPrimary:
         return committed
 
     def _reached(self) -> int:
-        """Return the highest revision that can commit over the maximal in-sync set."""
+        """Return the highest revision that enough members hold for it to commit.
+
+        Members of proposed in-sync sets count as well as those of the assigned set.
+        """
         if self.deposed or not self._has_minimum():
             return self.committed
         own = self.on_disk
@@ -551,7 +569,10 @@ class ReplicatedPrimary:
         return [0 if each is None or not each.confirmed else each.matched for each in counted]
 
     def _maximal(self) -> list[Member]:
-        """Return the other members of the assigned and all proposed in-sync sets (KIP-966)."""
+        """Return the members of the assigned and proposed in-sync sets, except this node.
+
+        KIP-966 calls this union the maximal in-sync set.
+        """
         members = [*self.in_sync]
         for proposed in self._proposed:
             members += proposed

@@ -45,7 +45,7 @@ class ShardLog:
         return self.base.revision + len(self._entries)
 
     def ends_at(self, position: LogPosition) -> bool:
-        """Whether this is the position of the last entry."""
+        """Whether the log ends exactly at `position`."""
         if not self._entries:
             return position == self.base
         last = self._entries[-1]
@@ -59,7 +59,10 @@ class ShardLog:
         return self.base if index == -1 else None
 
     def entries(self, after: int, count_max: int, bytes_max: int) -> list[LogItem]:
-        """Return entries that follow revision `after`; at least one if there is one."""
+        """Return the entries that follow revision `after`, up to the count and size limits.
+
+        The first entry is included even if it alone exceeds `bytes_max`.
+        """
         start = after - self.base.revision
         assert start >= 0, f"{self!r}: entries after {after} are gone"
         chosen = self._entries[start : start + count_max]

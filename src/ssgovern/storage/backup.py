@@ -76,7 +76,8 @@ _LEFTOVER: Final = re.compile(r".+\.([0-9a-f]{32})" + re.escape(TEMPORARY_SUFFIX
 async def remove_leftovers(disk: Disk, is_being_written: Callable[[str], bool]) -> None:
     """Remove the temporary files of all interrupted backups, on a best-effort basis.
 
-    `is_being_written` must be accurate for every file that has a header.
+    `is_being_written` returns whether a running backup is still writing the named file. It must be
+    accurate from the moment that the file has a header.
     """
     for name in disk.names():
         match = _LEFTOVER.fullmatch(name)
@@ -142,12 +143,12 @@ class Manifest:
     program: str
     shards: tuple[ShardSaved, ...] = ()
     epoch_max: int = 0
-    """The highest epoch known to the source."""
+    """The highest shard epoch known to the node or cluster that was backed up."""
     cluster: Mapping[str, object] = field(default_factory=dict)
     """The source cluster's nodes and settings, for display only; may be empty."""
     access: AccessSaved | None = None
     access_missing: str = ""
-    """Why users, tokens and roles are missing. Always empty in format 1."""
+    """The reason why the backup lacks users, tokens and roles, if any. Always empty in format 1."""
 
     @property
     def instances(self) -> int:
@@ -227,7 +228,7 @@ class BackupWriter:
         self._tally: _Tally | None = None
         self._shard_at = 0
         self.saved: list[ShardSaved] = []
-        """The shards that are done."""
+        """The manifest entries of the shards that have been written completely."""
         self.access: AccessSaved | None = None
 
     async def begin(self) -> None:
@@ -249,14 +250,14 @@ class BackupWriter:
         await self._piece(_ACCESS, encoded)
 
     async def begin_shard(self, shard: int, position: LogPosition) -> None:
-        """Begin the state of a shard. Its chunks follow."""
+        """Start writing a shard's state. Pass its chunks to `add`, then call `end_shard`."""
         assert self._tally is None, "the previous shard is unfinished"
         self._tally = _Tally(shard, position)
         self._shard_at = self._offset
         await self._piece(_BEGIN, _SHARD.pack(shard, *position))
 
     async def add(self, chunk: bytes) -> None:
-        """Add a chunk of the state."""
+        """Append a chunk of the current shard's state."""
         assert self._tally is not None, "no shard was begun"
         self._tally.add(chunk)
         await self._piece(_CHUNK, chunk)
@@ -338,7 +339,10 @@ class Backup:
     """Reads a backup. The manifest is verified on opening, and shards as they are read."""
 
     def __init__(self, disk: Disk, name: str) -> None:
-        """Raises CorruptionError for an invalid file, ConfigError for a newer format."""
+        """Open a backup and verify its manifest.
+
+        Raises CorruptionError for an invalid file, or ConfigError for a newer format.
+        """
         self._disk = disk
         self._name = name
         self.size_bytes = disk.size(name)
@@ -395,7 +399,7 @@ class Backup:
             raise self._corruption(offset, "there is more than the manifest names")
 
     def verify(self) -> None:
-        """Read everything. Raises CorruptionError."""
+        """Read the whole backup, and raise CorruptionError if any of it is damaged."""
         self.access()
         for _, chunks in self.shards():
             for _ in chunks:

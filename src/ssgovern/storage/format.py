@@ -73,7 +73,7 @@ class LogEntry(NamedTuple):
 
 
 class WalRecord(NamedTuple):
-    """One record as it was read."""
+    """A record read back from the WAL."""
 
     lsn: int
     synced_lsn: int
@@ -93,7 +93,11 @@ class WalRecord(NamedTuple):
 
 
 class SegmentHeader(NamedTuple):
-    """`synced_lsn` is the end of the records synced before the segment was renamed into place."""
+    """The decoded header of a WAL segment.
+
+    `synced_lsn` is the end of the records that were synced before the segment was renamed into
+    place.
+    """
 
     identity: bytes
     sequence: int
@@ -102,7 +106,10 @@ class SegmentHeader(NamedTuple):
 
 
 class Parsed(NamedTuple):
-    """`damaged` means that the bytes after `consumed` are invalid, not merely incomplete."""
+    """The records decoded from a buffer, and the number of bytes that they took up.
+
+    `damaged` is true if the bytes after `consumed` are invalid rather than merely incomplete.
+    """
 
     records: list[WalRecord]
     consumed: int
@@ -118,8 +125,8 @@ def cut_record(shard: int, epoch: int, keep: int) -> LogEntry:
     """Return a record that makes the log of `shard` end at position `(epoch, keep)`.
 
     If the log contains that position, later entries are discarded. Otherwise the whole log is
-    replaced by a snapshot at that position, which must already be durable. (0, 0) empties the
-    shard.
+    replaced by a snapshot at that position, which must already be durable. A cut at position (0, 0)
+    empties the shard.
     """
     return LogEntry(shard, epoch, keep, b"", CUT)
 
@@ -140,7 +147,7 @@ def encode_segment_header(header: SegmentHeader) -> bytes:
 
 
 def decode_segment_header(encoded: bytes, name: str) -> SegmentHeader:
-    """Decode a header; `name` is for the error. Raises CorruptionError, ConfigError."""
+    """Decode the header of the segment file `name`. Raises CorruptionError or ConfigError."""
     fields = decode_envelope(encoded, _MAGIC, FORMAT_VERSION, _HEADER.size, name=name, shard=None)
     return SegmentHeader(*_HEADER.unpack(fields))
 
@@ -150,8 +157,8 @@ def encode_records(entries: Iterable[LogEntry], lsn: int, synced_lsn: int, salt:
 
     Raises LimitExceededError for a body above `limits.WAL_RECORD_BYTES_MAX`.
     """
-    # The hottest loop of a node. Three appends to one list and one join beat concatenation,
-    # pack_into and a bytearray (0.6 us per record of 200 bytes).
+    # This is a node's hottest loop, at 0.6 us per 200-byte record. Appending the parts to a list
+    # and joining them once measured faster than concatenation, `pack_into` or a bytearray.
     parts: list[bytes] = []
     add = parts.append
     pack, pack_crc, crc32 = _RECORD_AFTER_CRC.pack, _CRC.pack, zlib.crc32
@@ -165,7 +172,7 @@ def encode_records(entries: Iterable[LogEntry], lsn: int, synced_lsn: int, salt:
                 limit="WAL_RECORD_BYTES_MAX",
             )
         header = pack(length, synced_lsn, kind, shard, epoch, revision)
-        # crc32 keeps the low 32 bits of its start value, so `seed` may grow.
+        # `seed` needs no masking, because crc32 uses only the low 32 bits of its start value.
         add(pack_crc(crc32(body, crc32(header, seed))))
         add(header)
         add(body)
@@ -202,7 +209,7 @@ def record_length(header: bytes) -> int:
 
 
 def plausible_shard(header: bytes, lsn: int, shards: int) -> int | None:
-    """Return the shard a damaged record seems to belong to, None if its header makes no sense."""
+    """Return the shard named in a damaged record, or None if its header is implausible."""
     if len(header) < RECORD_HEADER_BYTES:
         return None
     _, length, synced_lsn, kind, shard, _, _ = _RECORD.unpack_from(header)

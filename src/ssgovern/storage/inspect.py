@@ -43,7 +43,10 @@ class RecordSeen(NamedTuple):
 
 
 class EndSeen(NamedTuple):
-    """The last item of an inspection. `offset`: where the readable part of `segment` ends."""
+    """The last item of an inspection, which reports how the log ends.
+
+    `offset` is where the readable part of `segment` ends.
+    """
 
     verdict: LogEnding
     segment: str
@@ -54,7 +57,7 @@ class EndSeen(NamedTuple):
 def inspect_wal(disk: Disk) -> Iterator[SegmentSeen | RecordSeen | EndSeen]:
     """Yield all segments and records in order, then one `EndSeen`. Changes nothing.
 
-    Stops at the first damage. Raises ConfigError for the log of a newer program.
+    Stops at the first damage. Raises ConfigError if a newer release wrote the log.
     """
     try:
         files = find_segments(disk)

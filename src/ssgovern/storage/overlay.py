@@ -19,7 +19,7 @@ class OverlayDisk:
     """An in-memory `Disk` layered over a read-only one."""
 
     def __init__(self, below: Disk | None) -> None:
-        """If `below` is None, the disk starts empty."""
+        """Layer an empty overlay over `below`, or create an empty disk if `below` is None."""
         self._below = below
         self._written: dict[str, bytearray] = {}
         self._renamed: dict[str, str] = {}

@@ -75,9 +75,10 @@ class RecoveryProgress(NamedTuple):
 class WalSegment:
     """A WAL segment that has not been released.
 
-    `last` maps each shard with entries or cuts in this segment to its log tail after them. Once the
-    shard has a snapshot of the same log at or after that position, it no longer needs the segment:
-    any higher revisions in the segment were truncated or replaced.
+    For each shard with entries or cut records in this segment, `last` holds the position at which
+    they leave the shard's log. The shard stops needing the segment once it has a snapshot of the
+    same log at or after that position. Any higher revisions in the segment were truncated or
+    replaced.
     """
 
     sequence: int
@@ -111,7 +112,8 @@ class LogState:
     proven_lsn: int = 0
     """The highest synced LSN recorded in the log, up to which recovery can prove durability."""
     is_closed: bool = False
-    """Whether the last segment predates this process. It is durable but not appended to."""
+    """Whether the last segment was left by an earlier process. If so, it is durable, and the next
+    append must start a new segment."""
 
 
 OnRecord = Callable[[WalRecord], None]
@@ -123,8 +125,9 @@ async def open_segment(
 ) -> None:
     """Durably create the next segment, or replace the last one, and add it to `state`.
 
-    It starts with `tail`, the log's last records (whole records in each item). All other current
-    epoch promises follow, so that they survive the removal of older segments.
+    The segment starts with `tail`, the encoded last records of the log. Each item of `tail` must
+    hold whole records. The current epoch promises that are not in `tail` are written next, so that
+    they survive the removal of older segments.
 
     Raises DiskFullError (nothing changed), StorageFailedError.
     """
@@ -253,7 +256,9 @@ class WalRecovery:
         state.end_lsn = reader.lsn
 
     def _keep(self, piece: Piece) -> None:
-        """Buffer the bytes for `_settle_end`: the unproven tail, or all of a small segment.
+        """Buffer the bytes that `_settle_end` will copy to a new segment.
+
+        These are the records not proven durable, or all records if the segment is small.
 
         Reading them again might return different, unchecked bytes, because pages left by a failed
         sync can be evicted at any time.

@@ -1,8 +1,8 @@
 """Rebuild one shard's log from its WAL records.
 
-Pure: records go in in order; the entries after the shard's snapshot and the commit position come
-out. A record may append an entry, overwrite the log from its revision on, truncate the log, or
-restart it at an installed snapshot. Entries are opaque.
+Pure. Given the records in WAL order, it returns the commit position and the entries after the
+shard's snapshot. A record may append an entry, overwrite the log from its revision on, truncate the
+log, or restart it at an installed snapshot. Entries are opaque.
 
 If the log conflicts with the snapshot, the snapshot wins: it was installed, and the crash came
 before its cut record was durable. With `ACKS_ALL`, committed entries never conflict. A snapshot at
@@ -35,7 +35,7 @@ class ShardReplay:
     )
 
     def __init__(self, shard: int, snapshot: LogPosition = ORIGIN) -> None:
-        """`snapshot`: the position of the shard's snapshot, ORIGIN if it has none."""
+        """Start a replay. `snapshot` is the position of the shard's snapshot, or ORIGIN if none."""
         self.shard = shard
         self.snapshot = snapshot
         self._begun = False
@@ -45,7 +45,7 @@ class ShardReplay:
         self._epochs: list[int] = []
         """The epoch of each entry after `_base`."""
         self._kept: list[WalRecord] = []
-        """The entries after both the base and the snapshot."""
+        """The replayed entries whose revisions are above both `_base` and the snapshot's."""
         self._last: WalRecord | None = None
         self._committed = ORIGIN
 
@@ -57,7 +57,7 @@ class ShardReplay:
 
     @property
     def tail(self) -> LogPosition:
-        """Where the log ends; its epoch is 0 if it is not known."""
+        """The position at which the log ends. Its epoch is 0 if the epoch is unknown."""
         epoch = self._epochs[-1] if self._epochs else self._base_epoch
         return LogPosition(epoch or 0, self._base + len(self._epochs))
 
@@ -78,7 +78,8 @@ class ShardReplay:
         end = self._base + len(self._epochs)
         if revision <= end:
             if revision > self._base and self._epoch_at(revision) == epoch:
-                # A duplicate from `Wal.write_again`: keep the entries after it.
+                # This entry is a duplicate written by `Wal.write_again`, so it must not truncate
+                # the entries after it.
                 return
             self._truncate(revision - 1)
         elif revision != end + 1:

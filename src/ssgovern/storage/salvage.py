@@ -92,12 +92,12 @@ class Salvage:
         return bool(self.holes or self.bad_snapshots or self.in_doubt())
 
     def in_doubt(self) -> list[ShardSalvaged]:
-        """Return the shards that may have lost something."""
+        """Return the shards that may have lost data."""
         return [shard for shard in self.shards if shard.doubt]
 
     @property
     def epoch_max(self) -> int:
-        """The highest epoch that was seen anywhere."""
+        """The highest epoch found in any of the salvaged files."""
         return max([0, *self.promises.values(), *(s.position.epoch for s in self.shards)])
 
 
@@ -162,7 +162,9 @@ class _ShardSalvager:
 def salvage(
     wal: Disk, snapshots: Disk, identity: bytes, *, clustered: bool, has_log: bool = False
 ) -> Salvage:
-    """Read everything readable. Raises ConfigError for files of a newer release or another node.
+    """Read all undamaged data from a node's WAL and snapshots.
+
+    Raises ConfigError for files of a newer release or another node.
 
     `clustered` means that entries may have been overwritten by replication. With `has_log`, or if
     there are snapshots, a missing log counts as damage. Like recovery, this keeps the entries after
@@ -211,7 +213,7 @@ def _read_snapshots(disk: Disk, identity: bytes, found: Salvage) -> dict[int, Sn
         except CorruptionError as error:
             found.bad_snapshots.append(BadSnapshot(name, shard, position, error.message))
         else:
-            # Names sort by position: a later one is newer.
+            # File names sort by log position, so this keeps the newest valid snapshot.
             good[shard] = file
     seen = {*good, *(bad.shard for bad in found.bad_snapshots)}
     for shard in listed:

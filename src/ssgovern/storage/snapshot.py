@@ -166,7 +166,7 @@ class SnapshotFile:
             raise self._corruption(offset, "the end of the snapshot is damaged")
 
     def verify(self) -> None:
-        """Read everything. Raises CorruptionError."""
+        """Read the whole snapshot, and raise CorruptionError if any of it is damaged."""
         for _ in self.chunks():
             pass
 
@@ -190,7 +190,7 @@ async def load_snapshots(disk: Disk, identity: bytes) -> list[SnapshotFile]:
         if (parsed := snapshot_named(name)) is None:
             continue
         shard, position = parsed
-        # Names sort by shard, epoch, revision: a later one of the same shard is newer.
+        # File names sort by shard, epoch and revision, so a shard's newest snapshot comes last.
         if shard in newest:
             superseded.append((shard, newest[shard][1]))
         newest[shard] = (position, name)

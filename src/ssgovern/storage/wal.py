@@ -57,9 +57,10 @@ class Wal:
         self._failure: StorageFailedError | None = None
         self._busy = False
         self._reserved = ("", 0)
-        """The name and size of the latest preallocation."""
+        """The name of the most recently preallocated segment file, and its preallocated size."""
         self._deferred: tuple[LogEntry, ...] = ()
-        """Entries deferred by a full disk, to be written before any others."""
+        """Entries that could not be written because the disk was full. They are written ahead of
+        the next batch."""
 
     @classmethod
     async def recover(
@@ -110,7 +111,7 @@ class Wal:
 
     @property
     def end_lsn(self) -> int:
-        """The end of all records that were appended."""
+        """The LSN just past the last appended record."""
         return self._state.end_lsn
 
     @property
@@ -120,7 +121,7 @@ class Wal:
 
     @property
     def proven_lsn(self) -> int:
-        """The LSN up to which the log's own records prove durability."""
+        """The highest synced LSN stored in the log. Recovery treats damage below it as loss."""
         return self._state.proven_lsn
 
     @property
@@ -162,7 +163,7 @@ class Wal:
         await self._run_exclusive(self._sync)
 
     async def roll(self) -> None:
-        """Begin a new segment, so that `release` may remove the one in use until now.
+        """Begin a new segment, so that `release` can remove the current one.
 
         Raises DiskFullError (nothing changed), StorageFailedError.
         """
@@ -206,7 +207,8 @@ class Wal:
         freed_bytes = 0
         segments = self._state.segments
         if self._deferred:
-            # An installed snapshot's cut record may be among the deferred entries.
+            # Release nothing yet. The deferred entries may include the cut record of an installed
+            # snapshot, which must be durable first.
             return 0
         # Choose the last segment to remove before awaiting: `snapshotted` does not cover entries
         # that are appended meanwhile.
