@@ -29,19 +29,21 @@ class Capability:
     """Describes one capability. All components are optional."""
 
     name: str
-    """Used in its log entries, topics (`config@@default`) and requests. Empty for the registry,
-    whose topics have no prefix.
+    """The name used in the capability's log entries, topics (`config@@default`) and requests. It is
+    empty for the registry, whose topics have no prefix.
     """
     actions: tuple[str, ...] = ()
     """The actions that roles can grant, each prefixed with the capability's name."""
     reads: str = ""
-    """The action required to subscribe to its topics; if empty, only admins may."""
+    """The action required to subscribe to the capability's topics. If it is empty, only admins may
+    subscribe.
+    """
     roles: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Built-in roles and the actions that each grants in all namespaces."""
     part: str = ""
-    """The class of its per-shard state machine (`registry.parts.Part`)."""
+    """The class of the capability's per-shard state machine (`registry.parts.Part`)."""
     service: str = ""
-    """The class of its per-node service, constructed with the node's
+    """The class of the capability's per-node service, constructed with the node's
     `service.registry.RegistryService`.
     """
     configure: str = ""
@@ -53,19 +55,23 @@ class Capability:
     `api.gateway.Gateway` to other nodes.
     """
     operations: str = ""
-    """Its native protocol operations by name (`api.native.capabilities.NativeOperation`)."""
+    """The capability's native protocol operations by name
+    (`api.native.capabilities.NativeOperation`).
+    """
     handlers: str = ""
-    """Handlers of dedicated message types (`api.native.connection.Handler`); registry only."""
+    """Handlers for message types that belong to this capability (`api.native.connection.Handler`).
+    Only the registry has its own message types.
+    """
     http: str = ""
-    """A table of operations of the open API (`api.http.operation.Operation`)."""
+    """The operations that the capability adds to the HTTP API (`api.http.operation.Operation`)."""
     commands: Mapping[str, tuple[str, str]] = field(default_factory=dict)
     """Maps each command name to its click command and a short help text."""
     console: str = ""
-    """Its console pages."""
+    """The pages that the capability adds to the web console."""
     metrics: str = ""
     """A function that receives the service and yields `prometheus_client` metric families."""
     simulated: str = ""
-    """Its simulator workload and checker (see `sim.judges.capability`)."""
+    """The capability's simulator workload and checker (see `sim.judges.capability`)."""
 
     def __repr__(self) -> str:
         return f"<Capability {self.name or 'registry'}>"

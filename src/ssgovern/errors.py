@@ -55,7 +55,10 @@ class Retry(IntEnum):
 
 
 class SsGovernError(Exception):
-    """Base of all errors with a code. `str(error)` is for people, the rest for programs."""
+    """Base class of all errors that have a code.
+
+    `str(error)` is meant for people. Programs should use `code`, `retry` and `fields`.
+    """
 
     code: ErrorCode
     retry: Retry = Retry.NEVER
@@ -279,7 +282,10 @@ _ERRORS = _by_code(SsGovernError)
 def error_from_wire(
     code: int, retry: int, message: str, fields: Mapping[str, str]
 ) -> SsGovernError:
-    """Return the error a peer sent. An unknown code keeps its number in `fields["code"]`."""
+    """Build the exception for an error that a peer sent.
+
+    If this version does not know the code, its number is kept in `fields["code"]`.
+    """
     kind = _ERRORS.get(code)
     if kind is None or kind is CorruptionError:
         error = SsGovernError(message, **{**fields, "code": str(code)})

@@ -1,6 +1,6 @@
 """All limits of the system. Sizes are in bytes of UTF-8 or of the encoded form.
 
-A limit is checked before memory is allocated, and its error names it.
+A limit is checked before memory is allocated, and the error names the limit that was exceeded.
 """
 
 from __future__ import annotations
@@ -10,7 +10,9 @@ NAME_CHARS_MAX = 512
 """Length of a namespace, group, service or pattern, in Unicode characters."""
 NAME_BYTES_MAX = 4 * NAME_CHARS_MAX
 INSTANCE_ID_CHARS_MAX = 1024
-"""Generous, because other registries build ids from cluster, group and service names."""
+"""Length of an instance id. The limit is generous because other registries build ids from cluster,
+group and service names.
+"""
 HOST_BYTES_MAX = 255
 ZONE_BYTES_MAX = 128
 VERSION_BYTES_MAX = 128
@@ -23,13 +25,17 @@ INSTANCE_BYTES_MAX = 16 << 10
 CLIENT_NAME_BYTES_MAX = 128
 
 HOSTS_WARNED_MAX = 1_000
-"""Instances remembered to suppress repeated warnings about an uncallable host."""
+"""How many instances are remembered so that the warning about a host that callers cannot connect to
+is not repeated.
+"""
 
 # --- configuration ------------------------------------------------------------------------
 CONFIG_CONTENT_BYTES_MAX = 512 << 10
 """Size of the content of one version of a configuration item."""
 CONFIG_INLINE_BYTES_MAX = 2 << 10
-"""Larger content is validated in the worker process: 512 KiB of YAML takes a second."""
+"""The largest content validated on the event loop. Larger content goes to the worker process,
+because parsing 512 KiB of YAML takes a second.
+"""
 CONFIG_WRITTEN_OUT_MAX = 2 * CONFIG_CONTENT_BYTES_MAX
 """Characters of a YAML document after expanding aliases."""
 CONFIG_PUSH_BYTES_MAX = 32 << 10
@@ -37,15 +43,19 @@ CONFIG_PUSH_BYTES_MAX = 32 << 10
 LONG_READERS_MAX = 128
 """Concurrent downloads of large content; further clients must retry."""
 CONFIG_AUDITED_BYTES_MAX = 128 << 10
-"""For larger content, the audit log records the size instead of the change."""
+"""The largest content whose changes are shown in the audit log. For larger content, the log records
+the size instead.
+"""
 CONFIG_VERSIONS_MAX = 1_000
 """Versions kept per item, regardless of age."""
 CONFIG_PROPOSALS_MAX = 10
 """Pending proposals per item. Each can be as large as a version."""
 CONFIG_RELEASE_ITEMS_MAX = 100
-"""Items per release. Every version in a release lists all of its items."""
+"""Items published together in one release. Each version that a release creates stores the list of
+all items in that release.
+"""
 CONFIG_RELEASE_MS = 10_000
-"""A release that stays prepared for longer is abandoned."""
+"""How long a multi-item release may stay prepared but uncommitted before it is abandoned."""
 CONFIG_COMMENT_BYTES_MAX = 4 << 10
 """Size of a comment or a description."""
 CONFIG_LABELS_MAX = 32
@@ -67,9 +77,9 @@ CONFIG_GROUP_SCHEMA_MS = 5_000
 """How long a group schema fetched from another node is cached."""
 CONFIG_SCHEMA_TIMEOUT_MS = 2_000
 CONFIG_GROUP_SCHEMAS_MAX = 256
-"""Group schemas from other nodes in one node's cache."""
+"""How many group schemas fetched from other nodes a node caches."""
 CONFIG_AUDIENCE_MAX = 200
-"""Names, zones and labels in the audience of a trial."""
+"""Total number of names, zones and labels that select which programs receive a trial version."""
 CONFIG_VERSIONS_PAGE_MAX = 100
 CONFIG_PAGE_BYTES_MAX = 512 << 10
 """Size of one response that lists items or versions."""
@@ -81,9 +91,13 @@ FRAME_BODY_BYTES_MAX = 1 << 20
 HELLO_FRAME_BODY_BYTES_MAX = 64 << 10
 """The largest frame body accepted before the hello."""
 FRAME_CHUNK_BYTES = 256 << 10
-"""A longer body is sent as several frames, so that a heartbeat can pass between them."""
+"""The largest body sent in one frame. A longer body is split into several frames, so that a
+heartbeat can pass between them.
+"""
 NAMED_CHARS_MAX = FRAME_BODY_BYTES_MAX // 5
-"""Total characters of the names in one request, allowing four bytes each plus overhead."""
+"""Total characters of the names in one request. Five bytes are budgeted per character (four for
+UTF-8 and one for overhead), so that the request fits into a frame.
+"""
 MESSAGE_BYTES_MAX = 256 << 20
 """The largest multi-frame message that a client accepts."""
 REGISTER_BATCH_MAX = 1000
@@ -92,16 +106,18 @@ LIST_SCAN_MAX = 20_000
 """Names scanned per page. At the limit, a partial page is returned."""
 FIND_PAGE_MAX = 200
 FIND_SCAN_MAX = 10_000
-"""Instances scanned per page (a few milliseconds), but at least one whole service."""
+"""Instances scanned per page of a search, which takes a few milliseconds. A page always covers at
+least one whole service, even if that exceeds the limit.
+"""
 
 # --- a service, a session, a shard --------------------------------------------------------
 INSTANCES_PER_SERVICE_MAX = 100_000
 SERVICE_BYTES_MAX = 60 << 20
-"""Total size of a service's registrations, so that its list fits into one response. Uncommitted
-writes may overshoot it.
+"""Total size of a service's registrations, so that its list fits into one response. Writes that are
+not yet committed may take a service over this limit.
 """
 INSTANCES_PER_SESSION_MAX = 100_000
-"""Enforced per shard."""
+"""Instances that one session may own. Each shard enforces the limit separately."""
 LEASE_TTL_MS_MIN = 2_000
 LEASE_TTL_MS_MAX = 3_600_000
 LEASE_TTL_MS_DEFAULT = 15_000
@@ -114,7 +130,7 @@ no longer registered is evicted.
 DECISION_KEPT_MS = 7 * 24 * 3_600_000
 """How long an instance's operator overrides are kept after the instance is removed."""
 LOST_REMOVALS_MAX = 1_000
-"""Long-lost persistent instances removed per cleanup pass."""
+"""How many persistent instances one cleanup pass removes for having been lost too long."""
 OWNERS_PER_INSTANCE_MAX = 256
 """Sessions and leases that own one instance. A further owner evicts the oldest."""
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000
@@ -141,26 +157,30 @@ EPOCH_STARTS_KEPT = 64
 gets a snapshot.
 """
 CATCH_UP_SLICE = 128
-"""Services sent to a catching-up subscriber before yielding to the loop."""
+"""Services sent to a subscriber that is catching up, before the node yields to the event loop."""
 SNAPSHOT_CACHE_BYTES = 32 << 20
-"""Encoded snapshots kept for the next subscriber of the same service."""
+"""Size of the cache that keeps encoded snapshots for later subscribers of the same service."""
 
 # --- monitoring ---------------------------------------------------------------------------
 CHART_PERIOD_MS = 2_000
 CHART_PERIODS_MAX = 150
-"""Periods of chart data that a node keeps: five minutes."""
+"""How many periods of chart data a node keeps. Together they cover five minutes."""
 EVENTS_MAX = 10_000
 EVENTS_BYTES_MAX = 12 << 20
-"""A node's history of instance events: the number of events, and the bytes of their instances."""
+"""Limits on a node's history of instance events. The first bounds the number of events, and the
+second the total size of the instances in them.
+"""
 CLUSTER_EVENTS_MAX = 1_000
 CLUSTER_EVENT_CHARS_MAX = 512
-"""Longer descriptions of cluster events are truncated."""
+"""Length of a cluster event's description. Longer descriptions are truncated."""
 EVENTS_PAGE_MAX = 500
 EVENTS_WAIT_MS_MAX = 30_000
 EVENTS_POLL_MS = 100
 """Polling interval for requests that wait for an event."""
 EVENTS_WAITING_MAX = 324
-"""Requests waiting for an event on one node; shared among clients. Beyond it: `OverloadedError`."""
+"""Requests waiting for an event on one node; shared among clients. Further requests fail with
+`OverloadedError`.
+"""
 EVENT_FIELDS_MAX = 32
 EVENT_VALUE_CHARS_MAX = 200
 """Length of an old or new value in an event."""
@@ -172,9 +192,9 @@ SESSIONS_ORDER_MS = 2_000
 
 # --- fair sharing -------------------------------------------------------------------------
 SHARE_TIMES_LEFT = 8
-"""One client may hold at most this many times the capacity that is still free, which is at most
-eight ninths of the total (`transport.shares`). Applies to every limit described as "shared among"
-clients or addresses.
+"""One client may hold at most this many times the capacity that is still free. A single client can
+therefore take at most eight ninths of the total (`transport.shares`). Applies to every limit
+described as "shared among" clients or addresses.
 """
 
 # --- connections and queues ---------------------------------------------------------------
@@ -184,15 +204,19 @@ REJECTIONS_LOG_MS = 60_000
 """Minimum interval between log lines about rejected connections."""
 HELLO_TIMEOUT_MS = 5_000
 IN_FLIGHT_PER_CONNECTION_MAX = 1024
-"""Uncommitted requests per connection. Beyond it: `OverloadedError`."""
+"""Uncommitted requests per connection. Further requests fail with `OverloadedError`."""
 UNCOMMITTED_ENTRIES_MAX = 65_536
 UNCOMMITTED_BYTES_MAX = 64 << 20
-"""Uncommitted entries and bytes per node. Beyond either: `OverloadedError`."""
+"""Uncommitted entries and bytes per node. Writes beyond either limit fail with
+`OverloadedError`.
+"""
 BATCH_ENTRIES_MAX = 1024
 BATCH_BYTES_MAX = 8 << 20
 """Entries and bytes in one write to the log."""
 MAP_UPDATES_KEPT_MAX = 64
-"""Shard map updates cached until the map changes, one per base version."""
+"""Encoded shard map updates cached until the map changes. There is one for each map version that
+clients update from.
+"""
 OUTBOUND_SOFT_BYTES = 1 << 20
 """Write buffer size above which a connection's requests are rejected and its deltas are replaced by
 a later snapshot.
@@ -204,9 +228,13 @@ OUTBOUND_STALL_MS = 30_000
 FAN_OUT_SLICE = 512
 """Subscribers written to before yielding to the loop."""
 APPLIED_SERVICES_MAX = 2_048
-"""Applied positions cached per subscriber. Evicted ones are requested again when needed."""
+"""Services per subscriber for which a node caches the log position that the subscriber has applied.
+An evicted position is requested again when it is needed.
+"""
 REJECTION_CHARS_MAX = 200
-"""A program's reason for rejecting a version is truncated to this."""
+"""Length of a program's reason for rejecting a configuration version. Longer reasons are
+truncated.
+"""
 APPLIED_PER_MESSAGE_MAX = 1_000
 """Services per `Applied` message."""
 APPLIED_CHANGES_MAX = 1_024
@@ -215,19 +243,25 @@ APPLIED_CHANGES_PER_SERVICE_MAX = 16
 APPLIED_SCAN_MAX = 20_000
 """Subscribers scanned per metrics scrape to find the maximum lag."""
 APPLIED_DEPARTED_MS = 5_000
-"""How long a disconnected subscriber with a live session is still waited for."""
+"""How long a wait for subscribers to apply a change still includes a subscriber that has
+disconnected but whose session is alive.
+"""
 AWAIT_APPLIED_MAX = 81
-"""Requests waiting for subscribers to apply a change, per node; shared among clients. Beyond it:
-`OverloadedError`.
+"""Requests waiting for subscribers to apply a change, per node; shared among clients. Further
+requests fail with `OverloadedError`.
 """
 AWAIT_APPLIED_MS_MAX = 30_000
 AWAIT_APPLIED_NAMED_MAX = 20
-"""Subscribers named in one answer; the others are counted."""
+"""Subscribers listed by name in the result of waiting for a change to be applied. The rest are only
+counted.
+"""
 SUBSCRIBERS_PAGE_MAX = 1_000
 WORKER_QUEUE_MAX = 72
 """Texts queued for parsing or comparison in the worker process; shared among clients."""
 WORKER_CPU_S = 5
-"""CPU time per call in the worker process. Beyond it: `LimitExceededError`."""
+"""CPU time per call in the worker process. A call that uses more fails with
+`LimitExceededError`.
+"""
 WORKER_IDLE_S = 60
 """Idle time after which the worker process exits."""
 CLUSTER_COMMANDS_MAX = 16
@@ -237,16 +271,20 @@ CLUSTER_COMMANDS_MAX = 16
 HTTP_CONNECTIONS_SPARE = 64
 """Extra connections beyond `limits.connections_max`, for health checks only."""
 HTTP_HEAD_BYTES_MAX = 16 << 10
-"""Request line and headers together."""
+"""Combined size of the request line and the headers."""
 HTTP_BODY_BYTES_MAX = 64 << 10
 HTTP_CONFIG_BODY_BYTES_MAX = 6 * CONFIG_CONTENT_BYTES_MAX + HTTP_BODY_BYTES_MAX
-"""Body of a publish request. JSON escaping can turn one byte of content into six."""
+"""Size of the body of a request that publishes configuration. JSON escaping can turn one byte of
+content into six.
+"""
 HTTP_PIPELINED_MAX = 64
 """Pipelined requests queued on one connection."""
 HTTP_HEAD_MS = 5_000
-"""From the first byte of a request to the end of its headers."""
+"""Time allowed from the first byte of a request to the end of its headers."""
 HTTP_REQUEST_MS = 30_000
-"""From the end of the request headers until the client has received the whole response."""
+"""Time allowed from the end of the request headers until the client has received the whole
+response.
+"""
 HTTP_IDLE_MS = 620_000
 """Keep-alive timeout. It exceeds those of load balancers (60 to 600 s), because closing first could
 lose a request in flight and cause a 502.
@@ -257,7 +295,7 @@ HTTP_LINGER_BYTES_MAX = 8 << 20
 HTTP_STOP_MS = 2_000
 """Grace period for running requests at shutdown."""
 HTTP_PAGE_MAX = 1_000
-"""Services, or instances, in one answer."""
+"""Services or instances in one page of a response."""
 HTTP_PAGE_DEFAULT = 100
 HTTP_QUERY_PAIRS_MAX = 32
 HTTP_FORWARD_MS = 8_000
@@ -269,7 +307,7 @@ HTTP_SCAN_MAX = 5_000
 HTTP_SCAN_PAGES_MAX = 20
 """Pages of services scanned to fill one filtered page. At the limit, a partial page is returned."""
 HTTP_PAGE_CACHE_BYTES = 16 << 20
-"""Responses cached until their service changes."""
+"""Size of the response cache. A cached response is valid until its service changes."""
 HTTP_WATCHES_MAX = 576
 """Long polls and change streams combined; shared among clients."""
 HTTP_EVENT_STREAMS_MAX = 288
@@ -296,7 +334,7 @@ HTTP_FOLLOWED_MS = 10_000
 HTTP_POSITION_CHARS_MAX = 8_000
 """Length of a multi-service cursor, which holds one position per shard."""
 HTTP_EVENT_INSTANCES_MAX = 500
-"""Instances in one event of a stream; a larger list comes in parts."""
+"""Instances in one event of a stream. A longer list is split across several events."""
 HTTP_RENEWALS_MAX = 500
 """Leases renewed by one request."""
 HTTP_LEASE_CHARS_MAX = 64
@@ -317,7 +355,8 @@ HTTP_LOGIN_FAILURES_MAX = 5
 """Consecutive failed logins of one user from one address before throttling starts."""
 HTTP_LOGIN_FAILURES_WIDE_MAX = 100
 """Failed logins of one user from any address, or of any user from one address, before throttling
-starts. Higher than the limit above, because an address may be a load balancer.
+starts. It is higher than `HTTP_LOGIN_FAILURES_MAX`, because many users may share the address of a
+load balancer.
 """
 HTTP_LOGIN_FAILURES_MS = 15 * 60_000
 """The failure count of a (user, address) pair resets this long after its last failure. Per-user and
@@ -326,7 +365,7 @@ per-address counts reset this long after their first failure.
 HTTP_LOGIN_PAUSE_MS_MAX = 60_000
 """Maximum throttling delay. A longer one would let an attacker lock a user out."""
 HTTP_LOGIN_ATTEMPTS_MAX = 10_000
-"""Users and addresses whose failures are remembered."""
+"""Users and addresses whose failed logins are remembered."""
 
 # --- access -------------------------------------------------------------------------------
 ACCESS_USERS_MAX = 1_000
@@ -339,9 +378,9 @@ ACCESS_GRANTS_MAX = 32
 ACCESS_ROLES_EACH_MAX = 16
 """Roles per user or token."""
 ACCESS_ROLE_BYTES_MAX = 32 << 10
-"""All patterns of one role."""
+"""Total size of the patterns in one role's grants."""
 REACH_PATTERNS_MAX = ACCESS_GRANTS_MAX * ACCESS_ROLES_EACH_MAX
-"""Patterns per action of one user or token."""
+"""Service patterns that one user or token can be granted for one action."""
 REACHES_KEPT_MAX = 64
 """Sets of access patterns (`Reach`) for which a node caches the list of matching services."""
 ACCESS_NAME_BYTES_MAX = 64
@@ -351,9 +390,13 @@ ACCESS_PASSWORD_CHARS_MIN = 10
 ACCESS_PASSWORD_HASH_BYTES_MAX = 256
 ACCESS_TOKEN_BYTES_MAX = 256
 ACCESS_TOKEN_LIFE_MS_MAX = 100 * 366 * 24 * 3_600_000
-"""Keeps expiry dates within the range that clients can display."""
+"""The longest lifetime of a token that expires. It keeps expiry dates within the range that clients
+can display.
+"""
 AUDIT_ENTRIES_KEPT = 2_000
-"""Audit entries kept in memory for queries, plus as many for unauthenticated failures."""
+"""Audit entries kept in memory for queries. Failures of unauthenticated callers are kept in a
+separate list of the same size.
+"""
 AUDIT_PAGE_MAX = 500
 AUDIT_TEXT_CHARS_MAX = 512
 AUDIT_FIELDS_MAX = 32
@@ -370,9 +413,9 @@ TOKEN_SESSION_IDS_MAX = 10_000
 TOKEN_SESSION_IDS_EACH_MAX = 100
 """Session ids listed in a token usage report, in total and per token; the rest are counted."""
 ACCESS_COMMANDS_MAX = 16
-"""Access changes queued on one node. Beyond it: `OverloadedError`."""
+"""Access changes queued on one node. Further requests fail with `OverloadedError`."""
 ACCESS_PASSWORDS_WAITING_MAX = 16
-"""Passwords waiting to be hashed or verified. Beyond it: `OverloadedError`."""
+"""Passwords waiting to be hashed or verified. Further requests fail with `OverloadedError`."""
 
 # --- the console --------------------------------------------------------------------------
 CONSOLE_TICK_MS = 500
@@ -380,9 +423,11 @@ CONSOLE_TICK_MS = 500
 CONSOLE_POLL_MS = 100
 """Maximum delay before open pages show the first change after a quiet period."""
 CONSOLE_PERIOD_MS = 1_000
-"""Minimum interval between collections of the data that all pages share."""
+"""How long the console waits, at least, before it collects the data shared by all pages again."""
 CONSOLE_PERIOD_MS_MAX = 10_000
-"""Maximum interval between collections when other nodes respond slowly."""
+"""The longest interval between collections of the console's shared data. The interval grows when
+other nodes respond slowly.
+"""
 CONSOLE_TIMEOUT_MS = 2_000
 CONSOLE_RENDER_WAIT_MS = 150
 """How long a page waits for other nodes before rendering; late data arrives as an update."""
@@ -391,15 +436,15 @@ CONSOLE_STREAMS_MAX = 72
 CONSOLE_STREAM_MS = 25_000
 """Lifetime of a page's update stream, after which the page reconnects."""
 CONSOLE_SERVICES_MAX = 100_000
-"""Services fetched from each other node."""
+"""Services that the console fetches from any one other node."""
 CONSOLE_PAGE = 50
-"""Rows of a table."""
+"""Rows per page of a table."""
 CONSOLE_ROWS_MAX = 200
-"""Rows of an unpaged table: events, sessions, audit entries."""
+"""Rows of a table that has no pages, such as those of events, sessions and audit entries."""
 CONSOLE_ANSWERS_MAX = 64
-"""Responses from other nodes, cached for one second."""
+"""Responses from other nodes that the console caches. Each is valid for one second."""
 CONSOLE_DRAIN_MS = 20_000
-"""How long a drain waits for subscribers."""
+"""How long the console waits for subscribers to apply the change when it drains an instance."""
 
 # --- client -------------------------------------------------------------------------------
 CLIENT_IN_FLIGHT_MAX = 4096
@@ -411,9 +456,13 @@ CLIENT_CACHE_BYTES_MAX = 256 << 20
 
 # --- storage ------------------------------------------------------------------------------
 DESCRIPTORS_SPARED = 64
-"""Extra descriptors for disk files when connections have exhausted the process's limit."""
+"""File descriptors held in reserve, so that files can still be opened when connections have used up
+the rest.
+"""
 DESCRIPTORS_LAST = 32
-"""A connection whose descriptor is this close to the limit gets an error and is closed."""
+"""A connection whose file descriptor number is this close to the process's limit gets an error and
+is closed.
+"""
 DESCRIPTORS_LOG_MS = 60_000
 """Minimum interval between log lines about descriptor exhaustion."""
 WAL_SEGMENT_BYTES = 64 << 20
@@ -426,7 +475,7 @@ REVISION_MAX = (1 << 63) - 1
 """The highest revision, index or offset accepted, so that none overflows the disk format."""
 SNAPSHOT_CHUNK_BYTES = 256 << 10
 BACKUP_PIECE_BYTES_MAX = 64 << 20
-"""One chunk of a shard's state, or the manifest, in a backup."""
+"""Size of one piece of a backup, which is either the manifest or a chunk of a shard's state."""
 BACKUP_READS_MAX = 16
 """Point-in-time shard states that a node holds for running backups."""
 BACKUP_READ_IDLE_MS = 60_000
@@ -438,15 +487,21 @@ EPOCH_JUMP = 1 << 16
 NODE_HEARTBEAT_MS = 500
 """Interval of a node's heartbeats to the controller."""
 NODE_HEARTBEAT_TIMEOUT_MS = 1_000
-"""After this timeout, a node sends its heartbeats to another candidate."""
+"""How long a node waits for a heartbeat response before it tries another controller candidate."""
 NODE_REQUEST_TIMEOUT_MS = 2_000
-"""After this timeout, a request is retried at the current controller."""
+"""How long a node waits for the controller's response before it retries the request at the current
+controller.
+"""
 NODE_LEASE_MS = 3_000
 """Duration of the lease granted with each heartbeat, counted from when the heartbeat was sent."""
 NODE_GONE_AFTER_MS = NODE_LEASE_MS + 200
-"""Silence after which a node whose process is known to have exited may be fenced."""
+"""How long a node must be silent before it may be fenced, if its process is known to have
+exited.
+"""
 NODE_CUT_OFF_AFTER_MS = 2_000
-"""Time after its lease expires until a node redirects its subscribers to other nodes."""
+"""How long a node waits after its lease expires before it redirects its subscribers to other
+nodes.
+"""
 DISK_STUCK_MS = 4_000
 """If one write takes this long, the node pauses its heartbeats and stops acting as controller, so
 that other nodes take over.
@@ -458,7 +513,7 @@ NODE_REFUSED_PAUSE_MS = 2_000
 RAFT_BATCH_MESSAGES_MAX = 16_384
 """Raft messages accepted in one frame."""
 SHARD_HOLDERS_MAX = 16
-"""Holders per shard, including incoming and outgoing copies."""
+"""Nodes that hold a copy of one shard, including copies that are being added or removed."""
 IDENTITY_BYTES_MAX = 32
 """Length of a directory id, boot id or cluster id."""
 CONTROLLER_PASS_MS = 250
@@ -466,13 +521,17 @@ CONTROLLER_PASS_MS = 250
 CONTROLLER_CONFIRMED_MS = 1_000
 """A controller grants leases only if a majority confirmed its leadership within this time."""
 CONTROLLER_FENCING_MARGIN_MS = 500
-"""Margin between the expiry of an old controller's leases and a new one's first fencing."""
+"""Safety margin that a new controller waits, after the leases granted by its predecessor have
+expired, before it fences any node.
+"""
 CONTROLLER_REQUESTS_MAX = 1024
-"""Requests queued at the controller. Beyond it: `OverloadedError`."""
+"""Requests queued at the controller. Further requests fail with `OverloadedError`."""
 CONTROLLER_BATCH_MAX = 64
 """Requests decided together, in one entry of the metadata log."""
 CANDIDATE_CATCH_UP_MS = 10_000
-"""Time for a new candidate to catch up with the metadata log; shorter than the caller's timeout."""
+"""Time allowed for a new controller candidate to catch up with the metadata log. It is shorter than
+the timeout of the request that adds the candidate.
+"""
 METADATA_PUSHED_ENTRIES_MAX = 1_024
 """Metadata entries kept for other nodes. A node that is further behind gets a snapshot."""
 METADATA_PUSHED_BYTES_MAX = 256 << 10
@@ -486,7 +545,7 @@ RAFT_MESSAGE_BYTES_MAX = 128 << 10
 METADATA_ENTRY_BYTES_MAX = 256 << 10
 """Encoded size of one metadata log entry."""
 METADATA_WAITING_MAX = 1024
-"""Appends and reads waiting for a majority. Beyond it: `OverloadedError`."""
+"""Appends and reads waiting for a majority. Further requests fail with `OverloadedError`."""
 METADATA_UNRESOLVED_MS = 3_000
 """How long a deposed leader waits to learn whether its last append committed."""
 METADATA_LOG_ENTRIES_MAX = 2_000
@@ -504,15 +563,15 @@ PEER_CONNECTIONS_MAX = 512
 PEER_OUTBOUND_BYTES_MAX = 64 << 20
 """Write buffer size per link; pushes beyond it are dropped."""
 PEER_IN_FLIGHT_MAX = 256
-"""Requests in flight per link. Beyond it: `OverloadedError`."""
+"""Requests in flight per link. Further requests fail with `OverloadedError`."""
 PEER_REQUESTS_MAX = 4096
 """Requests from all other nodes that this node handles concurrently."""
 PEER_MESSAGE_BYTES_MAX = 64 << 20
 """The largest multi-frame message accepted from another node."""
 PEER_TEXT_BYTES_MAX = 512
-"""A name or an address in the hello of a node."""
+"""Size of a name or an address in a node's hello."""
 PEER_CANDIDATES_MAX = 16
-"""Candidates in the hello of a node."""
+"""Controller candidates listed in a node's hello."""
 PEER_PING_MS = 500
 PEER_SILENT_PINGS_MAX = 4
 """Consecutive pings without any activity from the peer before the link is reconnected."""
@@ -520,7 +579,7 @@ PEER_SILENCE_MS = 3_000
 """The accepting end aborts a link that is silent for this long."""
 PEER_DIAL_TIMEOUT_MS = 1_000
 HOSTS_REMEMBERED_MAX = 1_024
-"""Host names in the DNS fallback cache."""
+"""Host names whose addresses are cached for use when a DNS lookup is slow."""
 PEER_HELLO_TIMEOUT_MS = 2_000
 PEER_REDIAL_MS = 200
 """The longest pause before a link that was lost is dialled again."""
@@ -562,7 +621,9 @@ REPLICATION_BATCH_MESSAGES_MAX = 16_384
 REPLICATION_REQUESTS_MAX = 8
 """Concurrent requests from this node's primaries to the controller."""
 COMMIT_ANNOUNCED_MS = 5
-"""Delay before a commit position is sent by itself, if no append has carried it."""
+"""How long a primary waits for an append to carry a new commit position to its replicas before it
+sends the position in a separate message.
+"""
 SHARD_TRANSFERS_MAX = 2
 """Concurrent snapshot transfers to replicas."""
 SHARD_INSTALL_RETRY_MS = 1_000

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
-    # Must precede UTF-16, whose byte order mark is a prefix of this one.
+    # UTF-32 must be tried first, because its byte order mark starts with that of UTF-16.
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
     (codecs.BOM_UTF16_LE, "utf-16-le"),
@@ -68,7 +68,7 @@ def coerce(value: object, kind: object, choices: Iterable[str] = ()) -> object:
     if kind is str and type(value) is int:
         return str(value)
     if kind is int and isinstance(value, float) and value.is_integer():
-        # Encoders with a single number type write 8080.0.
+        # Accept whole floats, because encoders with a single number type write 8080 as 8080.0.
         return int(value)
     if not isinstance(value, str):
         return value

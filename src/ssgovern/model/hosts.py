@@ -1,7 +1,8 @@
 """Parse and classify hosts and addresses. Pure; no DNS lookups.
 
 Letter case and a trailing dot do not change a host's identity (RFC 4343, RFC 1034), but the dot
-affects resolution. So hosts are compared in `folded` form and dialled as written.
+affects resolution. So hosts are compared after normalising them with `folded`, but dialled as
+written.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from ssgovern import limits
 DEFAULT_PORT = 7420
 
 _PLAIN = re.compile(r"[A-Za-z1-9][A-Za-z0-9._-]*")
-"""Fast path: matches common hosts that need no further checks."""
+"""Matches common host names, so that they can skip the slower checks."""
 _SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _PORT = re.compile(r"[0-9]{1,5}")
 
@@ -42,7 +43,7 @@ def folded(host: str) -> str:
 
 
 def without_brackets(host: str) -> str:
-    """Return an IPv6 address without the brackets it has in URLs; anything else as it is."""
+    """Strip the brackets from an IPv6 address such as `[::1]`. Return other hosts unchanged."""
     if host.startswith("[") and host.endswith("]") and ":" in host:
         return host[1:-1]
     return host
@@ -108,7 +109,10 @@ def is_url(text: str) -> bool:
 
 
 def why_uncallable(host: str) -> str:
-    """Explain why callers cannot connect to a host and how to fix it, or return ""."""
+    """Explain why callers cannot connect to a host and how to fix it.
+
+    Return an empty string if the host looks usable.
+    """
     if _PLAIN.fullmatch(host):
         return ""
     if host == "*" or is_any(without_brackets(host)):
@@ -127,7 +131,8 @@ def why_uncallable(host: str) -> str:
 def parse_address(text: str) -> Address:
     """Parse `host`, `host:port`, `[IPv6]:port` or a bare IPv6 address.
 
-    Raises ValueError, with a message only for recognised mistakes.
+    Raises ValueError if the text is invalid. The error has a message only if the text is a URL or
+    the host is too long.
     """
     text = text.strip()
     if found := _SCHEME.match(text):

@@ -19,7 +19,7 @@ from ssgovern.model.hosts import why_uncallable, without_brackets
 from ssgovern.model.names import check_instance_id, check_text
 
 _USUAL = re.compile(r"[!-)+->A-~]*")
-"""Printable ASCII without space, `*`, `?` and `@`: allowed in every field."""
+"""Matches printable ASCII without space, `*`, `?` and `@`. Every field allows these characters."""
 
 _NO_METADATA: Mapping[str, str] = MappingProxyType({})
 
@@ -37,9 +37,10 @@ class Status(IntEnum):
 class Instance:
     """An immutable snapshot of an instance.
 
-    `weight` is relative (0 gets no traffic). `revision` is the shard revision of its last change (0
-    if not registered). `registered_at_ms` is wall time, for display. `lease_ms` is the TTL of its
-    lease (0 if it has none).
+    `weight` is relative to the other instances, and an instance with weight 0 gets no traffic.
+    `revision` is the shard revision of its last change, or 0 if it is not registered.
+    `registered_at_ms` is wall time, for display. `lease_ms` is the TTL of its lease (0 if it has
+    none).
     """
 
     id: str
@@ -59,7 +60,7 @@ class Instance:
 
     @property
     def available(self) -> bool:
-        """Whether callers should send traffic here."""
+        """Whether callers should send traffic to this instance."""
         return self.status is Status.UP and self.healthy and self.enabled and self.weight > 0.0
 
     @property
@@ -86,7 +87,8 @@ def check_instance(
 ) -> None:
     """Raise unless these fields are valid for a registration. See also `check_metadata`.
 
-    `any_host` skips `why_uncallable`, for compatibility with older clients and stored data.
+    `any_host` also accepts hosts that callers cannot connect to, such as 0.0.0.0. It exists for
+    compatibility with older clients and stored data.
     """
     if not any_host and (why := why_uncallable(host)):
         raise InvalidArgumentError(why, field="host")

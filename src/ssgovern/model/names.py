@@ -36,7 +36,8 @@ class ServiceKey(NamedTuple):
 class Pattern:
     """All services of a namespace and group whose names start with `prefix`.
 
-    Not a tuple, because it would then compare equal to a `ServiceKey` with the same fields.
+    This is not a named tuple, because it would then compare equal to a `ServiceKey` with the same
+    fields.
     """
 
     namespace: str

@@ -1,4 +1,4 @@
-"""Web origins: scheme, host and non-default port. Pure."""
+"""Normalise web origins, which consist of a scheme, a host and any non-default port. Pure."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from ssgovern.model.session import SessionId
 
 
 class Outcome:
-    """An error (the entry changed nothing) or the result of applying an entry.
+    """The result of applying a log entry. If `error` is set, the entry changed nothing.
 
     `removed` is true if an instance was removed, and `owners` are the sessions that owned it.
     `before` and `encoded` are the encoded instance before and after the entry, or empty if absent.

@@ -1,4 +1,4 @@
-"""The set of services that a right is limited to.
+"""The set of services that an access right is limited to.
 
 It is a list of key patterns in which `*` matches any string, including the empty one. Matching
 takes at most O(name length * pattern length), even for hostile patterns.
@@ -16,7 +16,7 @@ _JOINT = "\0"
 
 
 class Reach:
-    """An immutable set of patterns, compared by value."""
+    """The service patterns that an access right covers. Immutable and compared by value."""
 
     __slots__ = ("_hash", "_regex", "patterns")
 

@@ -16,7 +16,7 @@ NodeId = NewType("NodeId", int)
 
 @dataclass(frozen=True, slots=True)
 class ShardAssignment:
-    """One row of the map. The primary is a member of its in-sync set."""
+    """The nodes that hold one shard in an epoch. The primary is always in the in-sync set."""
 
     epoch: int
     primary: NodeId
@@ -32,5 +32,5 @@ class ShardMap:
     shards: tuple[ShardAssignment, ...]
 
     def assignment(self, shard: ShardId) -> ShardAssignment:
-        """Return the row of a shard."""
+        """Return a shard's assignment to nodes."""
         return self.shards[shard]

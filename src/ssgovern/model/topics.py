@@ -23,12 +23,14 @@ _JOINT = "@@"
 
 
 class Usage(NamedTuple):
-    """How a program uses a topic that has versions."""
+    """Which version of a topic, such as a configuration item, a program uses or has rejected."""
 
     version: int = 0
-    """The version in use, or 0."""
+    """The version that the program uses, or 0 if it uses none."""
     rejection: str = ""
-    """Why the newest version received is not in use; empty if it is."""
+    """Why the program rejected the newest version that it received. Empty if it accepted that
+    version.
+    """
     rejected_revision: int = 0
     """The revision at which the rejected version was published."""
 
@@ -48,7 +50,10 @@ def is_service(group: str) -> bool:
 
 
 def split_group(group: str) -> tuple[str, str]:
-    """Split a topic's group into capability and plain group. Services have no capability."""
+    """Split a topic's group, such as `config@@default`, into the capability and the group name.
+
+    The capability is an empty string if the topic is a service.
+    """
     capability, joint, plain = group.partition(_JOINT)
     return (capability, plain) if joint else ("", group)
 

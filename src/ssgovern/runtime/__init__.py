@@ -38,7 +38,7 @@ class Disk(Protocol):
         """Return the size of a file in bytes. Raises FileNotFoundError."""
 
     def read(self, name: str, offset: int = 0, length: int = -1) -> bytes:
-        """Return `length` bytes from `offset` (-1: to the end), fewer at the end of the file.
+        """Return up to `length` bytes from `offset`, or the rest of the file if `length` is -1.
 
         Blocking; meant for recovery and inspection. Raises FileNotFoundError, and
         StorageFailedError if the file cannot be read.
@@ -48,7 +48,7 @@ class Disk(Protocol):
         """Return the approximate free space."""
 
     async def append(self, name: str, chunks: Sequence[bytes], *, sync: bool) -> None:
-        """Write `chunks` at the end of a file, creating it; with `sync`, fdatasync it after."""
+        """Append `chunks` to a file, creating it if needed. If `sync` is true, fdatasync it."""
 
     async def rewrite(self, name: str, offset: int, chunks: Sequence[bytes]) -> None:
         """Rewrite existing bytes in place from `offset`, so that the next sync flushes them.
@@ -76,10 +76,10 @@ class Disk(Protocol):
         """Rename a file, replacing `target` if it exists."""
 
     async def sync_directory(self) -> None:
-        """Make all names durable (fsync of the directory)."""
+        """Make file creations, renames and removals durable by syncing the directory."""
 
     async def close(self) -> None:
-        """Release handles and threads. Writes nothing; the last call on this object."""
+        """Release handles and threads without writing. The disk must not be used afterwards."""
 
 
 class Rng(Protocol):
@@ -99,7 +99,10 @@ class Runtime(Protocol):
     def rng(self) -> Rng: ...
 
     def wall_ms(self) -> int:
-        """Return milliseconds since the Unix epoch. For display and records only, never leases."""
+        """Return milliseconds since the Unix epoch.
+
+        Use this only for display and records. The wall clock can jump, so it must not time leases.
+        """
 
     def random_bytes(self, count: int) -> bytes:
         """Return cryptographically secure random bytes."""
@@ -117,4 +120,4 @@ class Runtime(Protocol):
         """
 
     def failpoint(self, name: str) -> None:
-        """A named place where tests may stop the process. Does nothing in production."""
+        """Mark a named place where tests may stop the process. Does nothing in production."""

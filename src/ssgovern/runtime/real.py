@@ -91,7 +91,7 @@ class RealDisk:
         except FileNotFoundError:
             raise
         except OSError as error:
-            # No caller can recover from a read error.
+            # Report a fatal storage failure, because no caller can recover from a read error.
             path = os.path.join(self._path, name)
             raise StorageFailedError(f"cannot read {path}: {error.strerror}") from error
 
@@ -211,7 +211,8 @@ class RealDisk:
                 descriptor = os.open(name, new, self._mode, dir_fd=self._directory)
                 _give_to_owner_of(self._directory, descriptor)
                 if self._shared:
-                    # Safe to ignore: without lock support, `is_being_written` returns True.
+                    # A failure to lock is safe to ignore. On a file system without locks,
+                    # `is_being_written` assumes that the file is in use.
                     with contextlib.suppress(OSError):
                         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 return descriptor
@@ -220,7 +221,8 @@ class RealDisk:
     def _close_one_of_many(self) -> None:
         if len(self._files) < _OPEN_FILES_MAX:
             return
-        # Keep dirty files open: writeback errors are reported only to open descriptors.
+        # Keep files with unsynced data open, because the kernel reports writeback errors only to
+        # open descriptors.
         clean = next(
             (name for name, file in self._files.items() if not file.dirty and not file.reserved),
             None,
@@ -273,8 +275,9 @@ class _OpenFile:
         try:
             allocate(self._descriptor, self._end, length)
         except OSError:
-            # Preallocation is optional. It fails on a full disk, and on NFS or FUSE, where libc's
-            # emulation writes some zeros and then fails to read with EBADF.
+            # Preallocation is optional, so undo it and carry on. It fails on a full disk. It also
+            # fails on NFS and FUSE, where libc's emulation writes some zeros and then gets EBADF
+            # from a read.
             os.ftruncate(self._descriptor, self._end)
             return
         self.reserved = True
@@ -413,7 +416,10 @@ _FAILPOINT: Final = re.compile(r"([\w.]+)=(kill|sleep\((\d+)\))(?:@(\d+))?")
 
 
 def parse_failpoints(specification: str) -> dict[str, _Failpoint]:
-    """Parse `name=kill@20,other=sleep(3000)`: kill on the 20th hit, sleep on the first.
+    """Parse a list of failpoints such as `name=kill@20,other=sleep(3000)`.
+
+    This example kills the process the 20th time it reaches `name`, and sleeps the first time it
+    reaches `other`.
 
     Raises ValueError naming the invalid part.
     """

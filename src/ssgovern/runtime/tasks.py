@@ -14,8 +14,8 @@ else:
         """`asyncio.TaskGroup` with Python 3.13's fixes backported (python/cpython#116720).
 
         In older versions, a task that failed after the body ended left the parent's
-        `Task.cancelling` count raised; before 3.11.3, the parent's next timeout then cancelled it.
-        An external cancellation was also lost if a task failed at the same time.
+        `Task.cancelling` count too high. Before 3.11.3, that made the parent's next timeout surface
+        as a cancellation. An external cancellation was also lost if a task failed at the same time.
         """
 
         async def __aexit__(
@@ -44,7 +44,8 @@ else:
 async def cancelled(task: asyncio.Task[None]) -> None:
     """Cancel a task and wait for it to end. Re-raise its error, if any.
 
-    Safe during cleanup in a cancelled caller: only a new cancellation is propagated.
+    A caller that is already cancelled can use this to clean up. CancelledError is raised only if
+    the caller receives a new cancellation while it waits.
     """
     caller = asyncio.current_task()
     assert caller is not None, "a coroutine runs in a task"

@@ -59,7 +59,8 @@ class WorkerProcess:
 
     def _start(self) -> subprocess.Popen[bytes]:
         self._end()
-        # A new session shields the worker from Ctrl-C: the stopping node may still need a result.
+        # Start the worker in its own session so that Ctrl-C does not kill it. The node may still
+        # need a result while it shuts down.
         process = self._process = subprocess.Popen(
             [sys.executable, "-P", "-c", _PROGRAM, *sys.path],
             stdin=subprocess.PIPE,
@@ -70,7 +71,10 @@ class WorkerProcess:
         return process
 
     def _check_end(self, ended: int, lost: Exception) -> None:
-        """Raise unless the worker exited on its idle timeout, in which case the call is retried."""
+        """Raise the error that explains the worker's exit status `ended`.
+
+        Return normally if the worker exited because it was idle, so that the call can be retried.
+        """
         if ended == -signal.SIGXCPU:
             seconds = limits.WORKER_CPU_S
             raise LimitExceededError(
@@ -83,7 +87,7 @@ class WorkerProcess:
 
 
 def _nothing() -> None:
-    """Do nothing: there is no process to stop yet."""
+    """Stand in for the function that stops the worker, until a worker has been started."""
 
 
 def _end(process: subprocess.Popen[bytes]) -> None:

@@ -1,1 +1,1 @@
-"""Framed connections over asyncio: bounded, with deadlines, the same on node and client."""
+"""Framed asyncio connections with bounded buffers and deadlines, used by nodes and clients."""

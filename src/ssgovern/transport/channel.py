@@ -33,7 +33,9 @@ from ssgovern.wire.frames import Frame, Kind, MessageAssembler, encode_checked_f
 from ssgovern.wire.pb import native_pb2
 
 OnPush = Callable[[int, int, bytes], None]
-"""Called with type, request id and body, in order of arrival. May raise RemoteProtocolError."""
+"""A callback that receives the type, request id and body of each push, in order of arrival. It may
+raise RemoteProtocolError.
+"""
 
 _REQUEST_IDS = 1 << 32
 
@@ -152,8 +154,8 @@ class Channel(FrameConnection):
     ) -> asyncio.Future[bytes]:
         """Send a request immediately, bypassing flow control. Return a future for the response.
 
-        For heartbeats and for callers with their own limit. `ahead` holds encoded frames to send
-        before the request in the same write.
+        This is meant for heartbeats and for callers that limit their own requests in flight.
+        `ahead` holds encoded frames to send before the request in the same write.
         """
         if len(body) > limits.FRAME_BODY_BYTES_MAX:
             raise LimitExceededError(
@@ -189,7 +191,7 @@ class Channel(FrameConnection):
 
     def _allocate_id(self) -> int:
         request_id = self._next_id
-        # Ids wrap around at 2**32: skip any that a pending request still uses.
+        # Ids wrap around at 2**32, so skip any that a pending request still uses.
         while request_id in self._pending:
             request_id = request_id % (_REQUEST_IDS - 1) + 1
         self._next_id = request_id % (_REQUEST_IDS - 1) + 1
@@ -221,7 +223,8 @@ class Channel(FrameConnection):
 
     def _on_done(self, request_id: int, answer: asyncio.Future[bytes]) -> None:
         if not answer.cancelled():
-            # Mark the exception as retrieved: the caller may have abandoned the request.
+            # Mark the exception as retrieved, so that asyncio does not log it if the caller has
+            # abandoned the request.
             answer.exception()
         pending = self._pending.pop(request_id, None)
         if pending is not None:

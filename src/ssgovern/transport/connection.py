@@ -17,7 +17,7 @@ from ssgovern.wire.frames import CheckedFrameReader, Frame, FrameReader
 
 
 class FrameConnection(asyncio.Protocol):
-    """Base of both ends. Subclasses implement the `on_` methods."""
+    """Base class for both ends of a framed connection. Subclasses implement the `on_` methods."""
 
     __slots__ = ("_reader", "_write_paused", "address", "closed_here", "peer", "transport")
 
@@ -34,14 +34,14 @@ class FrameConnection(asyncio.Protocol):
     # --- for subclasses --------------------------------------------------------------------
 
     def on_open(self) -> None:
-        """The connection is usable."""
+        """Called when the connection becomes usable."""
 
     def on_frame(self, frame: Frame) -> None:
-        """A frame arrived. May raise RemoteProtocolError, which closes the connection."""
+        """Handle a received frame. Raising RemoteProtocolError closes the connection."""
         raise NotImplementedError
 
     def on_protocol_error(self, error: RemoteProtocolError) -> None:
-        """The peer sent garbage: nothing more can be read. Must close the connection."""
+        """Called when the peer violates the protocol. Overrides must close the connection."""
         self.abort()
 
     def on_congested(self) -> None:
@@ -51,7 +51,7 @@ class FrameConnection(asyncio.Protocol):
         """Called when the write buffer has drained after congestion."""
 
     def on_closed(self, cause: Exception | None) -> None:
-        """The connection is gone; nothing more is delivered."""
+        """Called when the connection has closed. No frames are delivered afterwards."""
 
     @property
     def certificate(self) -> bool:
@@ -76,13 +76,13 @@ class FrameConnection(asyncio.Protocol):
         return self._write_paused
 
     def send(self, data: bytes) -> None:
-        """Queue encoded frames for sending; silently dropped if the connection is closing."""
+        """Queue encoded frames for sending, or drop them silently if the connection is closing."""
         transport = self.transport
         if transport is not None and not transport.is_closing():
             transport.write(data)
 
     def send_all(self, chunks: Sequence[bytes]) -> None:
-        """Queue several pieces that must stay together."""
+        """Queue several chunks in one write, so that no other data comes between them."""
         transport = self.transport
         if transport is not None and not transport.is_closing():
             transport.writelines(chunks)
@@ -102,7 +102,7 @@ class FrameConnection(asyncio.Protocol):
     def hand_over(self, successor: FrameConnection) -> None:
         """Transfer the connection to `successor`, then call `connection_lost` on this protocol.
 
-        Raises RemoteProtocolError if the peer sent more data without waiting for the response.
+        Raises RemoteProtocolError if the peer has already sent data beyond the current frame.
         """
         transport = self.transport
         assert transport is not None, "hand_over requires an open connection"
@@ -156,6 +156,6 @@ class FrameConnection(asyncio.Protocol):
         self.on_writable()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        # asyncio's transports raise if they are used after `connection_lost`.
+        # Drop the transport, because asyncio's transports raise if used after `connection_lost`.
         self.transport = None
         self.on_closed(exc)

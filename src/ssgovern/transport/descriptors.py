@@ -25,7 +25,7 @@ class Descriptors:
     """Monitors the process's file descriptor limit."""
 
     def __init__(self, most: int = 0) -> None:
-        """`most` is the OS limit; 0 disables the check."""
+        """`most` is the OS limit on open file descriptors, or 0 to disable the check."""
         self.most = most
         self._logged_s = -math.inf
         self.turned_away = 0

@@ -32,7 +32,9 @@ class _DnsCache:
 
     def __init__(self) -> None:
         self.lookups: WeakValueDictionary[str, asyncio.Task[list[str]]] = WeakValueDictionary()
-        """The latest lookup of each name. Held weakly: the resolver references pending lookups."""
+        """The latest lookup of each name. Weak references are enough, because the resolver keeps a
+        pending lookup alive.
+        """
         self.addresses: dict[str, list[str]] = {}
 
 

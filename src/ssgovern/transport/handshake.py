@@ -39,7 +39,7 @@ _DIALLER = b"ss-govern peer dialler"
 _ACCEPTOR = b"ss-govern peer acceptor"
 
 Candidates = tuple[tuple[NodeId, str], ...]
-"""Id and address of each candidate, as configured, in the order of their ids."""
+"""The configured id and address of each controller candidate, sorted by id."""
 
 
 @dataclass(slots=True)
@@ -53,16 +53,20 @@ class PeerIdentity:
     directory_id: bytes
     boot_id: bytes
     candidates: Candidates
-    """Empty if the node learns the candidates from its seeds."""
+    """The configured controller candidates. Empty if the node learns them from its seed nodes."""
     secrets: tuple[bytes, ...] = field(repr=False)
-    """The accepted secrets, oldest first; may change at any time. Empty disables authentication,
-    which the configuration allows only on loopback.
+    """The accepted cluster secrets, oldest first. They may change at any time. An empty tuple
+    disables authentication, which the configuration allows only on loopback.
     """
     cluster_id: bytes = b""
-    """Empty until the node joins a cluster, then constant."""
+    """The cluster's id. It is empty until the node joins a cluster, and never changes
+    afterwards.
+    """
     single_node_cluster_id: bytes = b""
     accepts_older: bool = True
-    """Whether the first release's handshake is accepted, for rolling upgrades."""
+    """Whether to allow the old handshake, in which the accepting node proves the secret first.
+    Rolling upgrades from the first release need it.
+    """
 
 
 class PeerHello(NamedTuple):
@@ -94,7 +98,9 @@ class Challenge(NamedTuple):
     """The bytes that both proofs of a handshake authenticate."""
 
     covered: bytes
-    """All parts have fixed lengths, so the concatenation is unambiguous."""
+    """Both nonces followed by both node ids. Their lengths are fixed, so the concatenation is
+    unambiguous.
+    """
 
     def proof(self, role: bytes, secret: bytes) -> bytes:
         """Return the HMAC for a role and secret, or empty bytes if there is no secret."""
@@ -138,9 +144,9 @@ def check_response(
 ) -> tuple[PeerHello, Proven | None]:
     """Validate a hello response and return the peer's identity and proven secret.
 
-    The secret is None if the peer is not yet authenticated: send `dialler_proof`, then call
-    `check_acceptor_proof`. Raises PeerRefusedError if the peer is rejected, RemoteProtocolError if
-    the response is malformed.
+    The secret is None if the peer is not yet authenticated. In that case, send `dialler_proof`,
+    then call `check_acceptor_proof`. Raises PeerRefusedError if the peer is rejected,
+    RemoteProtocolError if the response is malformed.
     """
     if len(response.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(response.nonce)} bytes")
@@ -170,7 +176,11 @@ def check_response(
 def dialler_proof(
     me: PeerIdentity, challenge: Challenge, proven: Proven | None
 ) -> peer_pb2.PeerProofRequest:
-    """Build the dialler's proofs: for the secret in `proven`, else for every accepted secret."""
+    """Build the request in which the dialler proves that it knows the cluster secret.
+
+    If the peer has already proven a secret (`proven`), only that secret is used. Otherwise the
+    request holds one proof for each accepted secret.
+    """
     known = me.secrets if proven is None else (proven.secret,)
     proofs = [challenge.proof(_DIALLER, secret) for secret in known] or [b""]
     return peer_pb2.PeerProofRequest(proof=proofs[0], others=proofs[1:])
@@ -287,7 +297,8 @@ def _check_belongs(me: PeerIdentity, peer: PeerHello) -> None:
             "node that is to join an empty data directory"
         )
     if me.cluster_id and peer.cluster_id:
-        # After founding, the metadata log defines the candidates; configuration may be stale.
+        # Do not compare the configured candidates, which may be stale. Once the cluster is founded,
+        # the metadata log defines them.
         return
     mine = tuple(sorted(me.candidates))
     if mine and peer.candidates and mine != peer.candidates:

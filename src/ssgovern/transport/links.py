@@ -177,14 +177,15 @@ class PeerLinks:
     def is_refused(self, node: NodeId) -> bool:
         """Whether the last dial was refused, which means that the node is dead, not slow.
 
-        False if any of the node's addresses timed out. Also false if the node is connected to us:
-        then it is alive, and a firewall or a wrong address caused the refusal.
+        The result is False if any of the node's addresses timed out. It is also False if the node
+        is connected to us. In that case the node is alive, and a firewall or a wrong address caused
+        the refusal.
         """
         link = self._links.get(node)
         return link is not None and link.is_refused and not self._has_incoming_link(node)
 
     def refusal(self, node: NodeId) -> str:
-        """Return the reason why either side rejected the handshake, or ""."""
+        """Return the reason why either side rejected the handshake, or "" if neither did."""
         link = self._links.get(node)
         return "" if link is None else link.refusal
 

@@ -10,14 +10,14 @@ _TAKEN = (errno.EADDRINUSE, errno.EACCES, errno.EPERM)
 
 
 class Listening:
-    """The sockets of one port."""
+    """The sockets that listen on one port, one for each address."""
 
     def __init__(self) -> None:
         self._servers: list[asyncio.Server] = []
 
     @property
     def address(self) -> tuple[str, int]:
-        """The first address, as it was bound."""
+        """The host and port that the first socket is bound to."""
         host, port = self._servers[0].sockets[0].getsockname()[:2]
         return str(host), int(port)
 
@@ -48,7 +48,7 @@ async def listen(
             try:
                 server = await loop.create_server(make, each, port, backlog=backlog)
             except OSError as error:
-                # IPv6 is unavailable: skip `::`, since 0.0.0.0 is bound as well.
+                # Skip `::` if IPv6 is unavailable. IPv4 clients are still served on 0.0.0.0.
                 if each == "::" and error.errno not in _TAKEN:
                     continue
                 raise

@@ -1,9 +1,9 @@
 """Fair sharing of a bounded resource, so that no client can exhaust it. Pure.
 
-A client may hold at most `limits.SHARE_TIMES_LEFT` times the remaining capacity: eight ninths of
-the total for one client, nearly half each for two. This leaves slots for newcomers, needs no
-configuration and limits no client while there is enough capacity. Memory is proportional to the
-slots in use.
+A client may hold at most `limits.SHARE_TIMES_LEFT` times the remaining capacity. One client can
+thus take eight ninths of the total, and two clients nearly half each. This leaves slots for
+newcomers, needs no configuration and limits no client while there is enough capacity. Memory is
+proportional to the slots in use.
 """
 
 from __future__ import annotations
@@ -46,7 +46,8 @@ class Shares(Generic[K]):
     def check(self, client: K, what: str) -> None:
         """Raise OverloadedError unless a client may acquire another slot.
 
-        `what` follows the count in the message, as in "requests wait for events".
+        `what` is the text that follows the number of slots in the error message, for example
+        "requests wait for events".
         """
         if self.may_acquire(client):
             return

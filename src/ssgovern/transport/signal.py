@@ -10,7 +10,7 @@ import asyncio
 
 
 class Signal:
-    """Like `asyncio.Event`. Owned by one loop."""
+    """A flag like `asyncio.Event` whose `wait` takes a timeout. Use it from one loop only."""
 
     __slots__ = ("_is_set", "_waiters")
 
@@ -36,7 +36,7 @@ class Signal:
         self._is_set = False
 
     async def wait(self, timeout_s: float | None = None) -> bool:
-        """Return True once it is set, False if the time runs out first."""
+        """Wait for the flag. Return True once it is set, or False if the time runs out first."""
         if self._is_set:
             return True
         loop = asyncio.get_running_loop()

@@ -31,7 +31,7 @@ log = logging.getLogger("ssgovern.tls")
 
 _RECORD_BYTES = 16384
 _ALERT, _HANDSHAKE = 0x15, 0x16
-"""The first byte of a record (RFC 8446, 5.1)."""
+"""The first byte of a TLS alert record and of a TLS handshake record (RFC 8446, 5.1)."""
 
 P = TypeVar("P", bound=asyncio.Protocol)
 
@@ -64,7 +64,10 @@ class _Stage(Enum):
 
 
 class TlsStream(asyncio.Transport, asyncio.Protocol):
-    """One TLS connection: the socket's protocol and the application's transport."""
+    """Encrypts and decrypts the traffic of one TLS connection.
+
+    It acts as an asyncio protocol towards the socket, and as a transport towards the application.
+    """
 
     __slots__ = (
         "_cause",
@@ -98,7 +101,9 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         handshake_ms: int = limits.TLS_HANDSHAKE_MS,
         may_begin: Callable[[TlsStream], bool] | None = None,
     ) -> None:
-        """Passing `name` makes this the client side. Raises ValueError if the name is invalid.
+        """Create the client side if the server's `name` is given, and otherwise the server side.
+
+        Raises ValueError if the name is invalid.
 
         `on_end` is called once with the handshake's result. `may_begin` can reject the connection
         once the peer's address is known.
@@ -496,7 +501,7 @@ class TlsListener:
         """`context` is called for each connection, so that certificates can be reloaded."""
         self._context = context
         self.peers_show_certificates = peers_show_certificates
-        """Other nodes must show a certificate, whether or not clients have to."""
+        """Whether other nodes must present a certificate, even if clients do not have to."""
         self._handshakes_max = handshakes_max
         self._handshake_ms = handshake_ms
         self._handshaking: dict[TlsStream, str] = {}

@@ -21,7 +21,7 @@ Ts = TypeVarTuple("Ts")
 
 
 class WorkerQueue:
-    """The worker queue of one event loop."""
+    """Queues one event loop's calls to the worker process, and runs them one at a time."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime

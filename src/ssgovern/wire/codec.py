@@ -18,8 +18,8 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 M = TypeVar("M", bound=Message)
 
 MALFORMED = (DecodeError, UnicodeDecodeError)
-"""Exceptions from parsing invalid bytes. Pure-Python protobuf (used on Alpine) raises the second
-for invalid UTF-8.
+"""Exceptions from parsing invalid bytes. Pure-Python protobuf (used on Alpine) raises
+UnicodeDecodeError for invalid UTF-8.
 """
 
 
@@ -44,12 +44,15 @@ def key_to_wire(key: ServiceKey) -> model_pb2.ServiceKey:
 
 
 def key_from_wire(key: model_pb2.ServiceKey) -> ServiceKey:
-    """Return a service key from a message, unchecked."""
+    """Return a service key from a message, without validating its names."""
     return ServiceKey(key.namespace, key.group, key.service)
 
 
 def reach_to_wire(reach: Reach | None) -> list[model_pb2.ServiceKey]:
-    """Encode the service patterns that a request is limited to. None means all services."""
+    """Encode the service patterns that a request is limited to.
+
+    If `reach` is None, the request covers all services and the list is empty.
+    """
     return [] if reach is None else list(map(key_to_wire, reach.patterns))
 
 
@@ -61,7 +64,7 @@ def pattern_to_wire(pattern: Pattern) -> native_pb2.Pattern:
 
 
 def pattern_from_wire(pattern: native_pb2.Pattern) -> Pattern:
-    """Return a pattern from a message, unchecked."""
+    """Return a pattern from a message, without validating its names."""
     return Pattern(pattern.namespace, pattern.group, pattern.prefix)
 
 

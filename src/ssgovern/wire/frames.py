@@ -1,7 +1,8 @@
 """Frames of the native protocol: `u32 length | u8 kind | u8 flags | u16 type | u32 request id`.
 
-Big-endian; `length` excludes itself. Pure: bytes come in, frames go out. The size limit is checked
-on the header, before the body is buffered. Buffering and parsing are separate calls, as in h11.
+Integers are big-endian, and `length` does not count its own four bytes. This module does no I/O.
+The size limit is checked on the header, before the body is buffered. Buffering and parsing are
+separate calls, as in h11.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class MessageType(IntEnum):
     APPLIED = 43
     STATUS = 50
     SHARD_MAP = 51
-    """Also sent as a push when the map changes."""
+    """A request for the shard map. A node also pushes this type when the map changes."""
     CLAIM = 52
     CLUSTER_STATUS = 53
     CLUSTER_COMMAND = 54
@@ -94,11 +95,13 @@ _HTTP = int.from_bytes(b"HTTP", "big")
 """The first four bytes of an HTTP/1 response."""
 
 Frame = tuple[int, int, int, int, bytes]
-"""Kind, flags, type, request id, body. A plain tuple, because that is the fastest to build."""
+"""A frame's kind, flags, type, request id and body. It is a plain tuple because that is the fastest
+to build.
+"""
 
 
 class FrameReader:
-    """Cuts a stream of bytes into frames, however the stream was split."""
+    """Parses a byte stream into frames. The bytes may arrive in pieces of any size."""
 
     __slots__ = ("_buffer", "_offset", "body_bytes_max")
 
@@ -135,7 +138,7 @@ class FrameReader:
     def next_frame(self) -> Frame | None:
         """Return the next whole frame, or None if more bytes are needed.
 
-        Raises RemoteProtocolError; the reader must not be used after it.
+        Raises RemoteProtocolError if the frame is invalid. The reader must not be used after that.
         """
         buffer = self._buffer
         offset = self._offset
@@ -171,7 +174,7 @@ class FrameReader:
 
 
 class CheckedFrameReader(FrameReader):
-    """Reads frames from `encode_checked_frame`.
+    """Reads frames written by `encode_checked_frame` and verifies their checksums.
 
     An invalid frame is assumed to be corrupted in transit, so its error is retryable.
     """
@@ -251,7 +254,9 @@ class MessageAssembler:
         self._bytes_max = bytes_max
 
     def add(self, frame: Frame) -> Frame | None:
-        """Return the whole message (flags 0) if this frame ends one, else None.
+        """Add a frame. Return the whole message if this frame completes it, and otherwise None.
+
+        The message is returned as a single frame with no flags set.
 
         Raises RemoteProtocolError when the parts held grow beyond the limit.
         """

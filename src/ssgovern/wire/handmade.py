@@ -12,7 +12,8 @@ from functools import lru_cache
 from ssgovern.model import ServiceKey
 from ssgovern.wire.pb import model_pb2
 
-# Field number << 3 | wire type (0 varint, 2 length and bytes).
+# Protobuf field tags. Each is `field_number << 3 | wire_type`, where the wire type is 0 for a
+# varint and 2 for a length-delimited field.
 _RECORD_TIME_MS = b"\x08"
 _RECORD_REGISTERED = b"\x12"
 _RECORD_RULES = b"\x38"
@@ -20,7 +21,7 @@ _REGISTERED_SERVICE = b"\x0a"
 _REGISTERED_INSTANCE = b"\x12"
 _REGISTERED_SESSION_ID = b"\x1a"
 _INSTANCE_SET_BY_NODE = (
-    b"\x50\x00\x58\x00\x60",  # unhealthy = false, out_of_service = false, revision =
+    b"\x50\x00\x58\x00\x60",  # unhealthy = false, out_of_service = false, tag of `revision`
     b"\x50\x00\x58\x01\x60",  # the same with out_of_service = true
 )
 _INSTANCE_REGISTERED_AT_MS = b"\x68"
@@ -61,7 +62,7 @@ _LOW = tuple(bytes((number & 127 | 128, number >> 7 | 128)) for number in range(
 
 
 def varint(number: int) -> bytes:
-    """Return an unsigned number as protobuf writes it."""
+    """Encode an unsigned integer as a protobuf varint."""
     if number < _SHORT_END:
         return _SHORT[number]
     low, high = _LOW[number & 16383], number >> 14
@@ -70,7 +71,7 @@ def varint(number: int) -> bytes:
 
 @lru_cache(maxsize=64)
 def _time_ms(number: int) -> bytes:
-    # Thousands of records share a millisecond.
+    # The result is cached because many records carry the same timestamp.
     return varint(number)
 
 
@@ -189,7 +190,7 @@ def append_entries(
 
 
 def appended(shard: int, epoch: int, held: int, version: int) -> bytes:
-    """Return an `Appended` as part of a batch."""
+    """Encode an `Appended` message for inclusion in a `ReplicationBatch`."""
     message = b"".join(
         (
             _OF_SHARD_SHARD + _SHORT[shard] if shard else b"",

@@ -97,7 +97,7 @@ def decode_record(body: bytes) -> Record:
 
 
 def registered_of(record: log_pb2.Record) -> InstanceToRegister:
-    """Return the plain form of a record that is a registration."""
+    """Convert a protobuf registration record to an `InstanceToRegister`."""
     return _registered_of(raw_pb2.RawRecord.FromString(encode(record)))
 
 
@@ -121,5 +121,5 @@ def _registered_of(raw: raw_pb2.RawRecord) -> InstanceToRegister:
 
 @lru_cache(maxsize=16384)
 def _key_of(service: bytes) -> ServiceKey:
-    # The cache also lets all entries of a service share one key object.
+    # Besides saving time, caching lets all entries of a service share one key object.
     return key_from_wire(model_pb2.ServiceKey.FromString(service))
