@@ -81,7 +81,7 @@ def govern(
 
 
 class Governed:
-    """The wrapped application. Other attributes are the application's: `app.state`, `app.get`."""
+    """The wrapped application. Forwards unknown attributes, such as `state`, to the original."""
 
     def __init__(
         self,

@@ -16,7 +16,7 @@ from ssgovern.model.hosts import is_loopback
 def listening_at(place: int | str) -> str | None:
     """Return the address at which this process listens on a port, or the path of a Unix socket.
 
-    None: it does not listen there, or not yet.
+    Return None if the process does not listen there, or not yet.
     """
     for name in os.listdir("/dev/fd"):
         # A socket may be closed meanwhile, and some have no address.

@@ -14,7 +14,7 @@ from ssgovern.model import Instance, ServiceKey
 
 
 class Registration(Wrapper[AsyncRegistration]):
-    """See `ssgovern.Registration`."""
+    """A blocking handle on one registered instance. See `ssgovern.Registration`."""
 
     key: Attribute[ServiceKey] = reads(AsyncRegistration, "key")
     instance: Attribute[Instance] = reads(AsyncRegistration, "instance")

@@ -26,7 +26,7 @@ from ssgovern.runtime import Runtime
 
 
 class Registry(BlockingConfigCalls):
-    """See `ssgovern.Registry`. Made by `connect`, used with `with`."""
+    """The blocking form of `ssgovern.Registry`. Made by `connect`, used with `with`."""
 
     def __init__(self, make: Callable[[], client.Registry]) -> None:
         self._make = make

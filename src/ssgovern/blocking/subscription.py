@@ -27,7 +27,10 @@ class _Following(StreamWrapper[S]):
     stale_since: Attribute[datetime | None] = reads(AsyncSubscription, "stale_since", on_loop=True)
 
     def next_change(self, timeout: float | None = None) -> Change | None:
-        """Wait for the next change; None: closed. Raises TimeoutError without losing a change."""
+        """Wait for the next change. Return None if the subscription is closed.
+
+        Raises TimeoutError without losing a change.
+        """
         return self._next(self._inner.next_change, timeout)
 
     def __iter__(self) -> Iterator[Change]:
@@ -36,7 +39,7 @@ class _Following(StreamWrapper[S]):
 
 
 class Subscription(_Following[AsyncSubscription]):
-    """See `ssgovern.Subscription`."""
+    """Follows the instances of one service. The blocking form of `ssgovern.Subscription`."""
 
     service: Attribute[str] = reads(AsyncSubscription, "service")
     instances: Attribute[tuple[Instance, ...]] = reads(AsyncSubscription, "instances", on_loop=True)
@@ -49,7 +52,7 @@ class Subscription(_Following[AsyncSubscription]):
 
 
 class PrefixSubscription(_Following[AsyncPrefixSubscription]):
-    """See `ssgovern.PrefixSubscription`."""
+    """Follows services by name prefix. The blocking form of `ssgovern.PrefixSubscription`."""
 
     services: Attribute[tuple[str, ...]] = reads(AsyncPrefixSubscription, "services", on_loop=True)
     open = waits(AsyncPrefixSubscription.open)
@@ -58,13 +61,16 @@ class PrefixSubscription(_Following[AsyncPrefixSubscription]):
 
 
 class EventFeed(StreamWrapper[AsyncEventFeed]):
-    """See `ssgovern.EventFeed`."""
+    """A stream of new events. The blocking form of `ssgovern.EventFeed`."""
 
     open = waits(AsyncEventFeed.open)
     close = closes(waits(AsyncEventFeed.close))
 
     def next_event(self, timeout: float | None = None) -> Event | None:
-        """Wait for the next event; None: closed. Raises TimeoutError without losing an event."""
+        """Wait for the next event. Return None if the feed is closed.
+
+        Raises TimeoutError without losing an event.
+        """
         return self._next(self._inner.next_event, timeout)
 
     def __iter__(self) -> Iterator[Event]:

@@ -51,7 +51,10 @@ class LoopThread:
             )
 
     def call(self, coroutine: Coroutine[Any, Any, T], timeout: float | None = None) -> T:
-        """Run a coroutine on the loop and return its result; TimeoutError cancels it."""
+        """Run a coroutine on the loop and return its result.
+
+        If `timeout` passes first, cancel the coroutine and raise TimeoutError.
+        """
         try:
             # Check before locking: a forked child may inherit the lock held, and would deadlock.
             self.check_caller()

@@ -105,7 +105,8 @@ class Attribute(Protocol[T_co]):
 def reads(kind: type, name: str, *, on_loop: bool = False) -> Attribute[Any]:
     """Return a property that reads an attribute of the wrapped object, an instance of `kind`.
 
-    `on_loop`: the value is computed from mutable state, so it must be read in the client's thread.
+    Set `on_loop` if the value is computed from mutable state and therefore must be read in the
+    client's thread.
     """
     read = attrgetter(f"_inner.{name}")
 

@@ -93,8 +93,8 @@ class CapabilityClient:
     ) -> M:
         """Send a request to the primary of the key's shard, or to any node if there is no key.
 
-        `repeatable`: the request may be retried when its outcome is unknown. Raises the node's
-        error, UnavailableError or DeadlineExceededError.
+        If `repeatable` is true, the request may be retried when its outcome is unknown. Raises the
+        node's error, UnavailableError or DeadlineExceededError.
         """
         return await self._client._session.call(
             MessageType.CAPABILITY,

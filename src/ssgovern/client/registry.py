@@ -251,7 +251,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
 
     def _on_state(self, state: ConnectionState) -> None:
         if self._on_connection is not None:
-            # Run it from the loop, so that the callback's exceptions do not reach the SDK.
+            # Run the callback from the loop, so that its exceptions do not reach the SDK.
             asyncio.get_running_loop().call_soon(self._on_connection, state)
 
     # --- registering -----------------------------------------------------------------------
@@ -393,9 +393,10 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
     ) -> bool:
         """Remove an instance; return whether it existed.
 
-        `any_owner`: even if another client registered it. `if_revision`: only if it was last
-        changed at that revision, otherwise RevisionConflictError. A conditional request is not
-        retried after a lost connection: it raises UnavailableError, and its outcome is unknown.
+        With `any_owner`, remove it even if another client registered it. With `if_revision`, remove
+        it only if it was last changed at that revision, and raise RevisionConflictError otherwise.
+        A conditional request is not retried after a lost connection: it raises UnavailableError,
+        and its outcome is unknown.
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
@@ -701,14 +702,15 @@ def connect(
 ) -> Registry:
     """Return a client of the registry, to be used with `async with`.
 
-    `addresses`: nodes to start from, `host:port`; None: the environment's SS_GOVERN_SERVER, or
-    127.0.0.1:7420. `cache_dir`: a directory for the last good lists; if several clients share it,
-    the first one writes and all read. `zone`: where this process runs. `timeout`: seconds for each
-    request that names no other time; the default is long enough for a failover. `on_connection` is
-    called with each new state of the connection. `tls`: True for the system's CAs, the path of a
-    CA's file, or a `Tls`; raises InvalidArgumentError if a file is unusable. `token`: identifies
-    the caller where access is controlled; None: the environment's SS_GOVERN_TOKEN, or the content
-    of the file SS_GOVERN_TOKEN_FILE.
+    `addresses` are the nodes to start from, each as `host:port`. The default is the environment's
+    SS_GOVERN_SERVER, or 127.0.0.1:7420. `cache_dir` is a directory for the last good lists; if
+    several clients share it, the first one writes and all read. `zone` is where this process runs.
+    `timeout` is the limit in seconds for requests that do not set their own; the default is long
+    enough for a failover. `on_connection` is called with each new state of the connection.
+
+    `tls` is True for the system's CAs, the path of a CA's file, or a `Tls`. An unusable file raises
+    InvalidArgumentError. `token` identifies the caller where access is controlled. It defaults to
+    the environment's SS_GOVERN_TOKEN, or the content of the file SS_GOVERN_TOKEN_FILE.
     """
     return Registry(
         addresses,

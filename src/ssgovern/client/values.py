@@ -117,7 +117,7 @@ class ClusterNode:
 
 @dataclass(frozen=True, slots=True)
 class ShardRow:
-    """The nodes that hold one shard. `primary` 0: currently none.
+    """The nodes that hold one shard. `primary` is 0 while the shard has no primary.
 
     `incoming`, `outgoing` and `successor` describe a move in progress; 0 if there is none.
     """
@@ -165,7 +165,7 @@ class ClusterStatus:
     controller_heard: bool
     candidates: tuple[int, ...]
     node_id_next: int = 0
-    """The lowest id above all current and retired node ids; 0: not reported."""
+    """The lowest id above all current and retired node ids, or 0 if it was not reported."""
     moves_max: int = 0
     """Maximum concurrent moves. This and the next two are 0 on a standalone node."""
     fence_after_ms: int = 0
@@ -173,4 +173,4 @@ class ClusterStatus:
     lost_after_ms: int = 0
     """When a node is down for this long, its shards are copied elsewhere."""
     awaited: tuple[ClusterNode, ...] = ()
-    """Before the cluster is founded: its candidates, and whether each is up."""
+    """The candidates of a cluster that is not founded yet, and whether each is up."""

@@ -18,7 +18,8 @@ VARIABLE = "SS_GOVERN_SERVER"
 def parse_addresses(addresses: str | Sequence[str] | None) -> list[Address]:
     """Parse `host`, `host:port`, `[::1]:port`; several in a list or separated by commas.
 
-    None: use the environment variable `SS_GOVERN_SERVER`, or else a node on this machine.
+    If `addresses` is None, use the environment variable `SS_GOVERN_SERVER`, or else a node on this
+    machine.
     """
     if addresses is None:
         addresses = os.environ.get(VARIABLE, "").strip() or DEFAULT_ADDRESS

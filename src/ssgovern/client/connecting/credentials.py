@@ -80,9 +80,9 @@ class Credential:
 
 
 def token_of(source: str | Callable[[bytes], str] | None, session_id: bytes) -> str:
-    """Resolve a token source; empty: no token. Raises InvalidArgumentError.
+    """Return the token, or an empty string if there is none. Raises InvalidArgumentError.
 
-    None: read `SS_GOVERN_TOKEN`, or else the file named by `SS_GOVERN_TOKEN_FILE`.
+    If `source` is None, read `SS_GOVERN_TOKEN`, or else the file named by `SS_GOVERN_TOKEN_FILE`.
     """
     if callable(source):
         source = _call_factory(source, session_id)

@@ -107,25 +107,25 @@ class NodeLink:
         """When the connection became ready."""
         self.reason = "no connection yet"
         self.unsure = False
-        """The node may lack our registrations, because a hello may have opened a new session."""
+        """Whether a hello may have opened a new session, which would lack our registrations."""
         self.follows = False
-        """The node pushes changes of the shard map."""
+        """Whether the node pushes changes of the shard map."""
         self.lost_s = -math.inf
         """When the last established connection was lost."""
         self.map_version = 0
         """The map version that the node last reported."""
         self.waiting = 0
-        """Requests that wait for a connection to this node."""
+        """The number of requests that wait for a connection to this node."""
         self.urgent = Signal()
         """Set when a request is waiting, to skip the jitter before dialling."""
         self.leads = Signal()
         """Set when the node becomes primary of our shards, which suggests that it is up."""
         self.claims_due = asyncio.Event()
         self.used = False
-        """A request was sent since the last idle check."""
+        """Whether a request was sent since the last idle check."""
         self.busy_s = 0.0
         self.working = False
-        """A task is maintaining the connection."""
+        """Whether a task is maintaining the connection."""
         self.tries = 0
         self._backoff: Backoff | None = None
 
@@ -159,7 +159,7 @@ class LinkOwner(Protocol):
         """Return all known addresses of the cluster's nodes."""
 
     def node_at(self, address: Address) -> NodeId:
-        """Return the node expected at an address; 0: unknown."""
+        """Return the node expected at an address, or 0 if it is unknown."""
 
     def feeder_for(self, node_id: NodeId) -> Feeder:
         """Create the feeder for a newly known node."""

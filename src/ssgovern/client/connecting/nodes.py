@@ -85,7 +85,7 @@ class Nodes:
         self._foreign: dict[Address, None] = {}
         """Addresses that last responded with another protocol, or with unexpected TLS."""
         self.principal = ""
-        """This client's identity according to the last hello; empty: no access control."""
+        """This client's identity according to the last hello; empty if access control is off."""
         self.changed = asyncio.Event()
         """Wakes requests that are waiting for a connection."""
         self.map_changed = asyncio.Event()
@@ -106,7 +106,7 @@ class Nodes:
 
     @property
     def refusal(self) -> str:
-        """The message of the latest token rejection; empty: there was none."""
+        """The message of the latest token rejection; empty if there was none."""
         return next(reversed(self._refusals.values()), "")
 
     @property
@@ -246,7 +246,7 @@ class Nodes:
         return list(dict.fromkeys([*self._addresses, *self.map.addresses()]))
 
     def node_at(self, address: Address) -> NodeId:
-        """Return the node expected at an address; 0: unknown."""
+        """Return the node expected at an address, or 0 if it is unknown."""
         there = (node.id for node in self.map.nodes.values() if node.address == address)
         return next(there, NodeId(0))
 

@@ -119,7 +119,7 @@ class ClientSession:
 
     @property
     def principal(self) -> str:
-        """This client's authenticated identity; empty: no access control."""
+        """This client's authenticated identity; empty if access control is off."""
         return self._nodes.principal
 
     # --- requests --------------------------------------------------------------------------
@@ -164,7 +164,7 @@ class ClientSession:
                     last: SsGovernError = error
                     self._nodes.want_map()
                 except DeadlineExceededError:
-                    # Whether raised here or by the node, no time is left to retry.
+                    # The deadline has passed, here or on the node, so do not retry.
                     raise
                 except SsGovernError as error:
                     if error.retry is Retry.NEVER or (error.code in _IN_DOUBT and not repeatable):
@@ -233,11 +233,11 @@ class ClientSession:
             self._in_flight.release()
 
     def primary_of(self, key: ServiceKey) -> NodeId:
-        """Return the primary of a service's shard; 0: currently none."""
+        """Return the primary of a service's shard, or 0 if it currently has none."""
         return self.primary_of_shard(shard_of(*key))
 
     def primary_of_shard(self, shard: ShardId) -> NodeId:
-        """Return the primary of a shard; 0: currently none."""
+        """Return the primary of a shard, or 0 if it currently has none."""
         home = self._nodes.home
         if self.map.is_single and home is not None:
             return home.node_id
@@ -302,7 +302,9 @@ class ClientSession:
     # --- routes ----------------------------------------------------------------------------
 
     def _target_of(self, key: ServiceKey | None) -> NodeId | None:
-        """Return the node that must serve a request; None: the home node; 0: currently none.
+        """Return the node that must serve a request.
+
+        The result is None if the home node serves it, and 0 if its shard has no primary.
 
         With a single node, requests always use the home connection and not the map: the node's
         advertised address may be unreachable from here, and it may restart with another id.

@@ -30,7 +30,7 @@ class MapNode(NamedTuple):
 
 
 class ShardRoute(NamedTuple):
-    """The nodes that hold a shard; `primary` 0: currently none."""
+    """The nodes that hold a shard. `primary` is 0 while the shard has no primary."""
 
     epoch: int
     primary: NodeId
@@ -52,7 +52,7 @@ class MapChange(NamedTuple):
 
 
 class MapGap(Enum):
-    """An earlier update is missing: the whole map must be fetched."""
+    """Signals that an earlier update is missing, so the whole map must be fetched."""
 
     GAP = "gap"
 
@@ -72,7 +72,7 @@ class ClientMap:
         self.nodes: dict[NodeId, MapNode] = {}
         self.rows: dict[ShardId, ShardRoute] = {}
         self.is_single = True
-        """At most one node is known: there is no other node to route to or to fail over to."""
+        """Whether at most one node is known, leaving no other to route to or to fail over to."""
 
     def __repr__(self) -> str:
         return f"<ClientMap version={self.version} nodes={len(self.nodes)} rows={len(self.rows)}>"

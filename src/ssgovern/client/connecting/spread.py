@@ -24,7 +24,7 @@ class Spread:
         self._map = shard_map
         self._ranks: dict[NodeId, bytes] = {}
         self._avoided: dict[NodeId, tuple[float, float]] = {}
-        """Per node, in loop time: (avoid until, failed at)."""
+        """For each node, when to stop avoiding it and when it failed, both in loop time."""
 
     def avoid(self, node: NodeId, now_s: float, until_s: float) -> None:
         """Avoid a node until `until_s`."""
@@ -59,7 +59,8 @@ class Spread:
             return self.best(good)
         nodes = self._map.nodes
         live = [node for node in row.holders if node in nodes and nodes[node].live]
-        # No good copy: pick the least recently failed, so that all are tried in turn.
+        # No copy is live, in sync and free of recent failures. Pick the one that failed longest
+        # ago, so that all are tried in turn.
         failed = {node: self._avoided.get(node, (0.0, 0.0))[1] for node in live or row.holders}
         longest_ago = min(failed.values())
         return self.best([node for node, at_s in failed.items() if at_s == longest_ago])
@@ -71,7 +72,8 @@ class Spread:
     def _rank(self, node: NodeId) -> bytes:
         rank = self._ranks.get(node)
         if rank is None:
-            # Not a CRC: it is linear, so all clients would rank the nodes almost alike.
+            # A CRC would not do as the hash. It is linear, so all clients would rank the nodes
+            # almost alike.
             text = self._session_id + node.to_bytes(8, "big")
             rank = self._ranks[node] = blake2b(text, digest_size=8).digest()
         return rank

@@ -25,21 +25,25 @@ class Tls:
     """TLS settings with PEM files. A node's certificate must match the dialled name."""
 
     ca: str | os.PathLike[str] | None = None
-    """The CA that signs node certificates; None: the system's trusted CAs."""
+    """The CA that signs node certificates. Defaults to the system's trusted CAs."""
     cert: str | os.PathLike[str] | None = None
     """The client certificate with its chain, for nodes that require one (tls.client_auth)."""
     key: str | os.PathLike[str] | None = None
-    """The key of `cert`; None: it is in the same file."""
+    """The private key of `cert`. If None, the key is read from the `cert` file."""
     server_name: str | None = None
     """The name to verify in node certificates, if it differs from the dialled name."""
 
 
 TlsOption: TypeAlias = bool | str | os.PathLike[str] | Tls | ssl.SSLContext | TlsDialler
-"""False: no TLS. True: the system's CAs. A path: a CA file. `Tls`: all settings."""
+"""The values that the `tls` argument accepts.
+
+False turns TLS off, True trusts the system's CAs, and a path names a CA file to trust. Pass a `Tls`
+for any other setting.
+"""
 
 
 def dialler_of(option: TlsOption) -> TlsDialler | None:
-    """Return the dialler for a TLS option; None: no TLS. Raises InvalidArgumentError."""
+    """Return the dialler for an option, or None if TLS is off. Raises InvalidArgumentError."""
     if isinstance(option, bool):
         return FileDialler(Tls()) if option else None
     if isinstance(option, (str, os.PathLike)):

@@ -25,7 +25,7 @@ SAME_MOMENT_S = 1.0
 
 
 class Strategy(StrEnum):
-    """How `choose` picks."""
+    """How `choose` picks the instance for the next call."""
 
     WEIGHTED_RANDOM = "weighted_random"
     ROUND_ROBIN = "round_robin"

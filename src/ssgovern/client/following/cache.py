@@ -65,16 +65,16 @@ class Cache:
     def __init__(self, disk: Disk, runtime: Runtime, *, read_only: bool = False) -> None:
         self._disk = disk
         self._read_only = read_only
-        """Another client holds the directory's write lock."""
+        """Whether another client holds the directory's write lock."""
         self._runtime = runtime
         self._sizes: dict[str, int] = {}
         self._bytes = 0
         self._dirty: dict[ServiceKey, tuple[ServiceView, bytes] | None] = {}
-        """Views to write, each with its cluster id; None: delete the file."""
+        """Views to write, each with its cluster id. None means that the file is to be deleted."""
         self._whole: dict[str, bool] = {}
-        """Markers of completely cached prefixes, by file name; False: not written yet."""
+        """Markers of completely cached prefixes, by file name. False until they are written."""
         self._lacks_any = False
-        """A list was skipped because the cache is full."""
+        """Whether a list was skipped because the cache is full."""
         self._wakeup = asyncio.Event()
         self._stopping = asyncio.Event()
         self._failing = False
@@ -109,7 +109,7 @@ class Cache:
         try:
             return parse_list(self._disk.read(name))
         except FileNotFoundError:
-            # Never written, or removed a moment ago.
+            # The file was never written, or was removed a moment ago.
             return None
         except (OSError, ValueError, SsGovernError) as error:
             _logger.warning("cached list %s is ignored: %s", name, error)
@@ -164,7 +164,7 @@ class Cache:
         await self._disk.close()
 
     def stop(self) -> None:
-        """Let `run` end."""
+        """Make `run` flush once more and return."""
         self._stopping.set()
         self._wakeup.set()
 
@@ -183,7 +183,8 @@ class Cache:
                     else:
                         self._lacks_any = True
                 except OSError:
-                    # Requeue it last, unless a newer change is already queued.
+                    # Put the service at the back of the queue, unless a newer change is already
+                    # queued.
                     self._dirty.setdefault(key, listed)
                     raise
             if written:
@@ -288,7 +289,10 @@ def parse_list(content: bytes) -> CachedList:
 
 
 def _name_of(key: ServiceKey) -> str:
-    """Hash the key, which may not be a valid file name. The file itself contains the key."""
+    """Return the name of a service's cache file.
+
+    The key is hashed because it may not be a valid file name. The file itself contains the key.
+    """
     return _hash_of(*key) + _SUFFIX
 
 

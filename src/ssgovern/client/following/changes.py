@@ -15,7 +15,7 @@ from ssgovern.model import Instance, ServiceKey
 
 
 class MergedChange:
-    """Several changes of one service, as one."""
+    """Merges consecutive changes of one service into a single change."""
 
     __slots__ = ("_added", "_changed", "_removed", "key", "revision")
 

@@ -93,7 +93,7 @@ class DiscoveryCalls(RegistryBase):
     def subscribe_prefix(
         self, prefix: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
     ) -> PrefixSubscription:
-        """Follow all services of a group whose names start with a prefix; empty: all."""
+        """Follow all services of a group whose names start with `prefix`, which may be empty."""
         self._session.check_started()
         check_name("group", arguments.text("group", group))
         check_prefix("prefix", arguments.text("prefix", prefix))

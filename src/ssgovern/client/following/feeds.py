@@ -29,7 +29,7 @@ PIPELINED_MAX = 64
 """Maximum subscribe requests in flight."""
 PROBE_FIRST_S = 0.1
 PROBE_MOST_S = 2.0
-"""Backoff between polls of a lagging node."""
+"""The longest pause between polls of a lagging node."""
 MOVED = (ErrorCode.SHARD_MOVED, ErrorCode.SHARD_UNAVAILABLE)
 
 

@@ -118,7 +118,7 @@ class _Following(Generic[T]):
         self._wakeup.set()
 
     async def next_change(self) -> Change | None:
-        """Wait for the next change; None: the subscription or the client was closed.
+        """Wait for the next change. Return None if the subscription or the client was closed.
 
         Raises the node's error if it ended the subscription.
         """

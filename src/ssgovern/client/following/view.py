@@ -25,7 +25,7 @@ from ssgovern.model.topics import UNVERSIONED, Usage
 
 
 class Gap(Enum):
-    """A push cannot be applied because an earlier change is missing."""
+    """Signals that a push cannot be applied because an earlier change is missing."""
 
     GAP = "gap"
 
@@ -83,8 +83,8 @@ class ServiceView:
     def usage(self) -> Usage | None:
         """Return the version that the readers use, for reporting to the node.
 
-        A rejection by any reader takes precedence. None: a reader has not yet accepted or rejected
-        the latest version.
+        A rejection by any reader takes precedence. Return None if a reader has not yet accepted or
+        rejected the latest version.
         """
         worst = UNVERSIONED
         for user in self.users:

@@ -34,7 +34,7 @@ class Reader(Protocol):
         """Handle one change; changes arrive in order."""
 
     def on_ended(self) -> None:
-        """The watch failed or the client was closed."""
+        """Handle the end of the watch, because it failed or the client was closed."""
 
 
 class Watch:
@@ -172,7 +172,7 @@ class Feed:
         """The shards for which the watch uses this feed, or is about to."""
         self.subscription_id: int | None = None
         self.awaited: dict[ServiceKey, None] | None = None
-        """Services that the node has yet to send; None: not known yet."""
+        """Services that the node has yet to send, or None until they are known."""
         self.received: dict[ServiceKey, None] | None = None
         """For a pattern, the services received while `awaited` is still unknown."""
         self.behind: dict[ShardId, tuple[LogPosition, ServiceKey]] = {}

@@ -48,10 +48,13 @@ _logger = logging.getLogger("ssgovern.client")
 KNOWN_BYTES_MAX = 512 << 10
 """Size limit of the resume positions in one request; other services are fetched one by one."""
 EMPTY_KEPT_S = 600.0
-"""Pattern watches evict a service after it has been empty this long; exceeds any replica's lag."""
+"""Pattern watches evict a service after it has been empty this long.
+
+The time is chosen to be longer than any replica's lag.
+"""
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
-"""Range of the random delay before moving back to a recovered node, to avoid a stampede."""
+"""The longest random delay before moving back to a recovered node, to avoid a stampede."""
 
 
 class FeederHost(Protocol):
@@ -250,7 +253,7 @@ class Watches:
     # --- placing feeds ---------------------------------------------------------------------
 
     def on_acknowledged(self, key: ServiceKey, position: LogPosition) -> None:
-        """A node committed a change that this client made."""
+        """Record the position at which a node committed a change that this client made."""
         self._acknowledged.note(key, position, asyncio.get_running_loop().time())
 
     def on_cluster(self, cluster_id: bytes) -> None:
@@ -424,7 +427,7 @@ class Watches:
         return True
 
     def on_rejected_everywhere(self, error: SsGovernError) -> None:
-        """All nodes reject this client: fail the watches that have no list yet."""
+        """Fail the watches that have no list yet, because all nodes reject this client."""
         for watch in [each for each in self._watches.values() if not each.is_loaded]:
             self._drop(watch)
             watch.fail(error)
@@ -513,7 +516,7 @@ class Watches:
         entry = self._entries.get(key)
         if entry is None and any(pattern.matches(key) for pattern in self._patterns):
             entry = self._entry(key)
-        # None: the push was sent before the node processed our unsubscribe.
+        # The entry is None if the push was sent before the node processed our unsubscribe.
         return entry
 
     def _after_update(

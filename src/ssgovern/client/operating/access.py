@@ -31,14 +31,14 @@ class TokenUses(NamedTuple):
 
     by_token: dict[str, TokenUse]
     minutes: int
-    """How far back the records of all nodes reach; 0: unknown.
+    """How far back the records of all nodes reach, or 0 if that is unknown.
 
     Tokens missing from `by_token` were not used in that period.
     """
 
 
 def merged_uses(answers: Iterable[native_pb2.AccessResponse], *, is_whole: bool) -> TokenUses:
-    """Merge the token usage of several nodes. `is_whole`: every node responded."""
+    """Merge the token usage of several nodes. `is_whole` says whether every node responded."""
     found: dict[str, TokenUse] = {}
     ids: dict[str, dict[bytes, None]] = {}
     known = []

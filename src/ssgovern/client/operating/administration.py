@@ -99,7 +99,7 @@ class ClusterCalls(RegistryBase):
     async def cluster_candidates(
         self, *, add: int = 0, remove: int = 0, timeout: float | None = None
     ) -> str:
-        """Add a node to the candidates, or remove one; 0: none."""
+        """Add a node to the candidates, or remove one. A node id of 0 is ignored."""
         change = native_pb2.CandidateChange(
             add=arguments.unsigned("add", add), remove=arguments.unsigned("remove", remove)
         )

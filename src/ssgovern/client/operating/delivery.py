@@ -201,7 +201,7 @@ def _is_older(error: SsGovernError) -> bool:
 
 
 def _raise_if_refused(error: SsGovernError) -> None:
-    """Raise an error that neither a retry nor another node would avoid."""
+    """Raise `error` if neither a retry nor another node would avoid it."""
     if (
         error.retry is Retry.NEVER
         and not _is_older(error)

@@ -60,7 +60,9 @@ class ClusterFact:
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An event. `time_ms`: since 1970, by the clock of the node that decided it; 0: unknown.
+    """Something that happened to an instance or to the cluster.
+
+    `time_ms` is Unix time on the node that decided the event, or 0 if it is unknown.
 
     An instance event has `key`, `instance_id`, `address` and the `session_id` that caused it. A
     cluster event has a one-sentence `reason`, and its `position.revision` is the metadata log
@@ -81,7 +83,7 @@ class Event:
 
     @property
     def is_cluster(self) -> bool:
-        """Whether it is about nodes and shards, and not about an instance."""
+        """Whether the event is about nodes and shards, and not about an instance."""
         return self.kind is EventKind.CLUSTER
 
 
@@ -95,7 +97,11 @@ class EventPage:
 
 @dataclass(frozen=True, slots=True)
 class SessionAtNode:
-    """One node's view of a session. Times are milliseconds ago; `closed_ms` 0: not closed."""
+    """One node's view of a session.
+
+    Times are given as milliseconds ago. `closed_ms` is 0 unless the connection closed without a
+    goodbye.
+    """
 
     node_id: int
     client_name: str
@@ -131,32 +137,32 @@ class SessionStatus:
 
     @property
     def connected(self) -> bool:
-        """Whether it is connected to any node."""
+        """Whether the session is connected to any node."""
         return any(each.connected for each in self.nodes)
 
     @property
     def connected_ms(self) -> int:
-        """The age of its oldest connection."""
+        """The age of the session's oldest connection."""
         return max(each.connected_ms for each in self.nodes)
 
     @property
     def heard_ms(self) -> int:
-        """The time since any node last received a message from it."""
+        """The time since any node last received a message from the session."""
         return min(each.heard_ms for each in self.nodes)
 
     @property
     def instances(self) -> int:
-        """Instances it owns."""
+        """The number of instances that the session owns."""
         return sum(each.instances for each in self.nodes)
 
     @property
     def subscriptions(self) -> int:
-        """Subscriptions it has, each counted at every node that serves a part of it."""
+        """The number of subscriptions, each counted at every node that serves a part of it."""
         return sum(each.subscriptions for each in self.nodes)
 
     @property
     def is_protected(self) -> bool:
-        """Whether protection is delaying its expiry."""
+        """Whether protection is delaying the session's expiry on any node."""
         return any(each.is_protected for each in self.nodes)
 
 

@@ -1,7 +1,8 @@
 """Lists sessions and recent events, for operators.
 
-Each node reports only its own, so all are queried and `observed` merges the responses. Invariant:
-failed nodes are listed in the result; the call raises only if all nodes fail.
+Each node reports only its own sessions and events, so all nodes are queried and `observed` merges
+the responses. Invariant: failed nodes are listed in the result; the call raises only if all nodes
+fail.
 """
 
 from __future__ import annotations

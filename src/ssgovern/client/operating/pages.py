@@ -12,7 +12,7 @@ K = TypeVar("K", str, bytes, tuple[str, str])
 def merge_pages(
     rows: Iterable[T], ends: Iterable[K], key: Callable[[T], K], size: int
 ) -> tuple[list[T], K | None]:
-    """Return up to `size` rows in key order, and the key to resume after; None: the last page.
+    """Return up to `size` rows in key order, and the key to resume after (None at the end).
 
     `rows` come from pages that start at the same key. For each node with more pages, `ends` holds
     the last key it scanned. The merged page stops at the lowest such key, because that node's later

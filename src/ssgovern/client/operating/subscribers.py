@@ -13,23 +13,23 @@ class Subscriber:
     """One client that follows a service."""
 
     session_id: str
-    """In hexadecimal, as `Registry.session_id`."""
+    """The subscriber's session id in hexadecimal, as in `Registry.session_id`."""
     client_name: str
     address: str
     node_id: int
-    """The node it is connected to."""
+    """The node that the subscriber is connected to."""
     says: bool
-    """Whether it reports applied positions; older clients do not."""
+    """Whether the subscriber reports applied positions; older clients do not."""
     position: LogPosition | None
-    """The last position that it reported as applied; None: none yet."""
+    """The last position that the subscriber reported as applied, or None if there is none."""
     behind_s: float
-    """How long it has been missing a change; 0: it is up to date with its node."""
+    """How long the subscriber has been missing a change, or 0 if it is up to date with its node."""
     connected: bool = True
-    """False: its connection was lost a moment ago."""
+    """False if the subscriber's connection was lost a moment ago."""
     version: int = 0
-    """For a configuration item: the version that the program uses; 0: none, or not reported."""
+    """The version of a configuration item that the program uses, or 0 if it has reported none."""
     rejection: str = ""
-    """Why the program rejected the newest version of a configuration item; empty: it did not."""
+    """Why the program rejected the newest version of a configuration item; empty if it did not."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +38,7 @@ class ServiceSubscribers:
 
     key: ServiceKey
     position: LogPosition | None
-    """The position of the service's last change; None: unknown."""
+    """The position of the service's last change, or None if it is unknown."""
     subscribers: tuple[Subscriber, ...]
     unanswered: tuple[int, ...]
     """Nodes that did not respond; their subscribers are missing."""
@@ -57,13 +57,13 @@ class Delivery:
     key: ServiceKey
     position: LogPosition
     complete: bool
-    """On every node, all live subscribers that report positions have applied the change."""
+    """True if on every node all live subscribers that report positions have applied the change."""
     subscribers: int
     lacking: tuple[Subscriber, ...]
-    """A sample of the subscribers that have not applied it."""
+    """A sample of the subscribers that have not applied the change."""
     lacking_total: int
     silent: tuple[Subscriber, ...]
-    """A sample of the subscribers that are too old to report; they are not waited for."""
+    """A sample of the subscribers whose SDK is too old to report. They are not waited for."""
     silent_total: int
     unanswered: tuple[int, ...]
     """Nodes that did not answer."""
@@ -82,11 +82,11 @@ class Release:
     key: ServiceKey
     instance_id: str
     drained: Delivery | None
-    """Delivery of the out-of-service change; None: no drain was requested."""
+    """Delivery of the out-of-service change, or None if no drain was requested."""
     removed: bool
     """Whether this call deregistered the instance."""
     gone: Delivery | None
-    """Delivery of the removal; None: no removal was requested or made.
+    """Delivery of the removal, or None if no removal was requested or made.
 
     An instance that was registered under the same id during the drain is not removed.
     """

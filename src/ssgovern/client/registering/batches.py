@@ -29,13 +29,16 @@ Outcome = int | SsGovernError
 
 
 class BatchRegistration:
-    """One call of `register` or `register_all`."""
+    """Sends and retries the batches of one call of `register` or `register_all`."""
 
     def __init__(self, session: ClientSession, holdings: Holdings) -> None:
         self._session = session
         self._holdings = holdings
         self._by_shard = False
-        """Batch per shard, because one unavailable shard makes a node reject a whole request."""
+        """Whether to send a separate batch for each shard.
+
+        A node rejects a whole request if one of its shards is unavailable.
+        """
 
     async def register(self, wanted: Sequence[Wanted], deadline: float) -> list[Outcome]:
         """Register instances, retrying temporary failures until the deadline."""

@@ -97,7 +97,7 @@ class ShardClaims:
         return bool(self._due)
 
     def due_at(self, link: NodeLink) -> list[ShardId]:
-        """Return the due shards of which a node is primary."""
+        """Return the shards that need a claim and whose primary is the given node."""
         return [shard for shard in self._due if self._map.primary_of(shard) == link.node_id]
 
     def _make_due(self, shards: Iterable[ShardId]) -> None:
@@ -211,8 +211,8 @@ class ShardClaims:
             body = await channel.request(MessageType.CLAIM, encode(request), deadline)
         except SsGovernError as error:
             if error.code is ErrorCode.PERMISSION_DENIED:
-                # No retry: existing instances stay, and registering missing ones would be denied
-                # too.
+                # Do not retry. The existing instances stay registered, and registering missing ones
+                # would be denied too.
                 _logger.error("cannot claim the registered instances: %s", error)
                 return
             if error.code is not ErrorCode.UNSUPPORTED_TYPE:

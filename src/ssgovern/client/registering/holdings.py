@@ -13,7 +13,7 @@ from ssgovern.wire.codec import instance_to_wire, key_to_wire
 from ssgovern.wire.pb import native_pb2
 
 _BATCH_BYTES_MAX = limits.FRAME_CHUNK_BYTES
-"""Keeps requests small, because heartbeats queue behind them on a slow link."""
+"""The size limit of a batch. It is small because heartbeats queue behind them on a slow link."""
 _ITEM_OVERHEAD_BYTES = 8
 """Tag and length of one item of a repeated field."""
 
@@ -39,7 +39,7 @@ class Holdings:
         self._shards.setdefault(shard_of(*key), {})[key, instance.id] = None
 
     def drop(self, key: ServiceKey, instance_id: str) -> None:
-        """Forget an instance, held or not."""
+        """Forget an instance. Do nothing if it is not held."""
         if self._held.pop((key, instance_id), None) is None:
             return
         shard = shard_of(*key)

@@ -45,7 +45,7 @@ class OwnHost:
         self._moves: dict[str, str] = {}
         """Old addresses of this machine, with the address that replaced each."""
         self._left: dict[tuple[ServiceKey, str], None] = {}
-        """Instances to remove at an old address: they are registered at the new one."""
+        """Instances to remove at an old address, because they are now registered at the new one."""
         self._tried: dict[tuple[ServiceKey, str], str] = {}
         """The new id of each instance whose move was sent but not acknowledged."""
         self.task: asyncio.Task[None] | None = None
@@ -115,7 +115,7 @@ class OwnHost:
         registration = self._following.get((key, name))
         held = self._holdings.held(key, name)
         if registration is None or held is None or held.host != registration.instance.host:
-            # Meanwhile it was removed or registered anew, by this client or another.
+            # Meanwhile the instance was removed or registered anew, by this client or another.
             self.forget(key, name)
             return
         # Register even if the host is unchanged: an earlier attempt may have moved the instance.

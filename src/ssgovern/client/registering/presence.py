@@ -44,7 +44,9 @@ class Place(TypedDict, total=False):
 
 
 class Presence:
-    """One instance of a program. Use with `async with`; leaving the block removes the instance.
+    """Keeps one instance of a program registered.
+
+    Use with `async with`; leaving the block removes the instance.
 
     `log` receives a `logging` level and a message for operators. `listens_at` checks whether the
     program is reachable at a local address. Raises the errors that `register` would raise for these
@@ -90,7 +92,7 @@ class Presence:
 
     @property
     def registration(self) -> Registration | None:
-        """The instance as a node acknowledged it; None: it is not registered yet."""
+        """The instance as a node acknowledged it, or None if it is not registered yet."""
         return self._registration
 
     async def __aenter__(self) -> Self:

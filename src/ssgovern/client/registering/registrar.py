@@ -91,11 +91,11 @@ class InstanceRef(NamedTuple):
     key: ServiceKey
     id: str
     lease: LeaseGrant | None = None
-    """The owner's lease; None: an operator makes the request."""
+    """The owner's lease, or None if an operator makes the request."""
     revision: int = 0
-    """The revision that the instance must have; 0: any."""
+    """The revision that the instance must have, or 0 to accept any revision."""
     must_exist: bool = False
-    """The caller treats a missing instance as a failed condition, so the request is not retried."""
+    """Whether a missing instance fails the condition. If so, the request is not retried."""
 
 
 class Registrar:
@@ -149,7 +149,8 @@ class Registrar:
     async def renew(self, key: ServiceKey, lease: LeaseGrant) -> int:
         """Renew a lease and return its time to live, in milliseconds.
 
-        0: the lease has expired or has no instances left; the owner must register again.
+        Return 0 if the lease has expired or has no instances left. The owner must then register
+        again.
         """
         [outcome] = await self.renew_all([(key, lease)])
         if isinstance(outcome, SsGovernError):
@@ -265,10 +266,11 @@ class Registrar:
         return delivery, removal is not None and removal.removed
 
     async def find(self, key: ServiceKey, instance_id: str) -> model_pb2.Instance | None:
-        """Read an instance from its primary; None: it does not exist."""
+        """Read an instance from its primary. Return None if it does not exist."""
         request = native_pb2.GetRequest(service=key_to_wire(key))
         found = await self._call(key, MessageType.GET, request, raw_pb2.RawGetResponse)
-        # Decoding every instance of a large service would stall the event loop.
+        # Search the encoded instances for the id first. Decoding every instance of a large service
+        # would stall the event loop.
         name = instance_id.encode()
         likely = (model_pb2.Instance.FromString(each) for each in found.instances if name in each)
         return next((each for each in likely if each.id == instance_id), None)

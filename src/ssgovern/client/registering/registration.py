@@ -104,9 +104,9 @@ class Registration:
         self._registry = registry
         self.key = key
         self.instance = instance
-        """As last registered or updated through this object."""
+        """The instance as last registered or updated through this object."""
         self.revision = revision
-        """The shard revision of that registration or update."""
+        """The shard revision of the last registration or update made through this object."""
         self._pending: Pending | None = None
 
     def __repr__(self) -> str:
@@ -122,7 +122,7 @@ class Registration:
 
     @property
     def is_registered(self) -> bool:
-        """Whether a node has accepted it. Until then `instance` may lack host and id."""
+        """Whether a node has accepted `instance`. Until then it may lack host and id."""
         return self._pending is None or (self._pending.has_ended and self.error is None)
 
     @property
@@ -136,7 +136,7 @@ class Registration:
             await self._pending.wait(self._registry._seconds(timeout))
 
     async def _cancel_pending(self) -> bool:
-        """Stop trying to register it; return True if no request was ever sent."""
+        """Stop trying to register the instance; return True if no request was ever sent."""
         pending = self._pending
         if pending is None:
             return False
@@ -255,7 +255,7 @@ class Pending:
         self.error: SsGovernError | None = None
         """The reason for a permanent failure."""
         self.may_exist = False
-        """A request was sent and not refused: the instance may be registered."""
+        """Whether a request was sent and not refused, so that the instance may be registered."""
         self._ended = asyncio.Event()
         self._task: asyncio.Task[None] | None = None
 
@@ -264,7 +264,7 @@ class Pending:
 
     @property
     def has_ended(self) -> bool:
-        """Whether it was registered, rejected or cancelled."""
+        """Whether the registration was accepted, rejected or cancelled."""
         return self._ended.is_set()
 
     def start(self, timeout_s: float, on_ended: Callable[[], object]) -> None:
@@ -352,7 +352,7 @@ def _is_encodable(text: str) -> bool:
 
 
 def checked_revision(revision: int) -> int:
-    """Check the revision of a condition and return it; 0: none. Raises InvalidArgumentError."""
+    """Check and return `if_revision`, where 0 means no condition. Raises InvalidArgumentError."""
     revision = arguments.whole("if_revision", revision)
     if not 0 <= revision < 1 << 64:
         raise InvalidArgumentError(
