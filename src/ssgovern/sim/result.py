@@ -32,7 +32,7 @@ class Result:
     starts: int
     faults: dict[str, int]
     story: tuple[str, ...]
-    """With `trace`: the injected faults and all log lines, in time order."""
+    """The injected faults and all log lines, in time order. Filled only if the run is traced."""
     counts: dict[str, int] = field(default_factory=dict)
     """Counters of internal events, such as elections."""
 

@@ -129,5 +129,5 @@ def _results(seeds: range, task: Task, jobs: int) -> Iterator[Result]:
 
 
 def wall_s() -> float:
-    """Return real time, for progress only: nothing simulated sees it."""
+    """Return the real time, for progress reports. Simulated code never sees it."""
     return time.perf_counter()  # noqa: TID251

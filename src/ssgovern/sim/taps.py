@@ -17,7 +17,7 @@ from ssgovern.sim.world.loop import SimLoop
 from ssgovern.sim.world.process import Process
 
 Method = Callable[..., object]
-"""A method with its object as first argument."""
+"""An unbound method, which takes its object as the first argument."""
 
 _ABSENT = object()
 

@@ -32,7 +32,7 @@ _CHECK_INTERVAL_S = 0.2
 
 @dataclass(slots=True)
 class Held:
-    """One lease, and the instance it keeps."""
+    """A lease that this client holds, and the instance registered under it."""
 
     lease: LeaseGrant
     key: ServiceKey
@@ -44,7 +44,7 @@ class Held:
 
 
 class LeaseKeeper(RawClient):
-    """Keeps a few leases; no two of its instances have the same name."""
+    """A client that holds a few leases, each for an instance with a different name."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         super().__init__(plan, stage, runtime)

@@ -24,7 +24,7 @@ _ANSWER_S = 3.0
 
 
 class RawClient:
-    """Base class: dials, runs `live` on the connection, and redials when that ends."""
+    """The base of raw clients. Connects, runs `live`, and reconnects when `live` ends."""
 
     def __init__(self, plan: ClientPlan, stage: Stage, runtime: SimRuntime) -> None:
         self.plan = plan
@@ -46,8 +46,8 @@ class RawClient:
                 finally:
                     channel.abort()
             except SsGovernError:
-                # Injected faults and this client's own misbehaviour cause errors. Node bugs are
-                # left to the judges.
+                # Errors are expected here, from injected faults and from this client's own
+                # misbehaviour. The judges detect bugs in the nodes.
                 pass
             await asyncio.sleep(self.rng.uniform(0.1, 1.0))
 
@@ -60,7 +60,7 @@ class RawClient:
         return await open_channel(host, int(port), self.on_push, deadline=self.deadline())
 
     async def live(self, channel: Channel) -> None:
-        """Use one connection."""
+        """Run this client's workload on one connection. Subclasses implement this."""
         raise NotImplementedError
 
     def check_converged(self) -> None:
@@ -149,7 +149,7 @@ class Pipeliner(RawClient):
     def _judge(
         self, key: ServiceKey, name: str, type_: int, body: bytes, floor: tuple[int, int]
     ) -> int:
-        """Check one answer; return its revision, 0 if the write was refused."""
+        """Check the response to a write. Return its revision, or 0 if the write was rejected."""
         if type_ == MessageType.REGISTER:
             [result] = decode(native_pb2.RegisterResponse, body).results
             if result.HasField("error"):
@@ -272,7 +272,7 @@ class Garbage(RawClient):
             case 3:
                 return (0x7FFFFFFF).to_bytes(4, "big") + rng.randbytes(100)
             case _:
-                # A frame that never ends.
+                # Send only the start of a frame, so that the node waits for the rest.
                 return encode_frame(Kind.REQUEST, MessageType.REGISTER, 9, bytes(5000))[:3000]
 
 

@@ -22,7 +22,7 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 RECORDED = ("recorded-0", "recorded-1", "recorded-2")
-"""Services that only recorders touch."""
+"""The services that only `Recorder` clients use, so that their histories are complete."""
 
 _IDS = ("x", "y", "z")
 _BEAT_ANSWER_S = 0.7
@@ -46,7 +46,10 @@ _NOTHING_DONE = frozenset(
 
 
 class Recorder(RawClient):
-    """Reads and writes a few instances shared with other recorders. Kind `reader` only reads."""
+    """Reads and writes a few instances that it shares with other recorders.
+
+    A recorder whose plan has the kind `reader` never writes.
+    """
 
     def __init__(
         self, plan: ClientPlan, stage: Stage, runtime: SimRuntime, histories: Histories
@@ -77,7 +80,7 @@ class Recorder(RawClient):
                 else:
                     await self._do_something()
             except SsGovernError:
-                # An injected fault, or a stale map: fetch the map again.
+                # The cause is an injected fault or a stale shard map, so fetch the map again.
                 self._map.Clear()
 
     # --- connections -------------------------------------------------------------------------

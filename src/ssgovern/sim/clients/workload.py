@@ -73,10 +73,10 @@ class Stage:
         """The seed addresses given to clients."""
         self.services = services
         self.change_client = change_client
-        """A mutant's hook, applied to each client before use."""
+        """A hook through which a planted bug modifies each SDK client before it is used."""
         self.is_writing = True
         self.is_calm = False
-        """Faults have ended."""
+        """Whether fault injection has ended."""
         self.lives: dict[str, Life] = {}
         """The current incarnation of each SDK client."""
         self.touched: dict[tuple[ServiceKey, str], None] = {}
@@ -88,7 +88,7 @@ class Stage:
         self.operations = 0
         self.failures = 0
         self.delivered = 0
-        """The number of deliveries reported as complete."""
+        """How often a client was told that all subscribers had received its change."""
 
     def is_held(self, session_id: bytes, key: ServiceKey, name: str) -> bool:
         """Return whether a session's client expects an instance to be registered."""
@@ -134,10 +134,13 @@ class Life:
         self._read_back_rng = random.Random(f"{runtime.process.world.seed}/{plan.name}/look")
         stage.change_client(self.registry)
         self.expected: dict[tuple[ServiceKey, str], ExpectedInstance | None] = {}
-        """The acknowledged state of each instance; None: unknown or removed."""
+        """The acknowledged state of each instance, or None if it is unknown or was removed."""
         self.registrations: dict[tuple[ServiceKey, str], Registration] = {}
         self.acknowledged: dict[ServiceKey, tuple[int, int]] = {}
-        """Per service, the floor (see `Claims.floor`) set by this client's acknowledged writes."""
+        """The oldest state of each service that includes this client's acknowledged writes.
+
+        The values have the same form as the result of `Claims.floor`.
+        """
         self.subscriptions: list[tuple[Subscription | PrefixSubscription, SubscriptionJudge]] = []
         self.successes_in_calm = 0
         self._counter = 0
@@ -336,7 +339,7 @@ class Life:
         self.acknowledged[key] = max(floor, self.acknowledged.pop(key, floor))
 
     async def _release(self, key: ServiceKey, name: str) -> bool:
-        """Deregister, wait for subscribers, and verify the reported delivery."""
+        """Deregister an instance, wait for its subscribers, and verify the delivery report."""
         stage = self.stage
         release = await self.registry.release(key.service, name)
         assert release.gone is not None, "`release` always waits for the removal"

@@ -111,7 +111,7 @@ class Admin:
                 await self._send(f"{order} for the lost", change)
 
     def _candidates(self, nodes: list[int]) -> dict[str, int]:
-        """Draw a voter change: add, remove or replace one."""
+        """Choose a random change that adds, removes or replaces one voter."""
         add, remove = self._rng.choice(nodes), self._rng.choice(nodes)
         return self._rng.choice([{"add": add}, {"remove": remove}, {"add": add, "remove": remove}])
 

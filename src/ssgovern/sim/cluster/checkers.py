@@ -39,8 +39,8 @@ _OUTBOUND_BYTES_MAX = limits.OUTBOUND_HARD_BYTES + (1 << 20)
 _CLOCK_TOLERANCE_MS = 600.0
 """Slack when checking that inherited sessions get a full TTL after a promotion.
 
-The checker times a promotion by the epoch's first applied entry, and the node claims the sessions
-about a tick later.
+The checker dates a promotion from the first applied entry of the new epoch, but the node takes over
+the sessions about one tick later.
 """
 
 
@@ -56,27 +56,28 @@ class NodeWatch:
         self.metadata: Metadata | None = None
         """The metadata that the running process has replayed."""
         self.disk_failed = False
-        """A disk fails, or did recently: the node is allowed to stop."""
+        """Whether a disk is failing or failed recently. If so, the node is allowed to stop."""
         self.disk_full = False
-        """A disk is full, or was recently: writes may be rejected."""
+        """Whether a disk is full or was full recently. If so, the node may reject writes."""
         self.lost_cache = False
-        """The page cache was lost since the last recovery."""
+        """Whether the page cache has been lost since the last recovery."""
         self.sync_delay_s = 0.0
         """Upper bound on how long faults have delayed a periodic sync."""
         self.recovered = False
-        """The running process has finished its recovery."""
+        """Whether the running process has finished its recovery."""
         self.down_at = 0.0
         """When the last fully recovered process ended."""
         self.wrong_disk = False
-        """An empty disk is mounted in place of the node's own."""
+        """Whether an empty disk is mounted in place of the node's own."""
         self.starts = 0
         self.term = 0
         """The highest persisted term."""
         self.map_version = 0
         """The map version of the running process."""
         self.promoted: dict[int, tuple[float, int]] = {}
-        """By shard: when the running process was promoted (on the judge's clock), and the first
-        revision of its epoch.
+        """The time of this process's promotion and the first revision of its epoch, by shard.
+
+        The time is on the clock of `SessionsJudge.running_ms`.
         """
 
     def __repr__(self) -> str:
@@ -84,7 +85,7 @@ class NodeWatch:
 
     @property
     def has_lease(self) -> bool:
-        """Whether the node's lease from the controller is valid; True while it is not ready."""
+        """Whether the node's lease from the controller is valid, or the node is not ready yet."""
         node = self.node
         return node is None or node.membership.has_lease
 
@@ -121,14 +122,17 @@ class ClusterChecker(Claims):
         super().__init__(world)
         self.scenario = scenario
         self.watches: dict[str, NodeWatch] = {}
-        """By process name."""
+        """The checker's record of each node, by process name."""
         self.counts: Counter[str] = Counter()
         """Event counters, for the coverage report."""
         self.lists_may_be_old = True
         self.term = 0
         """The highest term that has had a leader."""
         self.ended: dict[bytes, float] = {}
-        """By session id: when the session first ended while its client expected an instance."""
+        """The time at which each session first ended unexpectedly, by session id.
+
+        An end is unexpected if it removes an instance that the client believes to be registered.
+        """
         self.is_held: Callable[[bytes, ServiceKey, str], bool] = lambda *_: False
         """Whether a session's client expects the given instance to be registered."""
         self._leaders: dict[int, str] = {}
@@ -140,12 +144,12 @@ class ClusterChecker(Claims):
         self._rng = random.Random(f"{world.seed}/checker")
 
     def watch(self, plan: NodePlan, process: Process) -> NodeWatch:
-        """Add a node."""
+        """Start checking a node, and return the checker's record of it."""
         watch = self.watches[process.name] = NodeWatch(plan, process, self)
         return watch
 
     def on_recovered(self, watch: NodeWatch, node: Node) -> None:
-        """Note that a node has rebuilt its shards; it serves nothing yet."""
+        """Record that a node has rebuilt its shards from disk, before it starts serving."""
         watch.recovered, watch.lost_cache = True, False
 
     def on_ready(self, watch: NodeWatch, node: Node) -> None:
@@ -368,7 +372,7 @@ class ClusterChecker(Claims):
             if now - since >= ttl_ms - _CLOCK_TOLERANCE_MS:
                 continue
             if closed is not None and closed >= since:
-                # The client connected to this primary and then disconnected.
+                # The client disconnected after the promotion, so it is not owed a full TTL.
                 continue
             if self._owned_before(shard, session.id, first):
                 self.fail(

@@ -29,7 +29,11 @@ from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import native_pb2
 
 _POLL_S = 0.0005
-"""At most the network latency, so a plot sees a change before another node does."""
+"""The polling interval.
+
+It does not exceed the network latency, so a plot sees a change on one node before any other node
+does.
+"""
 
 
 class UnsuitableError(Exception):
@@ -37,7 +41,7 @@ class UnsuitableError(Exception):
 
 
 class Until(NamedTuple):
-    """Wait for a condition. A timeout is a violation if `required`."""
+    """A plot step that waits for a condition. If `required` is set, a timeout is a violation."""
 
     holds: Callable[[], bool]
     within_s: float
@@ -133,7 +137,7 @@ class Director:
         return state is not None and any(row.primary == self.number(node) for row in state.rows)
 
     def has_active_primary(self, node: Process) -> bool:
-        """Whether a node still runs an undeposed primary, which could leave writes waiting."""
+        """Whether a node still acts as a primary, in which case writes may be waiting on it."""
         running = self._watches[node.name].node
         assert running is not None, "the node is running"
         return any(not primary.deposed for primary in running.host.primaries.values())

@@ -191,7 +191,8 @@ class ClusterRun:
     def _replace(self, watch: NodeWatch) -> NodeWatch | None:
         fresh = self._replacement.begin(watch)
         if fresh is not None:
-            # Otherwise a client seeded with only the lost node would never find the cluster.
+            # Give clients the new node's address in place of the lost one's. A client whose only
+            # seed address is the lost node would never find the cluster.
             self._stage.addresses = tuple(
                 fresh.plan.address if address == watch.plan.address else address
                 for address in self._stage.addresses
@@ -358,7 +359,7 @@ class ClusterRun:
         self._stage.is_writing = False
         if not self._run(_QUIET_S):
             return
-        # The end of a session may still be replicating.
+        # Allow one more second, because the end of a session may still be replicating.
         if self._first_problem() and not self._run(1.0):
             return
         if problem := self._first_problem():

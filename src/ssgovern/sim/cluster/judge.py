@@ -72,7 +72,7 @@ class ClusterJudge:
     # --- at the end --------------------------------------------------------------------------
 
     def unserved(self) -> str:
-        """Describe the unserved shards; empty if all are served."""
+        """Describe the unserved shards, or return an empty string if all are served."""
         state = self.newest()
         if state is None or not state.cluster_id:
             return "no cluster has been founded"

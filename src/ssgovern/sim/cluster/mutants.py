@@ -295,7 +295,7 @@ def fences_early(taps: Taps) -> None:
 
 
 def blames_the_next(taps: Taps) -> None:
-    """A request timeout is attributed to the next candidate instead of the unresponsive one."""
+    """A request timeout is blamed on the next controller candidate, not the unresponsive one."""
 
     def make(let_wait: Method) -> object:
         def blaming(self: MemberDriver, target: _Target) -> None:

@@ -49,7 +49,11 @@ class ClusterNemesis:
         has_left: Callable[[Process], bool] = lambda _: False,
         replace: Callable[[NodeWatch], NodeWatch | None] = lambda _: None,
     ) -> None:
-        """`replace` returns the replacement for a node, or None if the node cannot be spared."""
+        """Set up the nemesis.
+
+        `replace` is called before a node is destroyed. It returns the node's replacement, or None
+        if the cluster cannot safely lose the node.
+        """
         self._world = world
         self._scenario = scenario
         self._checker = checker
@@ -62,7 +66,8 @@ class ClusterNemesis:
         self._is_member = is_member
         self._has_left = has_left
         self._replace = replace
-        # Create stand-ins only if needed: they use up process numbers, which affect the digest.
+        # Create the stand-in processes only if a fault needs them. They use up process numbers,
+        # which changes the digest of the trace.
         needed = {"mute", "wrong_disk"}.intersection(scenario.faults)
         is_needed = bool(needed) or scenario.lasting == MUTE_FOR_EVER or scenario.is_scripted
         self.stand_ins = StandIns(world, self._nodes if is_needed else (), PORT)
@@ -320,7 +325,7 @@ class ClusterNemesis:
         )
 
     def _isolate_node(self, node: Process | None) -> None:
-        """Cut a node off: from the other nodes, and perhaps from clients as well."""
+        """Cut a node off from the other nodes, and sometimes from the clients as well."""
         if node is None:
             return
         others = [other for other in self._nodes if other is not node]
@@ -366,7 +371,7 @@ class ClusterNemesis:
         self._cut_pairs(pairs, both=False)
 
     def _swizzle(self) -> None:
-        """Nodes are cut off one after the other and come back in another order."""
+        """Cut nodes off one after the other, and reconnect them in a different order."""
         chosen = self._rng.sample(self._nodes, self._rng.randint(1, len(self._nodes)))
         for index, node in enumerate(chosen):
             others = [other for other in self._nodes if other is not node]
@@ -546,7 +551,7 @@ class ClusterNemesis:
             node.machine.disk_timing.sync = (0.0002, 0.002)
             node.slowness = 1.0
             if self._has_left(node):
-                # The node may not know that it was removed; the operator would stop it.
+                # Stop the node as an operator would, since it may not know that it was removed.
                 node.terminate()
             self.start_node(node)
         world.after(_DISK_MEMORY_S, self._forget_disks)

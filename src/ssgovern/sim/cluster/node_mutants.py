@@ -1,4 +1,4 @@
-"""Planted bugs that scenarios with one node must find: in durability, sessions and pushes.
+"""Planted bugs in durability, sessions and pushes, which scenarios with one node must find.
 
 As in `mutants`, each replaces methods of production classes for the duration of one world.
 """

@@ -51,7 +51,7 @@ _SERVICES = ("orders", "orders-eu", "payments", "billing", "carts", "users", "ma
 
 
 def draw_one_node(seed: int, *, minutes: float | None = None) -> ClusterScenario:
-    """Return the scenario of a seed; `minutes` overrides how long its chaos lasts."""
+    """Return the scenario of a seed. `minutes` overrides how long faults are injected."""
     rng = random.Random(f"{seed}/scenario")
     sync_s = rng.choice([(0.0002, 0.002), (0.0002, 0.002), (0.002, 0.02), (0.01, 0.1)])
     faults = sorted(rng.sample(FAULTS, rng.randint(2, 8)), key=FAULTS.index)
@@ -151,6 +151,6 @@ def _draw_knobs(rng: random.Random, *, slow: bool) -> dict[str, int]:
         knobs |= dict.fromkeys(("SEND_BUFFER_BYTES", "RECEIVE_BUFFER_BYTES"), 1 << 10)
         knobs["OUTBOUND_SOFT_BYTES"] = rng.choice([1 << 10, 4 << 10])
     if "UNCOMMITTED_ENTRIES_MAX" in knobs:
-        # A batch must fit within the limit, or it would be rejected on every retry.
+        # A batch must fit within `UNCOMMITTED_ENTRIES_MAX`, or every retry would be rejected.
         knobs["REGISTER_BATCH_MAX"] = 2
     return knobs

@@ -114,7 +114,8 @@ class OneNodeChecker(ClusterChecker):
             watch.judge.check(node.registry.sessions)
         services = sum(len(state.services) for state in node.states)
         waiting, _ = node.drivers.log.uncommitted
-        # Session ends and epoch starts bypass the limit, but have bounds of their own.
+        # Entries that end a session or start an epoch are exempt from `UNCOMMITTED_ENTRIES_MAX`, so
+        # allow a margin for them.
         allowed = limits.UNCOMMITTED_ENTRIES_MAX + 256 * (1 + len(self.scenario.clients))
         self.expect(waiting <= allowed, f"B1: {waiting} entries wait for the log")
         pending = len(node.push._pending)
@@ -124,7 +125,7 @@ class OneNodeChecker(ClusterChecker):
                 connection.in_flight <= limits.IN_FLIGHT_PER_CONNECTION_MAX + 1,
                 f"B1: {connection.in_flight} requests of {connection!r} are in flight",
             )
-            # A service may be followed before it ever had an instance.
+            # A client may subscribe to a service that has never had an instance.
             known = len(self.ledger.names) + len(self.scenario.services)
             self.expect(
                 len(connection.behind) <= known,

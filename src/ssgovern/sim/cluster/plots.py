@@ -254,7 +254,7 @@ def _stands_still_often(d: Director) -> Steps:
 
 
 def _full_disks(d: Director) -> Steps:
-    """A node becomes a candidate while two nodes have no space to persist the change."""
+    """A node becomes a controller candidate while two nodes have no space to store the change."""
     yield until(d.is_founded)
     yield 2.0
     newcomer = d.nodes[-1]
@@ -265,7 +265,7 @@ def _full_disks(d: Director) -> Steps:
 
 
 def _full_at_start(d: Director) -> Steps:
-    """A candidate and a non-candidate are killed, and restart with full disks."""
+    """A controller candidate and an ordinary node are killed, and restart with full disks."""
     yield until(d.is_founded)
     yield 2.0
     newcomer = d.nodes[-1]
@@ -313,7 +313,7 @@ def _tail_of_an_epoch(d: Director) -> Steps:
 
 
 def _mute_candidate(d: Director) -> Steps:
-    """A non-candidate starts while the first candidate that it contacts is unresponsive."""
+    """An ordinary node starts, and the first controller candidate it contacts does not respond."""
     yield until(d.is_founded)
     mute, newcomer = d.nodes[0], d.nodes[-1]
     d.mute(mute)

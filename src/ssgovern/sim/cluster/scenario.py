@@ -70,9 +70,9 @@ ADMIN_FAULTS = (
 FAULTS = NODE_FAULTS + DISK_FAULTS + NETWORK_FAULTS + CLIENT_FAULTS + ADMIN_FAULTS
 
 LATER_FAULTS = ("mute", "wrong_disk", "late", "change_candidates")
-"""Drawn from a separate random stream, so that seeds without them are unaffected."""
+"""Faults drawn from a separate random stream, so that they do not shift a seed's other draws."""
 LATEST_FAULT = "lost_disk"
-"""Drawn from a third random stream, so that seeds without this fault are unaffected."""
+"""A fault drawn from its own random stream, so that it does not shift a seed's other draws."""
 _FIRST_FAULTS = tuple(fault for fault in FAULTS if fault not in (*LATER_FAULTS, LATEST_FAULT))
 
 LASTING_FAULTS = ("dead_node", "isolated_node", "one_way_cut", "no_link", "slow_disk", "full_disk")
@@ -107,7 +107,7 @@ TOPOLOGIES = (
 
 @dataclass(frozen=True, slots=True)
 class NodePlan:
-    """One node."""
+    """The parameters of one simulated node."""
 
     number: NodeId
     server: ServerConfig
@@ -144,7 +144,7 @@ class ClusterScenario:
     """Time before the first fault, for the cluster to bootstrap."""
     chaos_s: float
     lasting: str
-    """The one permanent fault of liveness mode; empty otherwise."""
+    """The permanent fault in liveness mode, or an empty string in other modes."""
     knobs: Mapping[str, int]
     power_cut: PowerCut
     latency_s: float
@@ -206,7 +206,10 @@ class ClusterScenario:
 def draw_cluster(
     seed: int, *, liveness: bool = False, minutes: float | None = None
 ) -> ClusterScenario:
-    """Return the scenario of a seed; `liveness`: one permanent fault instead of many."""
+    """Return the scenario of a seed.
+
+    If `liveness` is set, the scenario has one permanent fault instead of many temporary ones.
+    """
     rng = random.Random(f"{seed}/cluster")
     topology = rng.choice(TOPOLOGIES if not liveness else TOPOLOGIES[:3])
     later = random.Random(f"{seed}/cluster/later")
@@ -243,7 +246,7 @@ def draw_cluster(
 def _draw_faults(seed: int, rng: random.Random, later: random.Random) -> tuple[str, ...]:
     only_crashes = rng.random() < 0.15
     if only_crashes:
-        # Only node crashes, which must be transparent to clients.
+        # Inject only node crashes, which must be transparent to clients.
         pool: tuple[str, ...] = ("kill", "kill_primary", "kill_controller", "power", "stop")
     else:
         pool = _FIRST_FAULTS

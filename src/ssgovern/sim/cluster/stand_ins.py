@@ -20,7 +20,7 @@ from ssgovern.sim.world.world import World
 
 
 class StandIns:
-    """One mute process and one spare disk mount for each node."""
+    """Replaces a dead node with a listener that never responds, or its disks with empty ones."""
 
     def __init__(self, world: World, nodes: Sequence[Process], port: int) -> None:
         self._world = world

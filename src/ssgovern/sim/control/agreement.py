@@ -165,8 +165,8 @@ class Agreement:
             return
         self._notice_death()
         if append.term != self.term or not self._has_majority(self.leader):
-            # No majority: retry until this leader commits the entry, or an election decides its
-            # fate.
+            # The leader cannot reach a majority. Retry until it commits the entry, or until an
+            # election keeps or discards the entry.
             self.world.after(0.05, self._try, append)
             return
         self._pending.remove(append)

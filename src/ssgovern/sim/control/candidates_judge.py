@@ -51,9 +51,9 @@ class CandidatesJudge:
         self._succeeded: dict[int, bytes] = {}
         self._refused: dict[bytes, None] = {}
         self._votes: dict[NodeId, tuple[int, NodeId]] = {}
-        """By node: the (term, candidate) of the last vote it sent."""
+        """The (term, candidate) of the last vote that each node sent."""
         self._held: dict[NodeId, tuple[int, int]] = {}
-        """By node: the highest (term, index) it acknowledged."""
+        """The highest (term, index) that each node has acknowledged."""
         self.highest_acknowledged = 0
         self.reads = 0
         self.restored = 0

@@ -17,7 +17,7 @@ from ssgovern.storage.format import LogEntry
 
 
 class CandidateMutant(NamedTuple):
-    """A planted bug, and within how many seeds it must be found."""
+    """A planted bug, and the number of seeds within which it must be found."""
 
     raft: type[Raft] = Raft
     storage: type[RaftStorage] = RaftStorage

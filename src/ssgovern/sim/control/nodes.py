@@ -46,7 +46,7 @@ class MessageBus:
     def __init__(self, world: World) -> None:
         self.world = world
         self.nodes: dict[str, ControlNode] = {}
-        """By address: the node that currently listens there."""
+        """The node that currently listens on each address."""
 
     def carry(
         self, source: Process, target: Process, size: int, deliver: Callable[[], None]
@@ -81,7 +81,10 @@ class BusLinks:
         return target is not None and target.node == node and target.process.alive
 
     def is_refused(self, node: NodeId) -> bool:
-        """Whether a node refuses connections; detected after a delay, and only if reachable."""
+        """Whether a node is known to refuse connections.
+
+        A refusal is detected after a delay, and only if the node is reachable.
+        """
         target = self._node(node)
         if target is None or target.node != node:
             return False
@@ -352,7 +355,7 @@ class ControlNode:
         try:
             await self.member.ask_controller(type_, body, self._loop.time() + 5.0)
         except SsGovernError:
-            # The row changed or the request timed out: allow a retry.
+            # The shard's placement changed or the request timed out, so allow a retry.
             await asyncio.sleep(_POLL_S)
             if self._requested.get(shard) == key:
                 del self._requested[shard]

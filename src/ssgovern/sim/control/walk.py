@@ -210,13 +210,13 @@ def address_of(node: NodeId) -> str:
 
 
 class ControlWalk(ControlWorld):
-    """One walk: random faults, then a fault-free period."""
+    """A walk that injects random faults, and then lets the cluster converge without faults."""
 
     def __init__(self, seed: int, node_type: type[ControlNode] = ControlNode) -> None:
         super().__init__(seed, clock_rates=True, node_type=node_type)
 
     def walk(self) -> None:
-        """Walk to the end. Raises ViolationError."""
+        """Run the whole walk. Raise ViolationError if an invariant does not hold."""
         for number in range(1, NODES + 1):
             self.world.after(self.rng.uniform(0.0, 1.0), self.add, number)
         self.run(self.rng.uniform(1.0, 8.0))

@@ -46,7 +46,7 @@ class TameCluster:
         self.controller = Controller(state, 0.0)
         self.away: dict[NodeId, None] = {}
         self.stuck: dict[NodeId, None] = {}
-        """Nodes that neither catch up nor hand over."""
+        """Nodes that never catch up as replicas, and never hand over the shards that they lead."""
         self.passes = 0
         self.records = 0
         self.log_bytes = 0
@@ -236,7 +236,7 @@ def measure(nodes: int, zones: int) -> list[tuple[str, str]]:
 
 
 def main() -> None:
-    """Measure and print."""
+    """Run the measurements and print their results."""
     parser = argparse.ArgumentParser(prog="python -m ssgovern.sim.cores.controller_scale")
     parser.add_argument("--nodes", type=int, default=100)
     parser.add_argument("--zones", type=int, default=4)

@@ -70,7 +70,7 @@ class NodeProcess:
     up: bool = True
     reachable: bool = True
     session: int = 0
-    """The session that the node believes it has; 0 if none."""
+    """The session that the node believes it has, or 0 if it has none."""
     damaged: tuple[ShardId, ...] = ()
     """Shards with a damaged log that the node has not reported yet."""
     entries: list[int] = field(default_factory=lambda: [0] * SHARDS)
@@ -307,7 +307,10 @@ class ControllerWalk:
         self.commit(decision)
 
     def current(self, node: NodeId, session: int | None = None) -> bool:
-        """Whether a node is live and runs under its registered session, or under `session`."""
+        """Whether a node is live, is running, and holds `session`.
+
+        `session` defaults to the one that the controller has recorded for the node.
+        """
         known = self.state.nodes.get(node)
         process = self.processes[node]
         if known is None or not known.live or not process.up:

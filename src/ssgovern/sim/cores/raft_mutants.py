@@ -51,7 +51,7 @@ class _VoteWithoutLogCheck(Raft):
 
 
 class _CountsOldTerms(Leader):
-    """Commits entries of older terms by counting (Figure 8 of the paper)."""
+    """Commits entries of older terms by counting replicas (Figure 8 of the Raft paper)."""
 
     def _may_count(self, index: int) -> bool:
         return True

@@ -83,7 +83,7 @@ class _Disk:
 
 
 class RaftWalk:
-    """One walk. Everything it does follows from the seed."""
+    """One random walk over a group of Raft cores, fully determined by its seed."""
 
     def __init__(self, seed: int, raft: type[Raft] = Raft) -> None:
         self.seed = seed
@@ -122,7 +122,7 @@ class RaftWalk:
         self._cores: dict[NodeId, Raft] = {}
         self._batches: dict[NodeId, Ready | None] = {}
         self._chains: dict[NodeId, int] = {}
-        """By node: a checksum of its applied entries."""
+        """A checksum of the entries that each node has applied."""
         self._commits: dict[NodeId, int] = {}
         self._terms: dict[NodeId, int] = dict.fromkeys(self._ids, 0)
         self._net: list[Message] = []
@@ -133,7 +133,7 @@ class RaftWalk:
         self._truth: list[int] = [0]
         """Checksums of the state at each index."""
         self._committed: list[tuple[int, int]] = []
-        """For each index from 1: (the entry's term, the term in which it was committed)."""
+        """The (entry's term, term in which it committed) of each entry, starting at index 1."""
         self.counts: Counter[str] = Counter()
         self._proposals = 0
         for node in self._ids:

@@ -42,8 +42,9 @@ class RegisterReply:
 
 @dataclass(slots=True)
 class Resign:
-    """A node's request for a new epoch, repeated while the shard map names it primary of an epoch
-    from which it has stepped down.
+    """A node's request for a new epoch after it has stepped down as primary.
+
+    The node repeats it as long as the shard map names it primary of the old epoch.
     """
 
     shard: ShardId
@@ -98,7 +99,7 @@ class ModelController:
         )
 
     def publish(self) -> None:
-        """Increment the version and send the row to every node."""
+        """Increment the version of the shard's placement row, and send the row to every node."""
         self.version += 1
         self.repeat()
         self.changed()

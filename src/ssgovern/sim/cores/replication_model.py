@@ -73,7 +73,10 @@ def digest_of(before: int, entry: LogItem) -> int:
 
 
 class CommitHistory:
-    """All committed entries. With `lossy` (acks is not "all"), committed entries may be lost."""
+    """Records all committed entries, and checks the nodes against them.
+
+    `lossy` permits the loss of committed entries. It is set when `acks` is not "all".
+    """
 
     def __init__(self, lossy: bool) -> None:
         self.lossy = lossy
@@ -133,7 +136,7 @@ class ModelDisk:
         self.append(persist.entries)
 
     def append(self, entries: Sequence[LogItem]) -> None:
-        """Write entries; one at an existing revision replaces the log from there on."""
+        """Write entries. An entry at an existing revision replaces the log from there on."""
         for entry in entries:
             self.log.truncate(min(entry.revision - 1, self.log.tail_revision))
             self.log.append(entry)
@@ -153,14 +156,14 @@ class OwnWrite:
 
 @dataclass(frozen=True, slots=True)
 class Cores:
-    """The classes to run: the real ones, or with a planted bug."""
+    """The core classes to run, which are either the real ones or variants with a planted bug."""
 
     replica: type[ReplicaLog] = ReplicaLog
     primary: type[ReplicatedPrimary] = ReplicatedPrimary
 
 
 class ModelNode:
-    """One node: its cores as a driver would run them."""
+    """A model node that runs the replication cores as a production driver would."""
 
     def __init__(self, node: NodeId, cluster: ModelCluster) -> None:
         self.node = node

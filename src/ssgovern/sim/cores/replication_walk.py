@@ -33,7 +33,7 @@ STORY_LINES: Final = 60
 
 
 class ReplicationWalk:
-    """One walk; all its choices come from its seed."""
+    """One random walk over a replicated shard, fully determined by its seed."""
 
     def __init__(self, seed: int, mutant: ReplicationMutant = HONEST) -> None:
         self._rng = rng = random.Random(seed)
@@ -75,7 +75,7 @@ class ReplicationWalk:
                 report.counts["step"] += 1
             self._heal()
         except AssertionError as error:
-            # Includes the cores' own assertions.
+            # A failed assertion inside a core counts as a violation too.
             report.violation = str(error) or repr(error)
         for node in self.cluster.nodes.values():
             if node.core is not None:

@@ -1,4 +1,4 @@
-"""Shared by all random walks: the report, the search over seeds, and the command line.
+"""The report, the search over seeds and the command line that all random walks share.
 
 A walk is a function of a seed and an optional planted bug.
 """
@@ -27,14 +27,14 @@ class WalkReport:
     counts: Counter[str] = field(default_factory=Counter)
     """How often each kind of event happened."""
     violation: str = ""
-    """The invariant that did not hold; empty if all did."""
+    """The invariant that was violated, or an empty string if none was."""
     story: list[str] = field(default_factory=list)
     digest: str = ""
     """The trace digest, for walks that run in a `World`."""
 
 
 class Walks(Generic[Bug]):
-    """One kind of walk and its planted bugs."""
+    """Runs one kind of random walk over many seeds, optionally with a planted bug."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class Walks(Generic[Bug]):
         mutant: str = "",
         total: Counter[str] | None = None,
     ) -> WalkReport | None:
-        """Walk with many seeds; return the first report of a violation, None if there is none.
+        """Run a walk for each seed. Return the first report with a violation, or None.
 
         The event counts of all walks are added to `total`.
         """
@@ -79,7 +79,7 @@ class Walks(Generic[Bug]):
         return None
 
     def main(self, arguments: list[str] | None = None) -> int:
-        """Run the command; return its exit code: 1 if an invariant did not hold."""
+        """Run the command and return its exit code, which is 1 if an invariant was violated."""
         parser = argparse.ArgumentParser(prog=f"python -m {self.module}")
         parser.add_argument("--walks", type=int, default=self._count, help="number of walks")
         parser.add_argument("--seed", type=int, default=0, help="seed of the first walk")

@@ -1,1 +1,1 @@
-"""Judges: they compare what clients observed with what the log committed."""
+"""The judges, which compare what clients observed with what the log committed."""

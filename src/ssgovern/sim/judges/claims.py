@@ -26,7 +26,7 @@ class Claims:
         self.violations: list[str] = []
         self.acknowledged = 0
         self.lists_may_be_old = False
-        """Lists of services may come from replicas."""
+        """Whether lists of services may come from replicas, and may therefore be stale."""
         self.promises = Promises(world, self.fail)
         """The lifetimes promised to lease holders."""
         self._may_register: dict[tuple[ServiceKey, str, bytes], bool] = {}

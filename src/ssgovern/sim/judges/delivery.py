@@ -1,4 +1,4 @@
-"""Checks a delivery reported as complete against each subscriber's actual view.
+"""Checks that subscribers really have a change once it is reported as delivered to all.
 
 Runs when a waiting client learns that all live subscribers have applied a position. A subscriber
 counts only if a queried node lists it, its connection is open at both ends, and it considers its

@@ -21,13 +21,13 @@ EMPTY: Table = ()
 
 class Request(NamedTuple):
     kind: str
-    """register, deregister, update or get."""
+    """One of "register", "deregister", "update" and "get"."""
     instance_id: str = ""
     number: float = 0.0
 
 
 Answer = bool | Table
-"""For a read, the table; for a write, whether there was an instance to change."""
+"""The table that a read returned, or whether a write found an instance to change."""
 
 
 class RecordedCall:
@@ -51,7 +51,10 @@ class RecordedCall:
 
     @property
     def counts(self) -> bool:
-        """Whether the call belongs in the history. Unanswered writes do: they may have applied."""
+        """Whether the call belongs in the history.
+
+        An unanswered write belongs in it, because the write may have taken effect.
+        """
         if self.had_no_effect:
             return False
         return self.answer is not None or self.request.kind != "get"
@@ -61,7 +64,7 @@ class RecordedCall:
 
 
 class Histories:
-    """All calls of all recorded clients."""
+    """Collects the calls of all recording clients, and checks them for linearizability."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
@@ -93,7 +96,7 @@ def apply(state: Table, request: Request, answer: Answer | None) -> Table | None
     table = dict(state)
     was_there = request.instance_id in table
     if request.kind == "register":
-        # A registration succeeds whether or not there was one of that id before.
+        # A registration succeeds whether or not an instance with that id already exists.
         table[request.instance_id] = request.number
         return tuple(sorted(table.items()))
     if answer is not None and answer != was_there:
@@ -109,7 +112,7 @@ def apply(state: Table, request: Request, answer: Answer | None) -> Table | None
 
 
 def describe(key: ServiceKey, judgement: Judgement) -> str:
-    """Describe where a history stops being linearizable; empty if no violation was found."""
+    """Describe where a history stops being linearizable, or return "" if no violation was found."""
     if judgement.verdict is not Verdict.IMPOSSIBLE:
         return ""
     stuck = "; ".join(judgement.stuck[:6])

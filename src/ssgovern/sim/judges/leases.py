@@ -14,19 +14,23 @@ if TYPE_CHECKING:
 _FAST_CLOCK = 1.03
 """Upper bound on a simulated clock's rate; the lower bound is its inverse."""
 _LATE_S = 4.0
-"""Allowed expiry delay: covers ticks, requests that arrive late, and committing the expiry."""
+"""How late a lease may expire.
+
+This allows for the tick interval, for requests that arrive late, and for the time to commit the
+expiry.
+"""
 
 
 class Promises:
-    """S4: a lease never expires early, and at most slightly late."""
+    """Checks that a lease never expires early, and expires at most slightly late (S4)."""
 
     def __init__(self, world: World, fail: Callable[[str], None]) -> None:
         self._world = world
         self._fail = fail
         self._until: dict[bytes, float] = {}
-        """By lease id: the time until which it must stay alive."""
+        """The time until which each lease must stay alive, by lease id."""
         self._last_request: dict[bytes, tuple[float, float]] = {}
-        """By lease id: the time of its last request, and its TTL in seconds."""
+        """The time of each lease's last request and its TTL in seconds, by lease id."""
 
     def asked(self, lease: LeaseGrant) -> None:
         """Record the start or the end of a request for the lease."""

@@ -33,7 +33,10 @@ class PartLedger(Protocol):
         """Apply the next committed entry."""
 
     def faults(self, part: Part | None, revision: int) -> Iterator[str]:
-        """Yield each mismatch in a node's part at `revision`; `part` is None if it is missing."""
+        """Yield each mismatch between this ledger and a node's state at `revision`.
+
+        `part` is the node's state for this capability, or None if the node has none.
+        """
 
 
 @cache
@@ -42,7 +45,7 @@ def _part_ledgers() -> Mapping[str, Callable[[], PartLedger]]:
 
 
 class LedgerEntry(NamedTuple):
-    """A committed entry. `when` is world time."""
+    """A committed entry. `when` is in the virtual time of the simulated world."""
 
     epoch: int
     revision: int
@@ -61,7 +64,7 @@ class Owned(NamedTuple):
 
 @dataclass(slots=True)
 class OperatorDecisions:
-    """An operator's decisions for one instance id."""
+    """The values that an operator has overridden for one instance id, such as its weight."""
 
     out: bool = False
     weight: float | None = None
@@ -93,9 +96,9 @@ class ServiceHistory:
     """A service's current state, and its state at each revision that changed it."""
 
     now: dict[str, Owned] = field(default_factory=dict)
-    """By id: the instance as subscribers see it, and the owner it comes from."""
+    """Each instance as subscribers see it, with the owner that registered it, by instance id."""
     owners: dict[str, list[Owned]] = field(default_factory=dict)
-    """By id: each owner's registration, oldest first."""
+    """The registrations of all owners of each instance, oldest first, by instance id."""
     decided: dict[str, OperatorDecisions] = field(default_factory=dict)
     hidden: dict[str, tuple[object, ...]] = field(default_factory=dict)
     revisions: list[int] = field(default_factory=list)
@@ -119,7 +122,7 @@ class ShardLedger:
         self.entries: list[LedgerEntry] = []
         self.services: dict[ServiceKey, ServiceHistory] = {}
         self.parts: dict[str, PartLedger] = {}
-        """Ledgers of the other capabilities, by name."""
+        """The ledgers of capabilities other than the registry, by capability name."""
 
     @property
     def revision(self) -> int:
@@ -173,7 +176,7 @@ class ShardLedger:
         return record
 
     def part(self, capability: str) -> PartLedger:
-        """Return another capability's ledger, creating it if needed."""
+        """Return the ledger of a capability other than the registry, creating it if needed."""
         found = self.parts.get(capability)
         if found is None:
             found = self.parts[capability] = _part_ledgers()[capability]()
@@ -293,7 +296,7 @@ class ShardLedger:
         always: bool = False,
         time_ms: int = 0,
     ) -> None:
-        """Recompute the instance that subscribers see from its owners and decisions."""
+        """Recompute the instance that subscribers see, from its registrations and overrides."""
         decided = history.decided.get(name, OperatorDecisions())
         if not history.owners[name]:
             del history.owners[name], history.now[name]
@@ -337,7 +340,7 @@ class Ledger:
     def __init__(self) -> None:
         self.shards = [ShardLedger() for _ in range(SHARDS)]
         self.branches: list[list[ShardLedger]] = [[] for _ in range(SHARDS)]
-        """Per shard: the ledger as it was before each data loss that `durability` permitted."""
+        """Each shard's ledger as it was before each data loss that `durability` permitted."""
         self.losses = 0
         self._proposed: dict[tuple[int, int, int], bytes] = {}
 

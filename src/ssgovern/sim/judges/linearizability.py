@@ -47,7 +47,10 @@ class TimedOperation(Generic[RequestT, AnswerT]):
 
 
 Model = Callable[[StateT, RequestT, AnswerT | None], StateT | None]
-"""Returns the next state, or None if the answer is impossible. A missing answer is valid."""
+"""A function that returns the state after a request, or None if the answer is impossible.
+
+It must accept a request that has no answer.
+"""
 
 
 class Judgement(NamedTuple):
@@ -97,7 +100,7 @@ class _Search(Generic[StateT, RequestT, AnswerT]):
     def _verdict(self, initial: StateT) -> Verdict:
         answered = self._answered
         seen: dict[tuple[int, StateT], None] = {}
-        # Depth first; the last one pushed is tried first.
+        # The stack of a depth-first search, so the last item pushed is tried first.
         waiting: list[tuple[int, StateT]] = [(0, initial)]
         while waiting:
             placed, state = waiting.pop()

@@ -1,4 +1,4 @@
-"""Checks that sessions never expire early or much too late, and that protection ends.
+"""Checks that sessions expire neither early nor much too late, and mass-expiry protection ends.
 
 Uses its own clock: the node's monotonic time minus simulated pauses. Independent of how the node
 computes deadlines.
@@ -19,7 +19,10 @@ _LATE_MS = 4 * SESSION_TICK_MS
 
 
 class SessionsJudge:
-    """Checks that sessions never expire early (S1) or too late (S2), and protection ends (S3)."""
+    """Checks the expiry of one node's sessions.
+
+    A session must not expire early (S1) or too late (S2), and mass-expiry protection must end (S3).
+    """
 
     def __init__(self, process: Process, config: ServerConfig, fail: Callable[[str], None]) -> None:
         self._process = process
@@ -35,7 +38,7 @@ class SessionsJudge:
         self.expired = 0
 
     def running_ms(self) -> float:
-        """The node's time, without its pauses."""
+        """Return the node's monotonic time, minus the time that it spent paused."""
         now = self._process.monotonic() * 1000.0 if self._paused_at is None else self._paused_at
         return now - self._paused_ms
 

@@ -91,7 +91,7 @@ class _SmallChunkRecovery(WalRecovery):
 
 
 class _SmallChunkWal(Wal):
-    """Recovers in tiny chunks, so that records, proofs and tails cross chunk boundaries.
+    """Recovers in tiny chunks, so that the data that recovery parses crosses chunk boundaries.
 
     Its low rewrite limit also forces recovery to continue in a new segment.
     """
@@ -111,7 +111,7 @@ class _Batch(NamedTuple):
 
 
 class CrashRun:
-    """One run: disks that outlive the processes on them, and a checker that outlives both."""
+    """One fuzz run, which repeatedly crashes and recovers a process on the same disks."""
 
     def __init__(self, seed: int, mutant: StorageMutant = HONEST) -> None:
         self._rng = rng = random.Random(f"storage {seed}")

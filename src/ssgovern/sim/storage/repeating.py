@@ -21,7 +21,7 @@ _EVERYTHING: Final = LogPosition(1 << 32, 1 << 64)
 
 
 class Repeating:
-    """Chooses which entries commit, and rewrites the uncommitted ones."""
+    """Chooses which entries commit, and rewrites the uncommitted ones at the end of the WAL."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Repeating:
         self._snapshotted: dict[int, LogPosition] = {}
         self._requested = False
         self._covered: dict[int, LogPosition] = {}
-        """Shards that need no segment older than `_before`."""
+        """Shards whose entries were rewritten, so that they need no segment before `_before`."""
         self._before = 0
 
     def begin(self, wal: Wal, snapshotted: dict[int, LogPosition]) -> None:

@@ -60,7 +60,7 @@ class ShardTruth:
         self.returned = 0
         """Number of changes whose append has returned."""
         self.returned_count = 0
-        """Length of the log after the returned changes."""
+        """Length of the log after the changes whose append has returned."""
         self.durable = 0
         """Number of durable changes."""
         self._durable_count = 0
@@ -93,7 +93,10 @@ class ShardTruth:
         self.returned_count = len(self.facts)
 
     def note_durable(self) -> None:
-        """Mark all returned changes as durable. Call only when no change is in flight."""
+        """Mark every change whose append has returned as durable.
+
+        Call only when no change is in flight.
+        """
         self.durable = self.returned
         self._durable_count = len(self.facts)
 

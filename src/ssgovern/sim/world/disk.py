@@ -245,7 +245,7 @@ class DiskImage:
         return file
 
     def _all_files(self) -> list[_File]:
-        """All files that have a name, or may have one after a crash, each once."""
+        """Return the distinct files that have a name now, or may have one after a crash."""
         files = [*self._files.values(), *self._durable_files.values()]
         files += [change.file for change in self._name_changes if change.file is not None]
         unique: dict[int, _File] = {}

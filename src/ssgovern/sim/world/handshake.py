@@ -14,7 +14,7 @@ from ssgovern.sim.world.scheduler import Scheduler
 from ssgovern.sim.world.tcp import Endpoint
 from ssgovern.sim.world.trace import TraceKind
 
-# As in Linux: seven packets, and a timeout after 127 seconds.
+# The Linux default, which gives seven SYN packets and a timeout after 127 seconds.
 SYN_RETRIES: Final = 6
 
 

@@ -13,7 +13,7 @@ from typing import Final
 
 from ssgovern.sim.world.scheduler import Scheduler
 
-# Headers of a segment on the wire.
+# The size of a segment's headers on the wire.
 _HEADER_BYTES: Final = 60
 
 
@@ -38,7 +38,7 @@ class LinkLayer:
         self._links: dict[tuple[str, str], Link] = {}
         self.defaults = Link()
         self.loopback = Link(latency=20e-6, jitter=10e-6, bytes_per_second=4e9)
-        # How often a read returns less than has arrived.
+        # The probability that a read returns fewer bytes than have arrived.
         self.split_probability = 0.2
         self.segments = 0
         self._endpoints = 0

@@ -31,8 +31,8 @@ Ts = TypeVarTuple("Ts")
 _get_running_loop: Final = events._get_running_loop
 _set_running_loop: Final = events._set_running_loop
 
-# Finished tasks are pruned when the task list exceeds twice its size after the last pruning by this
-# many tasks.
+# Finished tasks are pruned when the task list grows beyond `2 * n + _TASKS_SLACK`, where `n` is its
+# length after the last pruning.
 _TASKS_SLACK: Final = 256
 
 
@@ -55,7 +55,7 @@ class SimTask(asyncio.Task[T]):
         name: str | None,
         context: Context | None,
     ) -> None:
-        # Must come first: the base constructor hashes the task.
+        # Set the identity first, because the base constructor hashes the task.
         self._identity = loop.process.world.next_identity()
         if name is None:
             name = f"{loop.process.name}-{self._identity}"
@@ -81,7 +81,7 @@ class SimLoop(LoopNetwork):
         super().__init__()
         self.process = process
         self._world = process.world
-        # Safe to cache: the origin changes only at power-on, when all earlier loops are dead.
+        # The origin is safe to cache. It changes only at power-on, when all earlier loops are dead.
         self._clock_origin = process.machine.clock_origin
         self._ready: collections.deque[SimHandle] = collections.deque()
         # Timers that came due while the process was paused.
@@ -102,7 +102,7 @@ class SimLoop(LoopNetwork):
     # Time and callbacks
 
     def time(self) -> float:
-        """Return the monotonic time of this process: with its own origin, at its own rate."""
+        """Return this process's monotonic time, which has its own origin and rate."""
         return self._clock_origin + self._world.now * self.process.clock_rate
 
     def call_soon(
@@ -228,7 +228,7 @@ class SimLoop(LoopNetwork):
         self.call_exception_handler({"message": message, "exception": error, "handle": handle})
 
     def wake(self) -> None:
-        """Continue after a pause: input and output first, then the timers that came due."""
+        """Resume after a pause. Handle I/O first, and then the timers that came due."""
         self._ready.extend(self._overdue)
         self._overdue.clear()
         if self._held:
@@ -274,7 +274,7 @@ class SimLoop(LoopNetwork):
         return False
 
     def set_debug(self, enabled: bool) -> None:
-        """Do nothing: debug mode measures real time."""
+        """Ignore the setting, because asyncio's debug mode depends on real time."""
 
     async def shutdown_asyncgens(self) -> None:
         pass
@@ -353,7 +353,8 @@ class SimLoop(LoopNetwork):
             tasks, self._tasks = self._tasks, []
             for task in tasks:
                 if not task.done():
-                    # Attributes that asyncio checks when a task or future is dropped.
+                    # Clear the flags that make asyncio log a message when a task or future is
+                    # dropped.
                     task._log_destroy_pending = False  # type: ignore[attr-defined]
                     coroutine = task.get_coro()
                     if coroutine is not None:

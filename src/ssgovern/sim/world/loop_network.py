@@ -32,7 +32,7 @@ _HARMLESS_OPTIONS: Final = frozenset(
 
 
 class LoopProcess(Protocol):
-    """A process, as its loop sees it."""
+    """The part of a process's interface that its event loop uses."""
 
     world: Scheduler
     network: Network
@@ -50,7 +50,7 @@ class LoopProcess(Protocol):
 
 
 class LoopNetwork(DescriptorLoop):
-    """Readiness and connection set-up of one loop."""
+    """The part of a simulated loop that opens connections and watches sockets for readiness."""
 
     process: LoopProcess
 
@@ -122,7 +122,10 @@ class LoopNetwork(DescriptorLoop):
         start_serving: bool = True,
         **options: object,
     ) -> base_events.Server:
-        """Listen on a port of this machine; only on loopback if `host` is a loopback name."""
+        """Listen on a port of this machine.
+
+        If `host` is a loopback name, only local connections are accepted.
+        """
         _refuse(options)
         if host is not None and not isinstance(host, str):
             raise NotImplementedError("the simulator binds one host name or all")
@@ -143,7 +146,7 @@ class LoopNetwork(DescriptorLoop):
         sslcontext: None = None,
         server: base_events.Server | None = None,
         *_timeouts: object,
-        # Since Python 3.15.
+        # asyncio passes this argument since Python 3.15.
         context: Context | None = None,
     ) -> None:
         self._add_reader(listener.fileno(), self._accept, protocol_factory, listener, server)
@@ -197,7 +200,7 @@ class LoopNetwork(DescriptorLoop):
 
     @property
     def _selector(self) -> _NoSelector:
-        """Read by a transport's `repr`."""
+        """Return a dummy selector, which the `repr` of an asyncio transport reads."""
         return _NoSelector()
 
     # Descriptor table

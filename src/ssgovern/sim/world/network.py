@@ -45,7 +45,7 @@ class Network(LinkLayer):
         bytes_per_second: float | None = None,
         both: bool = True,
     ) -> None:
-        """Change the given properties of a link, and with `both` of the reverse link too."""
+        """Change the given properties of a link. If `both` is set, change the reverse link too."""
         self._record(source, target, "set")
         for link in self._directions(source, target, both=both):
             link.latency = link.latency if latency is None else latency

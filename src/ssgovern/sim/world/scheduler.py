@@ -107,9 +107,10 @@ class Scheduler:
                 break
 
     def try_advance(self, when: float) -> bool:
-        """Advance to `when` if no other event is due first; on False, the caller must use `at`.
+        """Advance virtual time to `when`, unless another event is due first.
 
-        A fast path: the caller runs its next event inline instead of through the heap.
+        If this returns True, the caller may run its next event inline, which is faster than using
+        the heap. Otherwise it must schedule the event with `at`.
         """
         heap = self._heap
         if heap and heap[0][0] <= when:

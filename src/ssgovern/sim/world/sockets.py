@@ -18,8 +18,8 @@ from ssgovern.sim.world.streams import Bytes
 from ssgovern.sim.world.system import Address, os_error
 from ssgovern.sim.world.tcp import Endpoint, Listener
 
-# Stored but without effect. Keep-alive probes are not simulated: their period is hours, and code
-# that must detect a dead peer sooner sends its own pings.
+# Socket options that are stored but have no effect. Keep-alive probes are not simulated, because
+# their period is hours. Code that must detect a dead peer sooner sends its own pings.
 _HARMLESS_OPTIONS: Final = frozenset(
     {
         (socket.IPPROTO_TCP, socket.TCP_NODELAY),

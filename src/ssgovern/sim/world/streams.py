@@ -27,7 +27,10 @@ class TcpSegment(NamedTuple):
 
 
 class SendStream:
-    """The send buffer. `start` is 0 for the client and 1 for the server."""
+    """The send buffer of a TCP endpoint.
+
+    `start` is the first sequence number, which is 0 for the client and 1 for the server.
+    """
 
     __slots__ = ("_last_queued", "_last_sent", "_limit", "_next", "_unsent", "unacked")
 
@@ -113,7 +116,7 @@ class ReceiveStream:
         self.next = start
         self.is_last_received = False
         self.received = bytearray()
-        # Out-of-order segments, by start.
+        # Out-of-order segments, by their first sequence number.
         self._beyond: dict[int, TcpSegment] = {}
 
     @property

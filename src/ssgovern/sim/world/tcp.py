@@ -28,11 +28,11 @@ from ssgovern.sim.world.streams import Bytes, ReceiveStream, SendStream, TcpSegm
 from ssgovern.sim.world.system import Acceptor, Address, EndpointOwner, os_error
 from ssgovern.sim.world.trace import TraceKind
 
-# Linux's defaults.
+# These three timeouts are the Linux defaults.
 RETRANSMIT_SECONDS: Final = 0.2
 RETRANSMIT_SECONDS_MAX: Final = 120.0
 USER_TIMEOUT_SECONDS: Final = 924.0
-# Segments of one direction never arrive in the same instant.
+# The minimum gap between segments in one direction, so that no two arrive at the same instant.
 _SPACING_SECONDS: Final = 1e-7
 _FIRST_EPHEMERAL_PORT: Final = 32768
 _LOOPBACK_HOSTS: Final = frozenset({"localhost", "127.0.0.1", "::1"})
@@ -46,7 +46,7 @@ class TcpHost:
         self.name = name
         self.number = number
         self.powered = True
-        # Kernel objects, in order of creation.
+        # Listeners and endpoints are kept in order of creation.
         self.listeners: dict[int, Listener] = {}
         self.endpoints: dict[Endpoint, None] = {}
         self._port = _FIRST_EPHEMERAL_PORT
@@ -131,7 +131,7 @@ class Endpoint:
         self.link = network.link(machine.name, remote_machine.name)
         self.return_link = network.link(remote_machine.name, machine.name)
         self.number = network.next_endpoint()
-        # Server side only: the listener that queues this endpoint after the handshake.
+        # The listener that queues this endpoint after the handshake, or None on the client side.
         self._listener = listener
         is_client = listener is None
         self._send = SendStream(0 if is_client else 1)
@@ -141,15 +141,15 @@ class Endpoint:
         self._closed = False
         self._gone = False
         self._error: OSError | None = None
-        # Sending: the retransmission deadline, the next timer event (which rechecks the deadline),
-        # and the time of the last acknowledged progress.
+        # `_due` is the retransmission deadline. `_timer_at` is the time of the next timer event,
+        # which rechecks that deadline. `_progress_at` is when the peer last acknowledged progress.
         self._due = 0.0
         self._timer_at = math.inf
         self._backoff = 0
         self._progress_at = 0.0
         self._user_timeout = USER_TIMEOUT_SECONDS
         self._last_arrival = 0.0
-        # Receiving: acknowledgements are cumulative, so one on the wire at a time will do.
+        # Acknowledgements are cumulative, so it is enough to have one in flight at a time.
         self._ack_on_wire = False
         self._limit_advertised = 0
         self.is_damaging = False
@@ -187,7 +187,7 @@ class Endpoint:
         return taken
 
     def receive(self, count: int) -> bytes:
-        """Return up to `count` bytes, sometimes fewer than are available; empty at EOF."""
+        """Return up to `count` bytes, sometimes fewer than are available. Return b"" at EOF."""
         unread = len(self._receive.received)
         if unread:
             rng, network = self._world.net_rng, self._network
@@ -436,7 +436,7 @@ class Endpoint:
             self._send_reset()
             return
         if self._closed and segment.payload and segment.end > receive.next:
-            # Data for a closed socket: reset, or the peer would keep sending.
+            # Data arrived for a closed socket. Send a reset, or the peer would keep sending.
             self.abort()
             return
         moved = receive.accept(segment)

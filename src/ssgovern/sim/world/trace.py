@@ -53,7 +53,7 @@ _PACKERS: Final = tuple(struct.Struct(f"<dB{count}q").pack for count in range(8)
 
 
 class Trace:
-    """Digest of everything that happened; with `keep`, also the entries themselves."""
+    """Computes a digest of all events. If `keep` is set, it also stores the events."""
 
     def __init__(self, *, keep: bool) -> None:
         self.entries: list[TraceLine] | None = [] if keep else None
@@ -61,7 +61,7 @@ class Trace:
         self._buffer = bytearray()
 
     def add(self, when: float, kind: TraceKind, *values: int, note: str = "") -> None:
-        """Record an event. At most seven values; the note is part of the digest."""
+        """Record an event with at most seven values. `note` is included in the digest."""
         buffer = self._buffer
         buffer += _PACKERS[len(values)](when, kind, *values)
         if note:

@@ -107,7 +107,10 @@ class World(Scheduler):
             self.now = max(self.now, until)
 
     def run_until(self, condition: Callable[[], bool], deadline: float) -> bool:
-        """Run until `condition()` holds, checking after every event; False if it never did."""
+        """Run until `condition()` holds, checking it after every event.
+
+        Return False if it did not hold by `deadline`.
+        """
         if condition():
             return True
         holds = False
