@@ -1,1 +1,1 @@
-"""HTTP: health, metrics and the open API, for people, scripts and monitoring."""
+"""The node's HTTP interface: health checks, metrics, the open API and the console."""

@@ -10,7 +10,7 @@ from pydantic import BaseModel
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A document. `tag` is its ETag, which is the same on every node."""
+    """A complete, non-streaming response. `tag` is its ETag, which is the same on every node."""
 
     body: BaseModel | bytes
     """A model, or an already encoded body."""

@@ -33,14 +33,14 @@ class Backend(Protocol):
 
     @property
     def runtime(self) -> Runtime:
-        """The wall clock, and randomness for secrets."""
+        """The source of wall-clock time and of random bytes for secrets."""
 
     @property
     def gateway(self) -> Gateway:
         """The client for all writes and for requests to other nodes."""
 
     def not_ready(self) -> str:
-        """Return why this node is not ready for clients; empty if it is ready."""
+        """Return why this node is not ready for clients, or an empty string if it is ready."""
 
     def status(self, lately_ms: int = 0) -> native_pb2.StatusResponse:
         """Return the node's status, optionally with recent history. Raises like `registry`."""

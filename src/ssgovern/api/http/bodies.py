@@ -62,10 +62,10 @@ class ServicePage(Body):
     complete: bool = Field(description="false: only the shards that this node holds were read")
 
 
-# A dict, because a page has a thousand: as a model each costs twice as much.
+# A dict for speed: a page can hold a thousand instances, and a model costs twice as much.
 @with_config(ConfigDict(extra="forbid"))
 class Own(TypedDict):
-    """The instance's own values that an operator has overridden; null: not overridden."""
+    """The instance's own values for fields that an operator overrode. Other fields are null."""
 
     weight: float | None
     metadata: dict[str, str] | None
@@ -267,7 +267,7 @@ class Decided(Body):
 
 
 class FailedNode(Body):
-    """A node that did not answer, so that its part is missing."""
+    """A node that did not answer, and whose data is therefore missing from the result."""
 
     node_id: int
     detail: str
@@ -304,7 +304,7 @@ class SessionPage(Body):
 
 
 class FieldChange(Body):
-    """A field before and after; long values are cut."""
+    """The old and new value of a changed field. Long values are truncated."""
 
     name: str
     before: str

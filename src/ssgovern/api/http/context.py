@@ -43,7 +43,7 @@ class Lingering:
         self._kept: dict[Target, tuple[RemoteChanges, asyncio.TimerHandle]] = {}
 
     def keep(self, target: Target, following: RemoteChanges) -> None:
-        """Close a subscription after a delay; close its predecessor for the same target now."""
+        """Close a subscription after a delay. An older one for the same target is closed now."""
         self._drop(target)
         loop = asyncio.get_running_loop()
         timer = loop.call_later(limits.HTTP_FOLLOWED_MS / 1000.0, self._drop, target)

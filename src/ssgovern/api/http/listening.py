@@ -87,6 +87,6 @@ class Listeners:
 
 
 async def left(receive: Receive) -> None:
-    """Return when the client is gone."""
+    """Wait until the client disconnects."""
     while (await receive())["type"] != "http.disconnect":
         pass

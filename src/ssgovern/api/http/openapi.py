@@ -32,7 +32,7 @@ _TAG: dict[str, Json] = {
 
 
 def openapi_document(operations: Iterable[Operation]) -> dict[str, Json]:
-    """Return the document."""
+    """Build the OpenAPI document."""
     described = list(operations)
     answers: dict[type[BaseModel], None] = dict.fromkeys([Problem, *(o.answer for o in described)])
     bodies = dict.fromkeys(o.body for o in described if o.body is not None)

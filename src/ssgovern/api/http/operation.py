@@ -71,7 +71,7 @@ Handle = Callable[[ApiContext, ApiRequest], Awaitable[Answer | Stream]]
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One operation. Parts of `path` in braces are names, percent-encoded."""
+    """One API operation. Segments of `path` in braces are percent-encoded parameters."""
 
     id: str
     path: str
@@ -91,9 +91,9 @@ class Operation:
     made: bool = False
     """Whether the operation responds with 201 when it creates a resource."""
     tagged: bool = False
-    """Responses have an ETag, and a GET honours If-None-Match."""
+    """Whether responses have an ETag. If so, a GET also honours If-None-Match."""
     anywhere: bool = False
-    """Whether the right on at least one service is enough to call the operation.
+    """Whether having the required right on any one service is enough to call the operation.
 
     Results about services are then limited to `ApiRequest.reach`.
     """

@@ -85,7 +85,7 @@ def problem_of(error: SsGovernError, status: int = 0, detail: str = "") -> Probl
 def refusal(
     error: SsGovernError, status: int = 0, detail: str = ""
 ) -> tuple[Problem, dict[str, str]]:
-    """Return the document for a request that failed, and the headers that go with it."""
+    """Return the problem body and the response headers for a failed request."""
     problem = problem_of(error, status, detail)
     headers = {"content-type": PROBLEM_MEDIA_TYPE, "cache-control": "no-store"}
     if problem.status in _TRY_LATER:

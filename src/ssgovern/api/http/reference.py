@@ -35,7 +35,7 @@ th{font-weight:600}td:first-child{white-space:nowrap}
 
 
 def reference_policy() -> str:
-    """Return the content security policy of the page."""
+    """Return the content security policy of the API reference page."""
     digest = base64.b64encode(hashlib.sha256(_STYLE.encode()).digest()).decode()
     return (
         f"default-src 'none'; style-src 'sha256-{digest}'; frame-ancestors 'none'; base-uri 'none'"
@@ -43,7 +43,7 @@ def reference_policy() -> str:
 
 
 def reference_page(operations: Iterable[Operation]) -> bytes:
-    """Return the page."""
+    """Render the API reference page as HTML."""
     described = list(operations)
     links = " ".join(f'<a href="#{each.id}">{escape(each.id)}</a>' for each in described)
     return (

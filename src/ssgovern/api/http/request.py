@@ -54,11 +54,11 @@ class ApiRequest:
     query: BaseModel
     body: BaseModel | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
-    """Keyed by lower-case name; repeated headers are joined by commas."""
+    """The request headers by lower-case name. Repeated headers are joined by commas."""
     scope: Scope = field(default_factory=dict)
     """The ASGI scope, which includes the client's address and the timeout extension."""
     reach: Reach | None = None
-    """The services that the caller may currently see; None: all."""
+    """The services that the caller may currently see, or None if it may see all of them."""
 
     may_read: bool = True
     """Whether the caller may read the service of the request."""
@@ -98,7 +98,7 @@ def headers_of(pairs: Iterable[tuple[bytes, bytes]]) -> dict[str, str]:
 
 
 def cookie_in(headers: Mapping[str, str], name: str) -> str:
-    """Return the value of a cookie; empty: there is none.
+    """Return the value of a cookie, or an empty string if it is missing.
 
     Parsing is lenient, because servers on other ports of this host may set arbitrary cookies.
     """
@@ -267,7 +267,7 @@ def noted(scope: Scope) -> Sequence[Changed]:
 
 
 def wanted_of(body: Ask) -> list[Changed]:
-    """Return a body's requested values for the audit; none if it contains a secret."""
+    """Return the values that a body sets, for the audit. A body with a secret yields none."""
     if not body.in_audit:
         return []
     found: list[Changed] = []
@@ -298,7 +298,7 @@ def names_tag(if_none_match: str, tag: str) -> bool:
 
 
 def wanted_revision(headers: Mapping[str, str]) -> int:
-    """Return the revision that If-Match names; 0: any. Raises InvalidArgumentError."""
+    """Return the revision in If-Match, or 0 if any is accepted. Raises InvalidArgumentError."""
     given = headers.get("if-match", "*").strip()
     if given == "*":
         return 0

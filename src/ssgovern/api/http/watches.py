@@ -16,7 +16,7 @@ from ssgovern.transport.shares import Shares
 
 
 class WaitingRequests:
-    """The waiting requests of one port."""
+    """Tracks and limits the long polls and streams of one port."""
 
     def __init__(self, watches_max: int = limits.HTTP_WATCHES_MAX) -> None:
         self._shares: Shares[str] = Shares(watches_max)
@@ -28,7 +28,10 @@ class WaitingRequests:
 
     @contextmanager
     def one_more(self, wakeup: asyncio.Event, caller: str) -> Iterator[None]:
-        """Count a request during the block; `stop` sets `wakeup`. Raises like `check_room`."""
+        """Count a request as waiting for the duration of the block.
+
+        `wakeup` is set when `stop` is called. Raises the same errors as `check_room`.
+        """
         self.check_room(caller)
         self._waiting[wakeup] = None
         self._shares.acquire(caller)

@@ -104,8 +104,8 @@ def _update(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _get(access: Access, principal: Principal | None, body: bytes) -> None:
-    # Skip decoding if the caller may read every service and the key is not another capability's (no
-    # "@@").
+    # Skip decoding if the caller may read every service and the key names a service. Keys of other
+    # capabilities contain "@@".
     if _has_everywhere(principal, "read") and b"@@" not in body:
         return
     if not _reads_everything(principal):
@@ -138,7 +138,7 @@ def _events(access: Access, principal: Principal | None, body: bytes) -> None:
 
 
 def _check_named(access: Access, principal: Principal | None, key: model_pb2.ServiceKey) -> None:
-    """Require read access to the named service or, if the key names none, to at least one.
+    """Require read access to the named service, or to any one service if none is named.
 
     In the second case the handler filters its results by `NativeConnection.reach`.
     """

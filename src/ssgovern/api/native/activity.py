@@ -56,7 +56,7 @@ class ActivityRequests:
 
     @property
     def waiting(self) -> int:
-        """Requests that wait for an event."""
+        """The number of requests that are waiting for an event."""
         return len(self._waiting)
 
     def read_events(

@@ -36,7 +36,7 @@ def note(
     detail: str = "",
     changes: Sequence[Changed] | Callable[[], Sequence[Changed]] = (),
 ) -> None:
-    """Record a client's request."""
+    """Record a client's request in the audit log."""
     principal = connection.principal
     if principal is None and connection.is_node:
         return

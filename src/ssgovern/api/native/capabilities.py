@@ -51,7 +51,7 @@ class NativeOperation(Generic[R]):
     answer: Callable[[NativeRequest[R]], None]
     """The handler. It calls the request's `reply` or `propose`, or raises."""
     action: str
-    """The required right."""
+    """The right that a caller needs for this operation."""
     about: Callable[[R], model_pb2.ServiceKey] | None = None
     """Returns the key to check the right on.
 

@@ -61,7 +61,7 @@ from ssgovern.wire.frames import (
 )
 from ssgovern.wire.pb import applied_pb2, log_pb2, model_pb2, native_pb2
 
-# Plain ints for values used on every frame: enum attribute access is slower.
+# These values are used on every frame, and plain ints are faster than enum attributes.
 _REQUEST = int(Kind.REQUEST)
 _PUSH = int(Kind.PUSH)
 _RESPONSE = int(Kind.RESPONSE)
@@ -204,7 +204,7 @@ class NativeConnection(FrameConnection):
         self.principal: Principal | None = None
         self.token = ""
         self.nonce = b""
-        """The challenge sent on this connection, which another node's token must answer."""
+        """The challenge sent on this connection. A node must answer it in its token."""
         self.in_flight = 0
         self.subscriptions: dict[int, Target] = {}
         self._subscription_ids = count(1)
@@ -269,7 +269,7 @@ class NativeConnection(FrameConnection):
             )
         session, host = self.session, self.host
         if session is None or session.connection is not self or not self.is_open:
-            # The client sent it before learning that its session had ended.
+            # The client sent this frame before learning that its session had ended.
             return
         host.registry.sessions.touch(session, host.now_ms())
         try:

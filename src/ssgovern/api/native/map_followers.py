@@ -36,7 +36,7 @@ class MapFollowers(Generic[F]):
         self._placement = placement
         self._sent: dict[F, int] = {}
         self._encoded: dict[int, tuple[int, bytes]] = {}
-        """Cache: starting version -> (resulting version, encoded update)."""
+        """Cached (resulting version, encoded update) pairs, keyed by starting version."""
         self._wake = asyncio.Event()
 
     def __len__(self) -> int:

@@ -114,7 +114,7 @@ class PeerConnection(FrameConnection):
         """The peer's hello. Untrusted until `is_proven`."""
         self.advertised_address = advertised_address
         self.is_link = is_link
-        """Whether the peer dialled this node by id, rather than any node at this address."""
+        """Whether the peer dialled this specific node id, rather than just this address."""
         self.proven: Proven | None = None
         self.in_flight = 0
         self.has_received = True
@@ -209,7 +209,7 @@ class PeerConnection(FrameConnection):
         self._write(b"".join(frames))
 
     def reply_error(self, type_: int, request_id: int, error: SsGovernError) -> None:
-        """Refuse a request."""
+        """Send an error response to a request."""
         body = encode(error_to_wire(error))
         self._write(encode_checked_frame(Kind.ERROR, type_, request_id, body))
 

@@ -20,7 +20,7 @@ _REGISTER = int(MessageType.REGISTER)
 
 
 class ReplyTo(Protocol):
-    """The connection a request came on."""
+    """The connection on which a request arrived, and to which its response is sent."""
 
     in_flight: int
 
@@ -28,7 +28,7 @@ class ReplyTo(Protocol):
         """Answer a request."""
 
     def reply_error(self, type_: int, request_id: int, error: native_pb2.Error) -> None:
-        """Refuse a request."""
+        """Send an error response to a request."""
 
 
 class _Reply:
@@ -119,7 +119,7 @@ def encode_result(
 
 
 class DeregisterReply(_WriteReply):
-    """Answers a removal."""
+    """Answers a deregister request."""
 
     __slots__ = ()
 
@@ -193,7 +193,7 @@ class GoodbyeReply(_Reply):
         self._retry = retry
 
     def expect(self, proposals: int) -> None:
-        """Set the number of proposals; with none, respond immediately."""
+        """Set the number of proposals to wait for. If it is 0, respond immediately."""
         self._open += proposals
         if not self._open:
             self._finish()
@@ -219,4 +219,4 @@ class RetryEnd(Protocol):
     """A waiter that retries ending a session if the log rejects the entry."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
-        """As in `Waiter`."""
+        """Do nothing, because an entry that was applied needs no retry."""

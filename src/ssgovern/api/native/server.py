@@ -143,7 +143,7 @@ class NativeServer:
         self.long_readers: dict[NativeConnection, None] = {}
         self.heartbeats = 0
         self.lacking: dict[NativeConnection, None] = {}
-        """Connections with missed pushes to catch up on; drained by the push driver."""
+        """Connections that have missed pushes. The push driver brings them up to date."""
 
     def __len__(self) -> int:
         return len(self._connections)

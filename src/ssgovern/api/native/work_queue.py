@@ -12,10 +12,10 @@ from collections.abc import Callable
 
 
 class WorkQueue:
-    """A FIFO queue with a fixed number of slots per event loop iteration."""
+    """A FIFO queue that lets a fixed number of requests run per event loop iteration."""
 
     def __init__(self, at_once: int = 1) -> None:
-        """`at_once` is the number of slots per iteration."""
+        """`at_once` is the number of requests that may run per event loop iteration."""
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[Callable[[], None]] = deque()
         self._at_once = at_once

@@ -19,7 +19,7 @@ from ssgovern.service.access import check_password, role_names
 from ssgovern.service.audit import Changed
 
 Form = Mapping[str, Sequence[str]]
-"""Form values by field name; a field may repeat."""
+"""Submitted values by field name. A field may have several values."""
 
 FIELDS_MAX = 8 + limits.ACCESS_GRANTS_MAX * 6
 LIFETIMES_DAYS = (7, 30, 90, 365, 0)
@@ -32,7 +32,7 @@ class AccessForm(NamedTuple):
     """A submitted access form."""
 
     kind: str
-    """users, tokens or roles."""
+    """What the form edits: "users", "tokens" or "roles"."""
     name: str
     """The existing user, token or role; empty when creating one."""
     action: str

@@ -76,7 +76,7 @@ async def on_instances(
     outcomes: dict[str, ActionResult] = {}
 
     async def act(id_: str) -> None:
-        # The audit gets an entry for each instance, with its own changes.
+        # Copy the scope, so that each instance gets an audit entry with only its own changes.
         own = {name: value for name, value in scope.items() if name not in (WANTED, CHANGED)}
         error: SsGovernError | None = None
         try:
@@ -115,5 +115,5 @@ async def transfer(gateway: Gateway, language: Language, shard: int, to: int) ->
 
 
 def _decided(language: Language, sentence: str, key: str, **values: object) -> str:
-    """Return the controller's English sentence, or a translation that omits its reason."""
+    """Describe the controller's decision. Only the English text includes the reason."""
     return sentence if language == "en" else say(language, key, **values)

@@ -27,7 +27,7 @@ _KEPT = "public, max-age=31536000, immutable"
 
 @dataclass(frozen=True, slots=True)
 class Asset:
-    """One file."""
+    """A static file, ready to be served."""
 
     address: str
     media_type: str
@@ -36,7 +36,7 @@ class Asset:
 
 
 class Assets:
-    """All files, read and compressed once."""
+    """Serves the static files, which are read and compressed only once."""
 
     def __init__(self) -> None:
         self._by_name: dict[str, Asset] = {}

@@ -41,11 +41,11 @@ class ConsoleCall(NamedTuple):
     scope: Scope
     queries: QueryCache
     who: Principal | None = None
-    """None if access control is off or the path is public."""
+    """The caller, or None if access control is off or the path is public."""
 
 
 def query_of(text: str) -> dict[str, str]:
-    """Return the parameters of a query; none if it is malformed."""
+    """Parse a query string. A malformed one yields no parameters."""
     try:
         return dict(parse_qsl(text, errors="strict", max_num_fields=limits.HTTP_QUERY_PAIRS_MAX))
     except (UnicodeDecodeError, ValueError):

@@ -30,7 +30,7 @@ Subscribers report their position with heartbeats, so a lag of a second or two i
 
 
 def sessions(renderer: Renderer, page: SessionPage | SsGovernError, names: dict[int, str]) -> View:
-    """The page of sessions."""
+    """Build the view of the sessions page."""
     view = View()
     found = () if isinstance(page, SsGovernError) else page.sessions
     fault = renderer.fault(page) if isinstance(page, SsGovernError) else ""
@@ -109,7 +109,7 @@ def audit(
     who: str,
     after: str,
 ) -> View:
-    """A page of the audit log, optionally filtered by caller."""
+    """Build one page of the audit log, optionally filtered by caller."""
     view = View()
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     page = AuditPage(()) if isinstance(found, SsGovernError) else found
@@ -150,7 +150,7 @@ def access(
     wanted: str,
     me: str,
 ) -> View:
-    """The page of users, tokens and roles, filtered by the text `wanted`."""
+    """Build the page of users, tokens and roles, filtered by the text `wanted`."""
     view = View()
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     state = access_pb2.AccessChanged() if isinstance(found, SsGovernError) else found.state

@@ -120,7 +120,7 @@ class ConsoleGate(Protocol):
 
 
 class Console:
-    """The application. Without a `gate` (tests only) everything is allowed."""
+    """The console's ASGI application. Without a `gate` (tests only), everything is allowed."""
 
     def __init__(
         self,
@@ -532,7 +532,7 @@ class Console:
 
 @cache
 def _nav() -> tuple[tuple[str, str], ...]:
-    """Return the entries of the menu, each with its address."""
+    """Return the menu entries with their URLs."""
     names = ("services", *(each.menu for _, each in extensions()), *_MENU)
     return (("overview", "/"), *((name, f"/{name}") for name in names))
 

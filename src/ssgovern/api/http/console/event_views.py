@@ -20,7 +20,7 @@ from ssgovern.errors import SsGovernError
 
 SHOWN, SHOWN_MAX = 100, 500
 _ALIKE_MS = 60_000
-"""Similar decisions within this time share one line."""
+"""Similar controller decisions within this interval are merged into one timeline item."""
 _CHOICES: Mapping[str, tuple[EventKind, ...]] = {
     "": (),
     "came": (EventKind.REGISTERED, EventKind.REPLACED),
@@ -79,7 +79,7 @@ class EventSelection(NamedTuple):
     kind: str = ""
     begins: str = ""
     ends: str = ""
-    """Local time, in the format of a `datetime-local` input."""
+    """The end of the time range, in local time and in the format of a `datetime-local` input."""
     zone: int = 0
     """Minutes from local time to UTC."""
     more: bool = False
@@ -122,7 +122,7 @@ class EventSelection(NamedTuple):
 
     @property
     def with_cluster(self) -> bool:
-        """Whether decisions about the cluster are wanted, too."""
+        """Whether the filter includes the controller's decisions about the cluster."""
         return self.kind in ("cluster", "all")
 
     @property
@@ -160,7 +160,7 @@ def events(
     names: Mapping[int, str],
     wanted: EventSelection,
 ) -> View:
-    """The page of events."""
+    """Build the view of the events page."""
     view = View()
     fault = renderer.fault(page) if isinstance(page, SsGovernError) else ""
     found = () if isinstance(page, SsGovernError) else page.events

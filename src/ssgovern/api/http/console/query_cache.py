@@ -91,7 +91,7 @@ class QueryCache:
     async def instances(
         self, text: str, namespace: str, reach: Reach | None
     ) -> Instances | SsGovernError:
-        """Search all shards; return the first instances with a text in their id or address."""
+        """Search all shards; return the first instances whose id or address contains the text."""
         request = native_pb2.FindInstancesRequest(
             text=text,
             namespace=namespace,

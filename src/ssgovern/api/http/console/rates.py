@@ -27,7 +27,7 @@ class Point(NamedTuple):
     time_ms: int
     changes_per_s: float
     push_ms_p50: float | None
-    """None: nothing was pushed."""
+    """The median push latency, or None if nothing was pushed."""
     push_ms_p99: float | None
 
 

@@ -26,12 +26,12 @@ from ssgovern.model import ServiceKey, instance_id
 
 @dataclass(slots=True)
 class View:
-    """The changing parts of a page: pieces of HTML by their ids, and tables as lists of ids."""
+    """A page's live-updated parts: HTML fragments by id, and tables as lists of row ids."""
 
     pieces: dict[str, str] = field(default_factory=dict)
     lists: dict[str, list[str]] = field(default_factory=dict)
     points: dict[str, list[tuple[int, float | None]]] = field(default_factory=dict)
-    """Charts: pairs of time and value, oldest first."""
+    """The points of each chart, as (time, value) pairs, oldest first."""
 
 
 class _Compiled(BytecodeCache):
@@ -130,7 +130,7 @@ class Renderer:
         return self._environment.get_template(f"{name}.html").render(**values)
 
     def piece(self, macro: str, *values: object) -> Markup:
-        """Render one piece of a page."""
+        """Render one HTML fragment of a page."""
         [make] = (
             getattr(each.module, macro) for each in self._pieces if hasattr(each.module, macro)
         )
@@ -149,12 +149,12 @@ def part(name: str) -> str:
 
 
 def service_url(key: ServiceKey) -> str:
-    """Return the address of a service's page."""
+    """Return the URL of a service's page."""
     return f"/services/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
 
 
 def instance_url(key: ServiceKey, instance_id: str, action: str) -> str:
-    """Return the address of an action."""
+    """Return the URL of an action on an instance."""
     return f"/do{service_url(key)}/{part(instance_id)}/{action}"
 
 

@@ -77,7 +77,7 @@ class ClusterSummary:
         self.statuses: dict[NodeId, native_pb2.StatusResponse] = {}
         """The status of each node that answered."""
         self.unreachable: dict[NodeId, SsGovernError] = {}
-        """Why a node did not answer."""
+        """The error for each node that did not answer."""
         self.rates = Rates()
         self.cluster = native_pb2.ClusterStatusResponse()
 
@@ -87,7 +87,9 @@ class ClusterSummary:
     # --- collecting ------------------------------------------------------------------------
 
     async def collect(self, now_ms: int, timeout_s: float | None = None) -> None:
-        """Refresh the summary, rate-limited. After `timeout_s`, other nodes' old data is kept.
+        """Refresh the summary, unless it is still recent.
+
+        If other nodes do not respond within `timeout_s`, their previous data is kept.
 
         Raises the errors of `Backend.registry`.
         """
@@ -190,7 +192,7 @@ class ClusterSummary:
             self._remote, self._lines = found, None
 
     async def _list(self, node_id: NodeId, shards: list[ShardId]) -> list[ServiceCounts]:
-        """Return the services that a node has in some shards."""
+        """Fetch a node's services in the given shards."""
         found: list[ServiceCounts] = []
         mask = mask_to_wire(mask_of(shards))
         for namespace in await self._namespaces_at(node_id):
@@ -307,7 +309,7 @@ class ClusterSummary:
         return lines[first:last]
 
     def totals(self) -> ClusterTotals:
-        """Return the sums."""
+        """Return the cluster-wide totals."""
         statuses = list(self.statuses.values())
         lines = self.lines
         return ClusterTotals(

@@ -57,7 +57,7 @@ class TableQuery:
 
 T = TypeVar("T")
 Orders = Mapping[str, Callable[[T], Any]]
-"""Sort keys by column: the rows that matter most come first."""
+"""The sort key function of each column. Each puts the most important rows first."""
 
 
 def _ordered(found: list[T], sort: str, orders: Orders[T]) -> list[T]:
@@ -70,7 +70,7 @@ def _ordered(found: list[T], sort: str, orders: Orders[T]) -> list[T]:
 
 @dataclass(frozen=True, slots=True)
 class NodeLine:
-    """A node, as pages show it."""
+    """The data that pages display for one node."""
 
     id: int
     name: str
@@ -94,7 +94,7 @@ class NodeLine:
 
 
 def node_lines(renderer: Renderer, summary: ClusterSummary) -> list[NodeLine]:
-    """Return all nodes."""
+    """Return the display data of every node."""
     cluster = summary.cluster
     alone = len(cluster.nodes) <= 1 and not cluster.controller_id
     lags: Counter[int] = Counter()
@@ -141,7 +141,7 @@ def node_names(summary: ClusterSummary) -> dict[int, str]:
 
 
 def overview(renderer: Renderer, summary: ClusterSummary) -> View:
-    """The overview page. A filtered summary omits nodes and charts."""
+    """Build the overview page. Nodes and charts are omitted if the summary is filtered."""
     view = View()
     nodes = node_lines(renderer, summary)
     lines = summary.lines
@@ -246,7 +246,7 @@ def services(
     filters: TableQuery,
     instances: Instances | SsGovernError | None = None,
 ) -> View:
-    """A page of the list of services, and the instances that were found."""
+    """Build one page of the service list, including any instances that the search found."""
     found = summary.of_namespace(filters.ns)
     if filters.q:
         wanted = filters.q.casefold()
@@ -395,7 +395,7 @@ def service(
     found: ServiceDetail,
     filters: TableQuery,
 ) -> View:
-    """A service with its instances."""
+    """Build the view of a service and its instances."""
     view = View()
     timeline: list[object] = []
     view.pieces["timeline"] = renderer.piece(
@@ -441,7 +441,7 @@ def service(
 
 
 def cluster(renderer: Renderer, summary: ClusterSummary) -> View:
-    """Nodes, and the shards that each has."""
+    """Build the view of the cluster's nodes and their shards."""
     view = View()
     nodes = node_lines(renderer, summary)
     names = node_names(summary)

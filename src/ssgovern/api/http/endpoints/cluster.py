@@ -14,11 +14,11 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 _COMMAND_MS = 15_000
-"""Long enough for a controller election and a commit to the metadata log."""
+"""The command timeout, long enough for a controller election and a metadata log commit."""
 
 
 async def status(context: ApiContext, _request: ApiRequest) -> Answer:
-    """Return the cluster at a glance."""
+    """Return a summary of the cluster's status."""
     found = context.backend.cluster_status(shards=False)
     body = bodies.Cluster(
         cluster_id=found.cluster_id.hex(),

@@ -76,7 +76,8 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
         body.timeout_ms,
         deregister=body.deregister,
     )
-    # A caller that may not read the service gets numbers only, and no subscriber's name or address.
+    # A caller without read access to the service gets only counts, not the subscribers' names or
+    # addresses.
     lacking = delivery.lacking[: limits.HTTP_PAGE_DEFAULT] if request.may_read else ()
     return Answer(
         bodies.Drained(

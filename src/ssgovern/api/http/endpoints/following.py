@@ -79,7 +79,7 @@ class _Source(Protocol):
         """Whether more changes remain than the last `read` returned."""
 
     async def read(self, known: Known) -> ChangeBatch:
-        """Return the changes since `known`. Raises if all shards stay unreadable for long."""
+        """Return the changes since `known`. Raises if no shard is readable for too long."""
 
     def following(self) -> AbstractAsyncContextManager[None]:
         """Enable change notifications for the duration of the block.
@@ -150,7 +150,7 @@ class _PrimaryChanges:
         self._all_read_s = -_REFRESH_S
         self._behind_since_s: float | None = None
         self._was_current = False
-        """Whether notifications covered all shards at the last read."""
+        """Whether change notifications were active for all shards at the last read."""
 
     @property
     def is_behind(self) -> bool:

@@ -54,7 +54,7 @@ def secret_of(token: str) -> bytes:
 
 
 def shown(headers: Mapping[str, str]) -> bytes | None:
-    """Return the secret of the lease in a request's headers; None: there is none."""
+    """Return the lease secret from a request's headers, or None if there is none."""
     token = headers.get(HEADER)
     return None if token is None else secret_of(token)
 
@@ -123,7 +123,7 @@ def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
 
 
 def _registrar(context: ApiContext) -> Registrar:
-    """Return a registrar that renews without a round trip where this node is the primary."""
+    """Return a registrar that renews leases locally in shards whose primary is this node."""
 
     def renew_locally(
         key: ServiceKey, request: native_pb2.RenewRequest

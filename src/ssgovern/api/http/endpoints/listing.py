@@ -41,7 +41,7 @@ _TOKEN_SEPARATOR = " "
 
 
 class PageSource(Protocol):
-    """Where pages of services come from."""
+    """A source of service list pages: this node, or the primaries."""
 
     async def page(
         self, request: native_pb2.ListServicesRequest
@@ -302,7 +302,7 @@ async def namespaces(context: ApiContext, api_request: ApiRequest) -> Answer:
 async def _of_all_nodes(
     context: ApiContext, request: native_pb2.NamespacesRequest
 ) -> tuple[list[str], bool]:
-    """Merge the namespaces of all responding nodes; replicas cover for failed ones.
+    """Merge the namespaces of all responding nodes. A failed node's replicas stand in for it.
 
     Raises a failed node's error if no in-sync copy of one of its shards responded.
     """

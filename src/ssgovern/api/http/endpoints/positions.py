@@ -24,7 +24,7 @@ _RAW_BYTES_MAX = 64 << 10
 
 
 def nothing_known() -> Known:
-    """Return the positions of a new reader."""
+    """Return the shard positions of a reader that has not read anything yet."""
     return {ShardId(shard): ORIGIN for shard in range(SHARDS)}
 
 

@@ -206,7 +206,7 @@ class _Filter:
 
 
 def _first_of(token: str, tag: str) -> int:
-    """Return the offset in a page token. Raises if the service has changed since."""
+    """Return the offset in a page token. Raises if the service changed after it was issued."""
     if not token:
         return 0
     of, _, first = token.rpartition(".")
@@ -268,7 +268,7 @@ async def instance(context: ApiContext, request: ApiRequest) -> Answer:
 async def find_instance(
     context: ApiContext, key: ServiceKey, instance_id: str, *, fresh: bool
 ) -> model_pb2.Instance | None:
-    """Return an instance of a service, from here or from its primary; None: there is none."""
+    """Read an instance locally or from its shard's primary; return None if it does not exist."""
     if is_here(context, key, fresh=fresh):
         service = context.backend.registry.state_of(key).services.get(key)
         entry = None if service is None else service.instances.get(instance_id)

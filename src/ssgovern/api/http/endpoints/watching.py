@@ -77,7 +77,7 @@ def position_in(text: str) -> LogPosition:
 
 
 class Waker:
-    """A waiting request in the role of a subscriber (`service.push.PushReceiver`).
+    """Subscribes to pushes on behalf of a waiting request (see `service.push.PushReceiver`).
 
     It discards pushed frames: they only wake the request, which then reads the state.
     """

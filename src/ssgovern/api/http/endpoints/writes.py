@@ -98,7 +98,7 @@ async def _register(
 
 
 def _condition(request: ApiRequest) -> native_pb2.Condition | None:
-    """Return the registration's condition from If-Match or If-None-Match."""
+    """Return the registration's precondition, from If-Match or If-None-Match."""
     revision = wanted_revision(request.headers)
     absent = wants_absent(request.headers)
     if "if-match" in request.headers:
@@ -174,7 +174,7 @@ def target_of(request: ApiRequest) -> InstanceRef:
 
 @contextmanager
 def changing(gateway: Gateway, scope: Scope, target: InstanceRef) -> Iterator[Registrar]:
-    """Yield a registrar that records changes for the audit; map failed conditions to 412."""
+    """Yield a registrar that records changes for the audit. Failed preconditions become 412."""
     try:
         yield Registrar(
             gateway,
@@ -200,7 +200,7 @@ async def change(
 
 
 async def deregister(context: ApiContext, request: ApiRequest) -> Answer:
-    """Remove an instance. If there is none, that is an error only with If-Match."""
+    """Remove an instance. A missing instance is an error only if the request has If-Match."""
     target = target_of(request)
     with changing(context.backend.gateway, request.scope, target) as registrar:
         answer = await registrar.deregister(target)

@@ -23,7 +23,7 @@ class _Failed(NamedTuple):
     times: int
     last_ms: int
     until_ms: int
-    """When the count resets."""
+    """The time at which the failure count resets."""
 
 
 _NONE = _Failed(0, 0, 0)
@@ -41,8 +41,8 @@ class Attempts:
     def begin(self, user: str, origin: str, now_ms: int, *, is_known: bool = False) -> list[_Key]:
         """Count an attempt as failed in advance, so that concurrent ones cannot evade the limit.
 
-        `is_known`: the user has logged in from this browser before. Return the keys that were
-        counted. Raises TooManyAttemptsError while throttled.
+        `is_known` says whether the user has logged in from this browser before. Return the keys
+        that were counted. Raises TooManyAttemptsError while throttled.
         """
         user = user[: limits.ACCESS_NAME_BYTES_MAX]
         origin = counted_as(origin)
@@ -61,7 +61,7 @@ class Attempts:
         self._failed.pop(keys[0], None)
 
     def take_back(self, keys: list[_Key]) -> None:
-        """Undo the count of an attempt, for example if no password was compared."""
+        """Stop counting an attempt as failed, for example if its password was never checked."""
         for key in keys:
             found = self._failed.get(key, _NONE)
             if found.times > 1:

@@ -53,7 +53,10 @@ _POLICY = (
 )
 _WRONG = "name or password is wrong"
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
-"""Matches same-origin paths. Excludes `//host`, `/\\host` and `/<tab>/host`, which are not."""
+"""Matches same-origin paths.
+
+Excludes `//host`, `/\\host` and `/<tab>/host`, which browsers resolve to another host.
+"""
 
 
 class PasswordVerifier(Protocol):
@@ -95,7 +98,7 @@ class Gate:
         secure: bool,
         audit: Audit | None = None,
     ) -> None:
-        """`secure`: browsers use TLS, so the cookie is marked Secure."""
+        """Set `secure` if browsers connect over TLS, to mark the log-in cookie as Secure."""
         self.access = access
         self._passwords = passwords
         self._wall_ms = wall_ms
@@ -209,14 +212,15 @@ class Gate:
         """Audit a write or a denied request. Successful lease renewals are not audited."""
         method = scope["method"]
         refused = isinstance(error, (UnauthenticatedError, PermissionDeniedError))
-        # `_note_log_in` audits log-ins, because it knows the user.
+        # Skip log-ins here: `_note_log_in` audits them, because it knows the user name.
         done = path == LOGIN_PATH or path.startswith(REVIEWS) or _is_renewal(path)
         reads = method in ("GET", "HEAD") or done
         if self._audit is None or (reads and not refused):
             return
         principal: Principal | None = scope.get(WHO)
         if WHO not in scope and not isinstance(error, UnauthenticatedError):
-            # Rejected before authentication, for example for an unknown path.
+            # The request was rejected before authentication (for example, for an unknown path), so
+            # try to identify the caller now.
             with suppress(UnauthenticatedError, UnavailableError):
                 principal = self.who(headers_of(scope["headers"]))
         if path == LOGOUT_PATH and principal is None and error is None:
@@ -338,7 +342,7 @@ class Gate:
         self._attempts.was_right(attempt)
 
     def _page(self, status: int, fault: str, page: str) -> Reply:
-        """Return the bilingual log-in form, which redirects to `page`."""
+        """Return the bilingual log-in form. A successful log-in redirects to `page`."""
         style = f'<link rel="stylesheet" href="{self.stylesheet}">' if self.stylesheet else ""
         alert = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
         html = (

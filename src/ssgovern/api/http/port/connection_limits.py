@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class ConnectionTable(Generic[T]):
-    """The connections of one port."""
+    """Tracks the state of each connection of one port, and selects connections to evict."""
 
     def __init__(self, connections_max: int, spare: int) -> None:
         """`spare` connections beyond the limit may be open, so that health checks get through."""
@@ -54,7 +54,7 @@ class ConnectionTable(Generic[T]):
         return [*self.idle, *self.receiving, *self.busy, *self.leaving]
 
     def is_at_work(self, connection: T) -> bool:
-        """Return whether a request has begun to arrive and is not answered."""
+        """Return whether a connection is receiving or handling a request."""
         return connection in self.busy or connection in self.receiving
 
     def on_opened(self, connection: T, address: str) -> None:
@@ -63,7 +63,7 @@ class ConnectionTable(Generic[T]):
         self._rest(connection)
 
     def on_request(self, connection: T) -> None:
-        """A request has begun to arrive."""
+        """Record that a request has begun to arrive on a connection."""
         if connection in self.idle:
             self._unlist(connection)
             self.receiving[connection] = None
@@ -90,7 +90,7 @@ class ConnectionTable(Generic[T]):
             self._rest(connection)
 
     def on_closed(self, connection: T) -> None:
-        """A connection is gone."""
+        """Remove a closed connection."""
         self._unlist(connection)
         self.leaving.pop(connection, None)
         self._addresses.pop(connection, None)
@@ -123,11 +123,11 @@ class ConnectionTable(Generic[T]):
 
     @property
     def is_crowded(self) -> bool:
-        """Whether even the spare connections for health checks are exceeded."""
+        """Whether the connections exceed the limit plus the spare slots for health checks."""
         return self._staying > self.connections_max + self._spare
 
     def first_to_go(self, connection: T) -> T | None:
-        """Return the connection to evict in favour of this one; None: all others are busy."""
+        """Return a connection to evict in favour of this one, or None if all others are busy."""
         own = self._idle_at.get(self._addresses[connection], {})
         has_most = 2 * len(own) > len(self.idle)
         for waiting in (own if has_most else self.idle, self.idle, self.receiving):

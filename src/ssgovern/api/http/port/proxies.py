@@ -28,7 +28,7 @@ class ProxySettings:
 
     @property
     def host(self) -> str:
-        """The host of the public address; empty: none is configured."""
+        """The host of the public address, or an empty string if none is configured."""
         return urlsplit(self._origin).hostname or ""
 
     @property

@@ -33,7 +33,7 @@ class _Place(Generic[T]):
 
 
 class Routes(Generic[T]):
-    """A table of paths."""
+    """A routing table that matches request paths against patterns."""
 
     def __init__(self) -> None:
         self._root: _Place[T] = _Place()

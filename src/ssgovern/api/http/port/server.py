@@ -70,11 +70,11 @@ class Bounds(NamedTuple):
 
 
 class _Refused(Exception):  # noqa: N818 - it unwinds a parser, and is no error of ours
-    """Raised through the parser to end a connection."""
+    """Raised from a parser callback to abort parsing and end the connection."""
 
 
 class HttpServer:
-    """One HTTP port. `start` it once, `stop` it from the same loop."""
+    """Serves one HTTP port. Call `start` once, and `stop` from the same event loop."""
 
     def __init__(
         self,
@@ -115,7 +115,7 @@ class HttpServer:
         self._sweeping: asyncio.TimerHandle | None = None
         self._stopping = False
         self.refused = 0
-        """Connections ended because of a limit."""
+        """The number of connections that were closed for exceeding a limit."""
 
     def __len__(self) -> int:
         return len(self.room)
@@ -234,7 +234,7 @@ class HttpServer:
 
 
 class HttpConnection(HttpToolsProtocol):
-    """One connection: uvicorn's protocol with limits."""
+    """One HTTP connection. Adds size limits and deadlines to uvicorn's protocol."""
 
     def __init__(self, host: HttpServer, config: Config, state: ServerState) -> None:
         super().__init__(config, state, {})
@@ -256,9 +256,9 @@ class HttpConnection(HttpToolsProtocol):
         """Whether the current request asks for a protocol upgrade."""
         self._refusal: tuple[SsGovernError, int] | None = None
         self._discarded_bytes: int | None = None
-        """Bytes received after the refusal; None: the connection was not refused."""
+        """Bytes discarded since the connection was refused, or None if it was not refused."""
         self._is_receiving = False
-        """A request has arrived in part."""
+        """Whether a request has been partly received."""
         self.is_spare = False
         """Whether this connection uses one of the last free file descriptors.
 
@@ -348,7 +348,7 @@ class HttpConnection(HttpToolsProtocol):
             self.transport.abort()
 
     def _on_receiving(self) -> None:
-        """A part of a request has arrived."""
+        """Record that part of a request has arrived."""
         if not self._is_receiving:
             self._is_receiving = True
             if self._is_idle:
