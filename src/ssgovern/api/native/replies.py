@@ -219,4 +219,4 @@ class RetryEnd(Protocol):
     """A waiter that retries ending a session if the log rejects the entry."""
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
-        """Do nothing, because an entry that was applied needs no retry."""
+        """Handle the outcome of the proposal to end the session."""
