@@ -130,8 +130,9 @@ class Candidate:
             entries=found.entries,
             settings=SETTINGS,
         )
-        if tuple(raft.log.config.all_voters()) == (me.node_id,):
-            # No other node can lead, so there is no election timeout to wait for.
+        if tuple(raft.log.config.all_voters()) == (me.node_id,) and not config.cluster.join:
+            # No other node can lead, so there is no election timeout to wait for. A node with
+            # `cluster.join` waits, to dial those nodes and report if they are of another cluster.
             raft.campaign()
         settings = settings_at_founding(config, len(voters))
         return cls(me, raft, storage, runtime, metadata, links, settings, inherited, on_role)
