@@ -26,7 +26,7 @@ from ssgovern.node.config.keys import (
     StorageConfig,
 )
 from ssgovern.node.node import Node, NodeReady
-from ssgovern.node.server import open_http
+from ssgovern.node.server import open_http, serve_protocols
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.service.node_tokens import NodeTokens
@@ -271,7 +271,13 @@ async def serving(config: ServerConfig, runtime: Runtime) -> AsyncIterator[Stage
     """Run a node for as long as the context lasts, then stop it and check its invariants."""
     loop = asyncio.get_running_loop()
     ready: asyncio.Future[NodeReady] = loop.create_future()
-    node = Node(config, runtime, on_ready=ready.set_result, open_http=open_http)
+    node = Node(
+        config,
+        runtime,
+        on_ready=ready.set_result,
+        open_http=open_http,
+        serve_protocols=serve_protocols,
+    )
     task = loop.create_task(node.run())
     task.add_done_callback(lambda _: ready.cancel())
     try:

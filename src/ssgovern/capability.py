@@ -20,7 +20,10 @@ from ssgovern.errors import ConfigError
 
 ENTRY_POINTS = "ssgovern.capabilities"
 """The entry point group in which packages register capabilities."""
-_BUILT_IN = ("ssgovern.capabilities.registry", "ssgovern.capabilities.configuration")
+_BUILT_IN = tuple(
+    f"ssgovern.capabilities.{folder}"
+    for folder in ("registry", "configuration", "nacos", "eureka", "consul", "dns")
+)
 _NAME = re.compile("[a-z][a-z0-9-]{0,31}")
 
 
@@ -45,6 +48,15 @@ class Capability:
     service: str = ""
     """The class of the capability's per-node service, constructed with the node's
     `service.registry.RegistryService`.
+    """
+    settings: str = ""
+    """The class of the capability's section in a node's configuration (`node.config.keys.Section`).
+    The section has the capability's name.
+    """
+    serve: str = ""
+    """An asynchronous context manager that serves the protocol of another registry on the port in
+    `settings` (`node.config.keys.ProtocolSection`). It receives an
+    `api.foreign.context.ProtocolContext` and the settings.
     """
     configure: str = ""
     """A function called before the node starts serving, with the service, the

@@ -628,3 +628,21 @@ SHARD_TRANSFERS_MAX = 2
 """Concurrent snapshot transfers to replicas."""
 SHARD_INSTALL_RETRY_MS = 1_000
 """Pause before a snapshot that did not fit on the disk is tried again."""
+
+# --- the protocols of other registries ---------------------------------------------------------
+
+FOREIGN_PARAMETERS_MAX = 256
+"""Pairs in one query or form."""
+FOREIGN_TICKET_CHARS_MAX = 512
+FOREIGN_FOLLOWED_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
+"""Services and groups that one node copies. Beyond it, the least recently read is dropped."""
+FOREIGN_GROUPS_MAX = 256
+"""Whole groups among them. Each costs a subscription on every node."""
+FOREIGN_UNUSED_MS = 240_000
+"""How long a copy is kept without a read."""
+FOREIGN_LOAD_MS = 4_000
+"""How long the first read of a service or group waits for its lists."""
+FOREIGN_OWN_WRITE_MS = 1_000
+"""How long a read waits for a write that went through the same node."""
+FOREIGN_CLOCK_AHEAD_MS = 60_000
+"""How far the clock of another node may be ahead of this one's."""

@@ -16,8 +16,9 @@ from google.protobuf.message import Message
 from ssgovern import limits
 from ssgovern.api.remote_changes import RemoteChanges
 from ssgovern.client.connecting.session import ClientSession
-from ssgovern.client.following.view import PositionView
+from ssgovern.client.following.view import PositionView, ServiceView
 from ssgovern.client.following.watch import Target
+from ssgovern.client.following.watches import Watches
 from ssgovern.client.operating import all_nodes
 from ssgovern.client.operating.audit import AuditPage, audit_page
 from ssgovern.client.registry import Registry
@@ -38,8 +39,8 @@ class Gateway:
     def __init__(self, connect: Callable[[], Registry]) -> None:
         self._connect = connect
         self._registry: Registry | None = None
-        self._listener: Registry | None = None
-        """A second client, for change notifications. It tracks log positions, not instances."""
+        self._followers: dict[type[ServiceView], Registry] = {}
+        """Further clients that only subscribe, one for each kind of view."""
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
@@ -75,14 +76,18 @@ class Gateway:
 
     async def notifications(self, target: Target, reach: Reach | None = None) -> RemoteChanges:
         """Subscribe to change notifications for a service or pattern. Raises like `registry`."""
+        return RemoteChanges(await self.watches(PositionView), target, reach)
+
+    async def watches(self, view: type[ServiceView]) -> Watches:
+        """Return the watches of a client that keeps this kind of view. Raises like `registry`."""
         async with self._opening:
             self._check_open()
-            if self._listener is None:
-                listener = self._connect()
-                listener._watches.view_of = PositionView
-                await listener.open()
-                self._listener = listener
-            return RemoteChanges(self._listener._watches, target, reach)
+            if view not in self._followers:
+                follower = self._connect()
+                follower._watches.view_of = view
+                await follower.open()
+                self._followers[view] = follower
+            return self._followers[view]._watches
 
     async def _open(self) -> Registry:
         async with self._opening:
@@ -98,10 +103,10 @@ class Gateway:
             raise ShuttingDownError("this node is stopping")
 
     async def close(self) -> None:
-        """Close both clients. Safe to call if they were never opened."""
+        """Close all clients. Safe to call if they were never opened."""
         self._closed = True
         async with self._opening, TaskGroup() as tasks:
-            for client in (self._registry, self._listener):
+            for client in (self._registry, *self._followers.values()):
                 if client is not None:
                     tasks.create_task(client.close())
 

@@ -44,6 +44,10 @@ def banner(config: ServerConfig, ready: NodeReady, source: str) -> str:
         **({"cluster": _part(config, ready)} if config.is_clustered else {}),
         **({"tls": _tls(config)} if config.tls.cert else {}),
         **({"console": _console(config)} if config.http.port else {}),
+        **{
+            name: instance_id(section.hosts[0], section.port)
+            for name, section in config.protocols.items()
+        },
         "data": str(Path(config.data_dir).resolve()),
         "durability": durability,
         "recovered": found,

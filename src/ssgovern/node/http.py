@@ -75,7 +75,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
     server = HttpServer(
         front,
         runtime.wall_ms,
-        Bounds(connections_max=_connections_max(whole, node.descriptors.most)),
+        Bounds(connections_max=connections_max(whole, node.descriptors.most)),
         node.descriptors,
         outside,
         front.body_bytes_max,
@@ -87,6 +87,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         parts.append(TlsMetrics(tls))
     parts.append(ShardMetrics(node))
     parts.append(lambda: _of_capabilities(node))
+    parts.append(lambda: _of_protocols(node))
     parts.append(ProcessMetrics(runtime.wall_ms() / 1000.0, node.resident_bytes))
     backend.show(Metrics(*parts))
     try:
@@ -105,7 +106,7 @@ def _names(config: ServerConfig) -> tuple[str, ...]:
     return tuple(map(folded, (*config.http.hosts, *config.listen.hosts, advertised)))
 
 
-def _connections_max(config: ServerConfig, descriptors: int) -> int:
+def connections_max(config: ServerConfig, descriptors: int) -> int:
     """Return `connections_max`, capped at half the file descriptor limit.
 
     Idle HTTP connections must not starve native clients of descriptors.
@@ -118,6 +119,18 @@ def _of_capabilities(node: Node) -> Families:
     if node.listening:
         for capability, families in with_piece("metrics"):
             yield from families(node.server.services[capability.name])
+
+
+def _of_protocols(node: Node) -> Families:
+    if not node.protocol_responses:
+        return
+    family = counter("protocol_requests", "Requests in the protocols of other registries", 0)
+    family.samples.clear()
+    for protocol, responses in node.protocol_responses.items():
+        for outcome, count in responses.items():
+            labels = {"protocol": protocol, "outcome": outcome}
+            family.add_sample("ssgovern_protocol_requests_total", labels, count)
+    yield family
 
 
 def _of_http(front: HttpApp, server: HttpServer) -> Families:

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from ssgovern.api.gateway import Gateway
@@ -153,6 +153,7 @@ class OpenPort(Protocol):
 
 
 OpenHttp = Callable[["Node", ServerConfig, Runtime], Awaitable[OpenPort]]
+ServeProtocols = Callable[["Node", ServerConfig, Runtime], AbstractAsyncContextManager[None]]
 
 
 class _StoppedEarlyError(Exception):
@@ -173,15 +174,20 @@ class Node:
         clock: Callable[[], float] | None = None,
         descriptors_max: int = 0,
         open_http: OpenHttp | None = None,
+        serve_protocols: ServeProtocols | None = None,
     ) -> None:
         """Create a node without starting it.
 
         `clock` is used to time short operations, because the event loop's clock may not advance
         within an iteration. `descriptors_max` is the process's file descriptor limit, or 0 if it is
-        unknown. Pass `node.http.open_http` as `open_http` if the configuration has an HTTP port.
+        unknown. Pass `node.http.open_http` as `open_http` if the configuration has an HTTP port,
+        and `node.protocols.serving` as `serve_protocols` if it has ports for other protocols.
         """
         assert open_http or not config.http.port, "an HTTP port needs `open_http`"
         self._open_http = open_http if config.http.port else None
+        self._serve_protocols = serve_protocols
+        self.protocol_responses: dict[str, Mapping[str, int]] = {}
+        """For each protocol of another registry, the number of responses by outcome."""
         self._clock = clock or asyncio.get_running_loop().time
         self._config = config
         self._runtime = runtime
@@ -515,9 +521,10 @@ class Node:
             address = Address(*await self._listen())
             self.membership.start(address)
             if await self._wait_until_joined():
-                self._report_ready(*address, entries_found)
+                async with self._protocols():
+                    self._report_ready(*address, entries_found)
+                    await self._stop.wait()
 
-            await self._stop.wait()
             if self._failure is not None:
                 raise self._failure
             await self.membership.leave()
@@ -531,6 +538,11 @@ class Node:
             await self._take_last_snapshots()
             snapshots.cancel()
             log.info("stopped: all that was acknowledged is on disk")
+
+    def _protocols(self) -> AbstractAsyncContextManager[None]:
+        if self._serve_protocols is None or not self._config.protocols:
+            return nullcontext()
+        return self._serve_protocols(self, self._config, self._runtime)
 
     async def _wait_until_joined(self) -> bool:
         """Report progress until this node joins its cluster; return False if it stops first."""

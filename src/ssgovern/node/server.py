@@ -12,7 +12,7 @@ import os
 import resource
 import signal
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from pathlib import Path
 
 from ssgovern import limits
@@ -67,6 +67,7 @@ async def _run_node(
         clock=precise_s,
         descriptors_max=descriptors_max,
         open_http=open_http,
+        serve_protocols=serve_protocols,
     )
     loop = asyncio.get_running_loop()
     signals = 0
@@ -93,6 +94,15 @@ async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenP
     from ssgovern.node import http
 
     return await http.open_http(node, config, runtime)
+
+
+def serve_protocols(
+    node: Node, config: ServerConfig, runtime: Runtime
+) -> AbstractAsyncContextManager[None]:
+    """Serve the protocols of other registries. Only a node that does so loads their code."""
+    from ssgovern.node import protocols
+
+    return protocols.serving(node, config, runtime)
 
 
 def _allow_connections() -> int:

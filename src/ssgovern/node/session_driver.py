@@ -21,7 +21,7 @@ from ssgovern.wire.pb import log_pb2
 log = logging.getLogger("ssgovern.sessions")
 
 _USUAL_LATENESS_S = 0.002
-_TICKS_UNTIL_LOST = 40
+_TICKS_UNTIL_LOST = 20
 """Ticks between scans for persistent instances past their retention."""
 
 

@@ -41,6 +41,8 @@ from ssgovern.wire.pb import native_pb2
 TO_READ = {each.name: each.reads or ADMIN for each in capabilities().values()}
 """The action required to read a topic, by capability name."""
 
+ANYBODY = "anybody"
+"""The name of a caller without credentials."""
 TOKEN_PREFIX = "ssg"
 _SECRET_BYTES = 32
 TOKEN = "token:"
@@ -162,6 +164,8 @@ class Access:
         principal.refusal = ""
         if kind == "config":
             roles = (ADMIN,)
+        elif kind == "roles":
+            roles = tuple(name.split(","))
         elif kind == "user":
             user = self.state.users.get(name)
             if user is None or user.disabled:
@@ -250,6 +254,10 @@ class Access:
     def user(self, name: str) -> Principal:
         """Return a logged-in user's principal. Raises UnauthenticatedError for an unknown user."""
         return self._principal(name, f"user:{name}")
+
+    def anonymous(self, roles: str) -> Principal:
+        """Return the principal of clients without credentials, given comma-separated roles."""
+        return self._principal(ANYBODY, f"roles:{roles}")
 
     def password_hash(self, name: str) -> str:
         """Return a user's password hash, or "" if the user is unknown or disabled."""

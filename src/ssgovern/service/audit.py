@@ -15,10 +15,9 @@ from collections.abc import Callable, Iterable, Sequence
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model.hosts import counted_as
-from ssgovern.service.access import Principal
+from ssgovern.service.access import ANYBODY, Principal
 from ssgovern.wire.pb import native_pb2
 
-ANYBODY = "anybody"
 OK = "ok"
 
 Changed = tuple[str, str, str]

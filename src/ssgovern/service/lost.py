@@ -1,6 +1,7 @@
 """Removes persistent instances that have had no owner for a configured time.
 
-A persistent instance outlives its process, marked unhealthy, and would otherwise stay for ever.
+A persistent instance outlives its process, marked unhealthy, and would otherwise stay for ever. The
+time is the instance's own `remove_after_ms`, or else that of the node's configuration.
 Invariants: removal is conditional on the revision, so an instance that came back stays; only a
 shard's primary removes, and only a bounded number per pass.
 """
@@ -42,7 +43,7 @@ class LostInstances:
     def remove(self, states: Sequence[ShardState], now_ms: int) -> int:
         """Propose removing the instances past their retention time; return their number."""
         count = 0
-        for state in states if self._rules else ():
+        for state in states:
             for entry in list(state.lost.values()):
                 if count >= limits.LOST_REMOVALS_MAX:
                     return count
@@ -59,11 +60,13 @@ class LostInstances:
         """Ignore the outcome: if the removal failed, the next pass retries it."""
 
     def _is_over(self, entry: StoredInstance, now_ms: int) -> bool:
-        keep_ms = next((rule.ms for rule in self._rules if rule.services.matches(entry.key)), None)
+        instance = model_pb2.Instance.FromString(entry.encoded)
+        keep_ms = instance.remove_after_ms or next(
+            (rule.ms for rule in self._rules if rule.services.matches(entry.key)), None
+        )
         if keep_ms is None:
             return False
-        since_ms = model_pb2.Instance.FromString(entry.encoded).unhealthy_since_ms
-        return now_ms - (since_ms or self._began_ms) >= keep_ms
+        return now_ms - (instance.unhealthy_since_ms or self._began_ms) >= keep_ms
 
 
 def _removal(entry: StoredInstance) -> native_pb2.DeregisterRequest:

@@ -330,6 +330,7 @@ class PushService:
                 service=key_to_wire(key), epoch=epoch, revision=missing.revision
             )
             return encode_message(Kind.PUSH, MessageType.CURRENT, 0, encode(current))
+        changed_at = 0 if service is None else service.revision
         if missing.kind == "delta":
             body = raw_pb2.RawDelta(
                 service=key_to_wire(key),
@@ -338,11 +339,12 @@ class PushService:
                 revision=missing.revision,
                 upserted=missing.upserted,
                 removed=missing.removed,
+                service_revision=changed_at,
             ).SerializeToString()
             return encode_message(Kind.PUSH, MessageType.DELTA, 0, body)
         cached = None if service is None else self._snapshots.get(service, epoch)
         if cached is None:
-            cached = _snapshot_frames(key, epoch, missing.revision, missing.upserted)
+            cached = _snapshot_frames(key, epoch, missing.revision, missing.upserted, changed_at)
             if service is not None:
                 self._snapshots.put(service, epoch, cached)
         return cached
@@ -384,9 +386,13 @@ class SnapshotCache:
 
 
 def _snapshot_frames(
-    key: ServiceKey, epoch: int, revision: int, encoded: Iterable[bytes]
+    key: ServiceKey, epoch: int, revision: int, encoded: Iterable[bytes], changed_at: int = 0
 ) -> list[bytes]:
     body = raw_pb2.RawSnapshot(
-        service=key_to_wire(key), epoch=epoch, revision=revision, instances=encoded
+        service=key_to_wire(key),
+        epoch=epoch,
+        revision=revision,
+        instances=encoded,
+        service_revision=changed_at,
     ).SerializeToString()
     return encode_message(Kind.PUSH, MessageType.SNAPSHOT, 0, body)

@@ -98,7 +98,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
     if key.name.startswith("tls."):
         others = ("tls.cert", "tls.key", "tls.ca")
         clustered = {name: str(special[name]) for name in others if name != key.name}
-    value = special.get(key.name, 77)
+    value = special.get(key.name, {str: "a77", bool: not key.default}.get(key.kind, 77))
     text = str(value).lower() if isinstance(value, bool) else str(value)
     section, _, leaf = key.name.rpartition(".")
     toml_value = f'"{value}"' if isinstance(value, str) else text

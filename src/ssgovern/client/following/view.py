@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import cast
 
-from ssgovern.client.following.documents import ReceivedDocument
+from ssgovern.client.following.documents import ReceivedDocument, read_documents
 from ssgovern.client.values import Change
 from ssgovern.model import ORIGIN, Instance, LogPosition, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
@@ -96,6 +96,10 @@ class ServiceView:
         return worst
 
     # --- pushes ----------------------------------------------------------------------------
+
+    def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
+        """Decode the documents of a push, given the revision of the service's last change."""
+        return read_documents(self.key, encoded)
 
     def on_snapshot(self, position: LogPosition, instances: Iterable[Instance]) -> Change | None:
         """Replace the list and return the difference. An older snapshot is ignored."""

@@ -23,7 +23,7 @@ from ssgovern.client.connecting.shard_map import ClientMap
 from ssgovern.client.connecting.spread import Spread
 from ssgovern.client.following.acknowledged import Acknowledged
 from ssgovern.client.following.cache import Cache, CachedList
-from ssgovern.client.following.documents import ReceivedDocument, read_documents
+from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.feeds import Feeder
 from ssgovern.client.following.view import GAP, Gap, ServiceView
 from ssgovern.client.following.watch import Feed, Reader, Target, Watch
@@ -437,7 +437,7 @@ class Watches:
         position = LogPosition(answer.epoch, answer.revision)
         entry = self._entries.get(key)
         if entry is not None:
-            instances = read_documents(key, answer.instances)
+            instances = entry.view.read(answer.instances, answer.service_revision)
             self._after_update(feeder, entry, entry.view.on_snapshot(position, instances), position)
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
@@ -487,7 +487,7 @@ class Watches:
         entry = self._wanted(push.service)
         if entry is not None:
             position = LogPosition(push.epoch, push.revision)
-            instances = read_documents(entry.view.key, push.instances)
+            instances = entry.view.read(push.instances, push.service_revision)
             outcome = entry.view.on_snapshot(position, instances)
             self._after_update(feeder, entry, outcome, position)
 
@@ -501,7 +501,7 @@ class Watches:
             for feed in overtaken:
                 feeder.ask(feed)
             return
-        upserted = read_documents(entry.view.key, push.upserted)
+        upserted = entry.view.read(push.upserted, push.service_revision)
         outcome = entry.view.on_delta(push.since, position, upserted, push.removed)
         self._after_update(feeder, entry, outcome, position)
 

@@ -34,6 +34,8 @@ def reached_at(config: ServerConfig) -> str:
     hosts = list(config.listen.hosts)
     if config.http.port:
         hosts += config.http.hosts
+    for section in config.protocols.values():
+        hosts += section.hosts
     return next((host for host in hosts if not is_loopback(host)), "")
 
 

@@ -10,13 +10,17 @@ from __future__ import annotations
 import socket
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Annotated, Literal, get_args, get_origin
+from functools import cache
+from typing import Annotated, Any, Literal, get_args, get_origin
 
 from annotated_types import Ge, Gt, Le
-from pydantic import AfterValidator, BaseModel, ConfigDict, Field
+from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
 from pydantic.fields import FieldInfo
 
 from ssgovern import limits
+from ssgovern.capability import with_piece
+from ssgovern.errors import ConfigError
+from ssgovern.model.names import DEFAULT_NAMESPACE
 from ssgovern.node.config import values
 from ssgovern.node.config.topology import (
     Address,
@@ -58,11 +62,13 @@ def numbered_name(node_id: int) -> str:
 DirectoryPath = Annotated[str, AfterValidator(values.printable), Allowed("the path of a directory")]
 
 
-class _Section(BaseModel):
+class Section(BaseModel):
+    """A table of the configuration file."""
+
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
 
-class NodeConfig(_Section):
+class NodeConfig(Section):
     """`[node]`: this node's identity."""
 
     name: Annotated[
@@ -83,7 +89,7 @@ class NodeConfig(_Section):
     ] = ""
 
 
-class _PortSection(_Section):
+class PortSection(Section):
     """A section that configures a listening port."""
 
     host: str
@@ -94,7 +100,31 @@ class _PortSection(_Section):
         return tuple(self.host.split(","))
 
 
-class ListenConfig(_PortSection):
+class ProtocolSection(PortSection):
+    """The keys that every protocol of another registry has. It is off while its port is 0."""
+
+    host: Annotated[
+        str,
+        AfterValidator(values.hosts_to_listen("the key port")),
+        Allowed("an address or host name of this machine; several with commas", several=True),
+        Field(description="address to listen on, several with commas"),
+    ] = "127.0.0.1"
+    port: Annotated[int, Field(ge=0, le=65535, description="port; 0: off")] = 0
+    namespace: Annotated[
+        str,
+        AfterValidator(values.namespace),
+        Allowed("the name of a namespace"),
+        Field(description="namespace of requests that name none"),
+    ] = DEFAULT_NAMESPACE
+    anonymous_roles: Annotated[
+        str,
+        AfterValidator(values.role_names),
+        Allowed("names of roles, separated by commas", several=True),
+        Field(description="roles of clients without credentials, while access control is on"),
+    ] = ""
+
+
+class ListenConfig(PortSection):
     """`[listen]`: the address on which the node accepts clients and peers."""
 
     host: Annotated[
@@ -118,7 +148,7 @@ class ListenConfig(_PortSection):
     ] = ""
 
 
-class HttpConfig(_PortSection):
+class HttpConfig(PortSection):
     """`[http]`: console, HTTP API, metrics and health. `load_config` sets the default port."""
 
     host: Annotated[
@@ -149,7 +179,7 @@ class HttpConfig(_PortSection):
     ] = ""
 
 
-class TlsConfig(_Section):
+class TlsConfig(Section):
     """`[tls]`: one certificate for all ports and outgoing connections. TLS is off without it."""
 
     cert: Annotated[
@@ -179,7 +209,7 @@ class TlsConfig(_Section):
     ] = "none"
 
 
-class ClusterConfig(_Section):
+class ClusterConfig(Section):
     """`[cluster]`: this node's peers. Without any, it runs as a single node."""
 
     candidates: Annotated[
@@ -240,7 +270,7 @@ class ClusterConfig(_Section):
     ] = "all"
 
 
-class AccessConfig(_Section):
+class AccessConfig(Section):
     """`[access]`: the bootstrap admin token."""
 
     admin_token_hash: Annotated[
@@ -253,7 +283,7 @@ class AccessConfig(_Section):
     ] = ""
 
 
-class ConfigurationConfig(_Section):
+class ConfigurationConfig(Section):
     """`[config]`: the configuration centre."""
 
     versions_kept: Annotated[
@@ -290,7 +320,7 @@ class ConfigurationConfig(_Section):
     ] = ""
 
 
-class SessionConfig(_Section):
+class SessionConfig(Section):
     """`[session]`: client heartbeats and expiry."""
 
     ttl_ms: Annotated[
@@ -305,7 +335,7 @@ class SessionConfig(_Section):
     ] = 1000
 
 
-class ProtectionConfig(_Section):
+class ProtectionConfig(Section):
     """`[protection]`: delays expiry when too many sessions would expire at the same time."""
 
     share: Annotated[
@@ -319,7 +349,7 @@ class ProtectionConfig(_Section):
     )
 
 
-class PersistentConfig(_Section):
+class PersistentConfig(Section):
     """`[persistent]`: instances that stay registered after their process is gone."""
 
     remove_after: Annotated[
@@ -330,7 +360,7 @@ class PersistentConfig(_Section):
     ] = ""
 
 
-class StorageConfig(_Section):
+class StorageConfig(Section):
     """`[storage]`: sizes of the write-ahead log."""
 
     segment_bytes: Annotated[
@@ -341,7 +371,7 @@ class StorageConfig(_Section):
     ] = 4 * limits.WAL_SEGMENT_BYTES
 
 
-class LimitsConfig(_Section):
+class LimitsConfig(Section):
     """`[limits]`: connection limits."""
 
     connections_max: Annotated[int, Field(ge=1, le=1_000_000, description="connections in all")] = (
@@ -352,7 +382,7 @@ class LimitsConfig(_Section):
     ] = 20_000
 
 
-class LogConfig(_Section):
+class LogConfig(Section):
     """`[log]`: log output."""
 
     style: Annotated[
@@ -371,7 +401,7 @@ class LogConfig(_Section):
     ] = 10
 
 
-class ServerConfig(_Section):
+class ServerConfig(Section):
     """A node's whole configuration. Frozen; built by `load_config`, or directly in tests."""
 
     node: NodeConfig = Field(default_factory=NodeConfig)
@@ -396,6 +426,20 @@ class ServerConfig(_Section):
     storage: StorageConfig = Field(default_factory=StorageConfig)
     limits: LimitsConfig = Field(default_factory=LimitsConfig)
     log: LogConfig = Field(default_factory=LogConfig)
+
+    def section(self, capability: str) -> Any:
+        """Return the section that a capability declares in `Capability.settings`."""
+        return getattr(self, capability, None) or _sections()[capability]()
+
+    @property
+    def protocols(self) -> dict[str, ProtocolSection]:
+        """The sections of the protocols that are switched on, by capability name."""
+        found = {name: self.section(name) for name in _sections()}
+        return {
+            name: section
+            for name, section in found.items()
+            if isinstance(section, ProtocolSection) and section.port
+        }
 
     @property
     def durability_interval_ms(self) -> int:
@@ -467,6 +511,24 @@ class ServerConfig(_Section):
         return next(mine, None)
 
 
+@cache
+def _sections() -> dict[str, type[Section]]:
+    return {capability.name: section for capability, section in with_piece("settings")}
+
+
+@cache
+def with_all_sections() -> type[ServerConfig]:
+    """Return `ServerConfig`, extended by the sections of all capabilities."""
+    fields: dict[str, Any] = {
+        name: (section, Field(default_factory=section)) for name, section in _sections().items()
+    }
+    if taken := sorted(
+        fields.keys() & dir(ServerConfig) | fields.keys() & ServerConfig.model_fields
+    ):
+        raise ConfigError(f"a capability cannot have the section [{taken[0]}]: the name is in use")
+    return create_model("ServerConfig", __base__=ServerConfig, **fields)
+
+
 # --- the keys ------------------------------------------------------------------------------
 
 
@@ -499,7 +561,7 @@ class ConfigKey:
 
 def config_keys() -> tuple[ConfigKey, ...]:
     """Return all keys, in the order of the example file."""
-    return tuple(_keys_of(ServerConfig, ""))
+    return tuple(_keys_of(with_all_sections(), ""))
 
 
 def _keys_of(section: type[BaseModel], prefix: str) -> Iterator[ConfigKey]:

@@ -25,6 +25,7 @@ from ssgovern.node.config.keys import (
     ServerConfig,
     config_keys,
     numbered_name,
+    with_all_sections,
 )
 from ssgovern.node.config.topology import is_loopback
 from ssgovern.node.config.values import BACKSLASHES, coerce, why_typographic
@@ -242,7 +243,7 @@ def _validated(given: Mapping[str, SourcedValue]) -> tuple[ServerConfig | None, 
         else:
             nested[name] = item.value
     try:
-        return ServerConfig.model_validate(nested), {}
+        return with_all_sections().model_validate(nested), {}
     except ValidationError as error:
         wrong = {
             ".".join(map(str, fault["loc"])): str(fault.get("ctx", {}).get("error", ""))

@@ -11,7 +11,8 @@ from collections.abc import Callable, Sequence
 from ipaddress import ip_network
 
 from ssgovern import text
-from ssgovern.model import Reach, ServiceKey
+from ssgovern.errors import SsGovernError
+from ssgovern.model import Reach, ServiceKey, check_name
 from ssgovern.model.hosts import is_url, port_in, without_brackets
 from ssgovern.model.origins import origin_of
 from ssgovern.node.config.topology import parse_address, parse_candidates, parse_seeds
@@ -116,6 +117,20 @@ def hosts_to_listen(port_key: str) -> Callable[[str], str]:
         return ",".join(dict.fromkeys(found))
 
     return hosts
+
+
+def namespace(text: str) -> str:
+    """Check the name of a namespace."""
+    try:
+        check_name("namespace", text)
+    except SsGovernError as error:
+        raise ValueError(error.message) from None
+    return text
+
+
+def role_names(text: str) -> str:
+    """Join the names of roles by commas."""
+    return ",".join(filter(None, map(str.strip, line_or_nothing(bare(text)).split(","))))
 
 
 def public_url(text: str) -> str:

@@ -459,32 +459,36 @@ class UnsubscribeResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class Snapshot(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "instances")
+    __slots__ = ("service", "epoch", "revision", "instances", "service_revision")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     INSTANCES_FIELD_NUMBER: _ClassVar[int]
+    SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
     instances: _containers.RepeatedCompositeFieldContainer[_model_pb2.Instance]
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ...) -> None: ...
+    service_revision: int
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., service_revision: _Optional[int] = ...) -> None: ...
 
 class Delta(_message.Message):
-    __slots__ = ("service", "epoch", "since", "revision", "upserted", "removed")
+    __slots__ = ("service", "epoch", "since", "revision", "upserted", "removed", "service_revision")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     UPSERTED_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
+    SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     since: int
     revision: int
     upserted: _containers.RepeatedCompositeFieldContainer[_model_pb2.Instance]
     removed: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., since: _Optional[int] = ..., revision: _Optional[int] = ..., upserted: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ...) -> None: ...
+    service_revision: int
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., since: _Optional[int] = ..., revision: _Optional[int] = ..., upserted: _Optional[_Iterable[_Union[_model_pb2.Instance, _Mapping]]] = ..., removed: _Optional[_Iterable[str]] = ..., service_revision: _Optional[int] = ...) -> None: ...
 
 class Current(_message.Message):
     __slots__ = ("service", "epoch", "revision")

@@ -21,32 +21,36 @@ class RawGetResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[bytes]] = ..., service_revision: _Optional[int] = ...) -> None: ...
 
 class RawSnapshot(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "instances")
+    __slots__ = ("service", "epoch", "revision", "instances", "service_revision")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     INSTANCES_FIELD_NUMBER: _ClassVar[int]
+    SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
     instances: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    service_revision: int
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[bytes]] = ..., service_revision: _Optional[int] = ...) -> None: ...
 
 class RawDelta(_message.Message):
-    __slots__ = ("service", "epoch", "since", "revision", "upserted", "removed")
+    __slots__ = ("service", "epoch", "since", "revision", "upserted", "removed", "service_revision")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     SINCE_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     UPSERTED_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
+    SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     since: int
     revision: int
     upserted: _containers.RepeatedScalarFieldContainer[bytes]
     removed: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., since: _Optional[int] = ..., revision: _Optional[int] = ..., upserted: _Optional[_Iterable[bytes]] = ..., removed: _Optional[_Iterable[str]] = ...) -> None: ...
+    service_revision: int
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., since: _Optional[int] = ..., revision: _Optional[int] = ..., upserted: _Optional[_Iterable[bytes]] = ..., removed: _Optional[_Iterable[str]] = ..., service_revision: _Optional[int] = ...) -> None: ...
 
 class RawChangesResponse(_message.Message):
     __slots__ = ("told", "whole", "services")

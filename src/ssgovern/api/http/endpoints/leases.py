@@ -14,6 +14,7 @@ from collections.abc import Mapping
 
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.endpoints.reads import is_here, key_of
 from ssgovern.api.http.problems import problem_of
@@ -79,7 +80,7 @@ async def renew(context: ApiContext, request: ApiRequest) -> Answer:
     secret = shown(request.headers)
     if secret is None:
         raise InvalidArgumentError("the Lease header is required to renew a lease", field=HEADER)
-    ttl_ms = await _registrar(context).renew(key, LeaseGrant(secret))
+    ttl_ms = await registrar_of(context.backend).renew(key, LeaseGrant(secret))
     if not ttl_ms:
         raise await _why_unknown(context, key, request.path["id"])
     return Answer(bodies.Renewed(ttl_ms=ttl_ms, expires_at_ms=_expires_at_ms(context, ttl_ms)))
@@ -112,7 +113,7 @@ async def renew_many(context: ApiContext, request: ApiRequest) -> Answer:
         (valid_key(each.namespace, each.group, each.service), LeaseGrant(secret_of(each.lease)))
         for each in body.leases
     ]
-    outcomes = await _registrar(context).renew_all(wanted)
+    outcomes = await registrar_of(context.backend).renew_all(wanted)
     return Answer(bodies.Renewals(results=[_result(outcome or _unknown()) for outcome in outcomes]))
 
 
@@ -122,18 +123,18 @@ def _result(outcome: int | SsGovernError) -> bodies.RenewalResult:
     return bodies.RenewalResult(renewed=True, ttl_ms=outcome, problem=None)
 
 
-def _registrar(context: ApiContext) -> Registrar:
+def registrar_of(backend: Backend) -> Registrar:
     """Return a registrar that renews leases locally in shards whose primary is this node."""
 
     def renew_locally(
         key: ServiceKey, request: native_pb2.RenewRequest
     ) -> native_pb2.RenewResponse | None:
-        if not is_here(context, key, fresh=True):
+        if not is_here(backend, key, fresh=True):
             return None
         now_ms = asyncio.get_running_loop().time() * 1000.0
-        return context.backend.registry.leases.renew(request, now_ms)
+        return backend.registry.leases.renew(request, now_ms)
 
-    return Registrar(context.backend.gateway, renew_locally=renew_locally)
+    return Registrar(backend.gateway, renew_locally=renew_locally)
 
 
 def _unknown() -> SsGovernError:

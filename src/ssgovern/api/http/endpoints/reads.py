@@ -14,6 +14,7 @@ from ssgovern import limits
 from ssgovern.api.gateway import Gateway
 from ssgovern.api.http import bodies, parameters
 from ssgovern.api.http.answers import Answer
+from ssgovern.api.http.backend import Backend
 from ssgovern.api.http.context import ApiContext
 from ssgovern.api.http.request import ApiRequest
 from ssgovern.client.registering.registrar import Registrar
@@ -61,13 +62,13 @@ def key_of(request: ApiRequest) -> ServiceKey:
     return valid_key(path["namespace"], path["group"], path["service"])
 
 
-def is_here(context: ApiContext, key: ServiceKey, *, fresh: bool = False) -> bool:
+def is_here(backend: Backend, key: ServiceKey, *, fresh: bool = False) -> bool:
     """Return whether a service can be read on this node.
 
     With `fresh`, the read must include all acknowledged writes, so a replica does not qualify.
     """
     try:
-        context.backend.registry.placement.check_read(shard_of(*key), replica_too=not fresh)
+        backend.registry.placement.check_read(shard_of(*key), replica_too=not fresh)
     except (ShardMovedError, ShardUnavailableError):
         return False
     return True
@@ -88,7 +89,7 @@ async def instances(context: ApiContext, request: ApiRequest) -> Answer:
     query = request.query
     assert isinstance(query, parameters.InstancesQuery), "the operation declares this type"
     key = key_of(request)
-    if is_here(context, key, fresh=query.fresh):
+    if is_here(context.backend, key, fresh=query.fresh):
         return page_here(context, key, query)
     found = await _read_from_primary(context.backend.gateway, key)
     position = LogPosition(found.epoch, found.service_revision)
@@ -269,7 +270,7 @@ async def find_instance(
     context: ApiContext, key: ServiceKey, instance_id: str, *, fresh: bool
 ) -> model_pb2.Instance | None:
     """Read an instance locally or from its shard's primary; return None if it does not exist."""
-    if is_here(context, key, fresh=fresh):
+    if is_here(context.backend, key, fresh=fresh):
         service = context.backend.registry.state_of(key).services.get(key)
         entry = None if service is None else service.instances.get(instance_id)
         return None if entry is None else model_pb2.Instance.FromString(entry.encoded)

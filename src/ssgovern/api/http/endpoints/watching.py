@@ -122,7 +122,7 @@ async def _wait(
     until_s = asyncio.get_running_loop().time() + wait_s
     waker = Waker(context, request)
     with context.watches.one_more(waker.wakeup, request.caller):
-        if is_here(context, key, fresh=query.fresh) and _has_reached(context, key, known):
+        if is_here(context.backend, key, fresh=query.fresh) and _has_reached(context, key, known):
             has_changed = await _changed_here(context, key, known, waker, until_s)
         else:
             has_changed = await _changed_there(context, key, known, until_s)
@@ -139,7 +139,7 @@ def _position_of(answer: Answer) -> LogPosition:
 def _has_reached(context: ApiContext, key: ServiceKey, known: LogPosition) -> bool:
     """Return whether this node is the primary, or a replica that has reached a position."""
     reached = context.backend.registry.state_of(key).position
-    return known <= reached or is_here(context, key, fresh=True)
+    return known <= reached or is_here(context.backend, key, fresh=True)
 
 
 def _is_newer(position: LogPosition, known: LogPosition, reached: LogPosition) -> bool:
@@ -165,7 +165,7 @@ async def _changed_here(
     try:
         while (
             not context.watches.stopping
-            and is_here(context, key)
+            and is_here(context.backend, key)
             and _has_reached(context, key, known)
         ):
             reached = context.backend.registry.state_of(key).position
@@ -229,7 +229,7 @@ async def _events(
     context: ApiContext, request: ApiRequest, key: ServiceKey, known: LogPosition, waker: Waker
 ) -> AsyncGenerator[bytes]:
     with context.watches.one_more(waker.wakeup, request.caller):
-        here = is_here(context, key)
+        here = is_here(context.backend, key)
         source = _here(context, key, known, waker) if here else _there(context, key, known)
         try:
             async for event in source:
@@ -258,7 +258,7 @@ async def _here(
         known = context.backend.registry.state_of(key).position
     first, has_none, quiet_s = True, False, 0.0
     try:
-        while not context.watches.stopping and is_here(context, key):
+        while not context.watches.stopping and is_here(context.backend, key):
             state = context.backend.registry.state_of(key)
             missing = state.catch_up(key, known)
             has_changed = missing.kind == "delta" and bool(missing.upserted or missing.removed)

@@ -1,0 +1,145 @@
+"""Authenticates the clients of one foreign protocol, by token, password or log-in ticket.
+
+Invariants: a token is accepted wherever a protocol expects a password; only digests of passwords
+are kept; a changed password invalidates both its cached digest and its tickets.
+"""
+
+from __future__ import annotations
+
+import binascii
+import hashlib
+import hmac
+from base64 import b64decode, urlsafe_b64decode, urlsafe_b64encode
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.api.http.port.attempts import Attempts
+from ssgovern.api.http.port.auth import PasswordVerifier
+from ssgovern.errors import OverloadedError, UnauthenticatedError
+from ssgovern.runtime import Runtime
+from ssgovern.service.access import TOKEN_PREFIX, Access, Principal
+
+_TICKET_PREFIX = "sst."
+_BAD_TICKET = "the log-in has expired or is not valid here: log in again"
+
+
+class Caller(NamedTuple):
+    """An authenticated client. `principal` is None while access control is off."""
+
+    principal: Principal | None
+    address: str
+
+
+class Callers:
+    """Turns credentials into a `Caller`. Every method raises UnauthenticatedError."""
+
+    def __init__(
+        self,
+        protocol: str,
+        access: Access,
+        passwords: PasswordVerifier,
+        runtime: Runtime,
+        anonymous_roles: str,
+    ) -> None:
+        self._protocol = protocol
+        self._access = access
+        self._passwords = passwords
+        self._runtime = runtime
+        self._anonymous_roles = anonymous_roles
+        self._attempts = Attempts()
+        self._digest_key = runtime.random_bytes(32)
+        self._verified: dict[str, bytes] = {}
+        """By user, a digest of the last accepted password and its hash.
+
+        Clients send the password with every request, and argon2 takes tens of milliseconds.
+        """
+
+    def by_token(self, token: str, address: str) -> Caller:
+        """Authenticate a token or a ticket. An empty one stands for a client without either."""
+        access = self._access
+        if not access.enforced:
+            return Caller(None, address)
+        if token.startswith(_TICKET_PREFIX):
+            return Caller(access.user(self._user_of(token)), address)
+        if token:
+            return Caller(access.authenticate(token), address)
+        if not self._anonymous_roles:
+            raise UnauthenticatedError(
+                "access control is on and no credentials were sent: send them, or give such "
+                f"clients roles with {self._protocol}.anonymous_roles"
+            )
+        return Caller(access.anonymous(self._anonymous_roles), address)
+
+    async def by_header(self, authorization: str, address: str) -> Caller:
+        """Authenticate the value of an `Authorization` header: Basic, Bearer or empty."""
+        scheme, _, value = authorization.partition(" ")
+        if scheme.lower() != "basic" or not self._access.enforced:
+            return self.by_token(value.strip(), address)
+        try:
+            user, _, password = b64decode(value.strip(), validate=True).decode().partition(":")
+        except ValueError:
+            raise UnauthenticatedError("malformed Basic credentials") from None
+        return await self.by_password(user, password, address)
+
+    async def by_password(self, user: str, password: str, address: str) -> Caller:
+        """Authenticate a user. Also raises TooManyAttemptsError and OverloadedError."""
+        if not self._access.enforced or _is_token(password):
+            return self.by_token(password, address)
+        hashed = self._access.password_hash(user)
+        digest = hmac.digest(
+            self._digest_key, f"{hashed}\0{password}".encode(errors="replace"), hashlib.sha256
+        )
+        if not hmac.compare_digest(self._verified.get(user, b""), digest):
+            await self._verify(user, hashed, password, address)
+            self._verified[user] = digest
+        return Caller(self._access.user(user), address)
+
+    async def _verify(self, user: str, hashed: str, password: str, address: str) -> None:
+        attempt = self._attempts.begin(user, address, self._runtime.wall_ms())
+        try:
+            is_right = await self._passwords.verify(hashed, password)
+        except OverloadedError:
+            self._attempts.take_back(attempt)
+            raise
+        if not is_right:
+            raise self._access.refusal("name or password is wrong")
+        self._attempts.was_right(attempt)
+
+    # --- tickets ---------------------------------------------------------------------------
+
+    async def log_in(self, user: str, password: str, address: str, ttl_ms: int) -> str:
+        """Verify a password and return a ticket for `by_token`.
+
+        The ticket is signed with the user's password hash, so every node accepts it, also after a
+        restart.
+        """
+        await self.by_password(user, password, address)
+        if _is_token(password):
+            return password
+        name = urlsafe_b64encode(user.encode(errors="replace")).decode().rstrip("=")
+        claim = f"{_TICKET_PREFIX}{name}.{self._runtime.wall_ms() + ttl_ms}"
+        return f"{claim}.{self._signature(claim, user)}"
+
+    def _user_of(self, ticket: str) -> str:
+        if len(ticket) > limits.FOREIGN_TICKET_CHARS_MAX or not ticket.isascii():
+            raise UnauthenticatedError(_BAD_TICKET)
+        claim, _, signature = ticket.rpartition(".")
+        name, _, until_ms = claim.removeprefix(_TICKET_PREFIX).partition(".")
+        try:
+            user = urlsafe_b64decode(f"{name}==").decode()
+            is_over = int(until_ms) <= self._runtime.wall_ms()
+        except (binascii.Error, ValueError):
+            raise UnauthenticatedError(_BAD_TICKET) from None
+        is_signed = hmac.compare_digest(signature, self._signature(claim, user))
+        # A user without a password has an empty hash, with which anybody could sign.
+        if is_over or not is_signed or not self._access.password_hash(user):
+            raise self._access.refusal(_BAD_TICKET)
+        return user
+
+    def _signature(self, claim: str, user: str) -> str:
+        key = self._access.password_hash(user).encode()
+        return hmac.digest(key, claim.encode(), hashlib.sha256).hex()
+
+
+def _is_token(password: str) -> bool:
+    return password.startswith(f"{TOKEN_PREFIX}_")

@@ -1,0 +1,93 @@
+"""Everything that a node hands to the protocol of another registry (`Capability.serve`)."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from ssgovern.api.foreign.callers import Caller, Callers
+from ssgovern.api.foreign.catalogue import Catalogue
+from ssgovern.api.foreign.http import Dialect, ForeignApp
+from ssgovern.api.foreign.keeper import Keeper
+from ssgovern.api.http.backend import Backend
+from ssgovern.api.http.port.proxies import ProxySettings
+from ssgovern.api.http.port.server import Bounds, HttpServer
+from ssgovern.errors import ConfigError
+from ssgovern.model import ServiceKey
+from ssgovern.service.access import Access
+from ssgovern.service.audit import Audit
+from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.tls import TlsListener
+
+
+class PortTls(NamedTuple):
+    """The node's TLS: a listener for our servers, and file names for those of libraries."""
+
+    listener: TlsListener
+    cert: str
+    key: str
+    ca: str
+    requires_client_certificate: bool
+
+
+@dataclass(slots=True)
+class ProtocolContext:
+    """A node as one protocol sees it. It exists only while the node serves."""
+
+    name: str
+    backend: Backend
+    access: Access
+    audit: Audit
+    callers: Callers
+    catalogue: Catalogue
+    keeper: Keeper
+    outside: ProxySettings
+    connections_max: int
+    descriptors: Descriptors
+    tls: PortTls | None
+    start: Callable[[Coroutine[None, None, None], str], object]
+    """Runs a named task until the ports have closed. If it raises, the node stops."""
+    responses: Counter[str] = field(default_factory=Counter)
+    """Responses by outcome, for the metrics. The protocol must keep the outcomes few."""
+
+    def check_read(self, caller: Caller, key: ServiceKey) -> None:
+        """Raise unless the caller may read a service."""
+        self.access.check(caller.principal, "read", *key)
+
+    def count(self, outcome: str) -> None:
+        """Count a response."""
+        self.responses[outcome] += 1
+
+    @contextmanager
+    def binding(self, host: str, port: int) -> Iterator[None]:
+        """Turn an OSError of the block into a ConfigError that names the setting to change."""
+        try:
+            yield
+        except OSError as error:
+            raise ConfigError(
+                f"cannot listen on {host}:{port} for {self.name}: {error.strerror or error}; "
+                f"name another address with --{self.name}-host, --{self.name}-port"
+            ) from error
+
+    @asynccontextmanager
+    async def serving_http(self, host: str, port: int, dialect: Dialect) -> AsyncIterator[None]:
+        """Serve HTTP during the block. Raises ConfigError if the address cannot be bound."""
+        app = ForeignApp(self.name, dialect, self.access, self.audit, self.outside, self.count)
+        server = HttpServer(
+            app,
+            self.backend.runtime.wall_ms,
+            Bounds(connections_max=self.connections_max),
+            self.descriptors,
+            self.outside,
+            dialect.body_bytes_max,
+        )
+        with self.binding(host, port):
+            await server.start(host, port, None if self.tls is None else self.tls.listener)
+        try:
+            yield
+        finally:
+            app.stop()
+            await server.stop()

@@ -1,0 +1,326 @@
+"""HTTP as the clients of other registries speak it: requests, responses and routes.
+
+Lenient where those clients differ: empty path segments, missing media types and unknown parameters
+are accepted. Connection limits and deadlines are those of `api.http.port.server`.
+
+Invariants: a path segment is decoded exactly once; web pages of other origins can neither write nor
+read; a bug fails one request, not the node.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractAsyncContextManager
+from typing import NamedTuple, TypeAlias
+from urllib.parse import parse_qsl, unquote
+
+from starlette.types import Receive, Scope, Send
+
+from ssgovern import limits
+from ssgovern.api.http.listening import ListenerLeft, Listeners
+from ssgovern.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
+from ssgovern.api.http.problems import STATUSES
+from ssgovern.api.http.request import TIME_EXTENSION, headers_of
+from ssgovern.errors import (
+    InvalidArgumentError,
+    PermissionDeniedError,
+    ShuttingDownError,
+    SsGovernError,
+    UnauthenticatedError,
+)
+from ssgovern.service.access import Access
+from ssgovern.service.audit import Audit
+
+log = logging.getLogger("ssgovern.http")
+
+JSON = "application/json"
+TEXT = "text/plain; charset=utf-8"
+_ON_EVERY_RESPONSE = [
+    (b"x-content-type-options", b"nosniff"),
+    (b"content-security-policy", b"default-src 'none'; sandbox"),
+]
+
+
+class Response(NamedTuple):
+    """A complete response. Header values must not contain client input that is not escaped."""
+
+    status: int = 200
+    body: bytes = b""
+    media_type: str = ""
+    headers: Mapping[str, str] = {}
+
+
+def text_response(text: str, status: int = 200) -> Response:
+    """Return a plain text response."""
+    return Response(status, text.encode(errors="replace"), TEXT)
+
+
+def json_bytes(value: object) -> bytes:
+    """Encode compact JSON."""
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
+
+
+def parse_json(text: bytes | str) -> object:
+    """Parse JSON from a client. Raises InvalidArgumentError, also for text that is not Unicode."""
+    try:
+        value = json.loads(text, parse_constant=_reject_constant)
+        if (b"\\u" if isinstance(text, bytes) else "\\u") in text:  # type: ignore[operator]
+            # An escaped lone surrogate would fail later, wherever the text is encoded.
+            json.dumps(value, ensure_ascii=False).encode()
+    except (ValueError, RecursionError) as error:
+        raise InvalidArgumentError(f"not valid JSON: {error}", field="body") from None
+    return value
+
+
+def _reject_constant(name: str) -> None:
+    raise ValueError(f"{name} is no number")
+
+
+def parse_pairs(encoded: bytes) -> list[tuple[str, str]]:
+    """Parse a query or a form. Raises InvalidArgumentError."""
+    try:
+        return parse_qsl(
+            encoded.decode(),
+            keep_blank_values=True,
+            errors="strict",
+            max_num_fields=limits.FOREIGN_PARAMETERS_MAX,
+        )
+    except UnicodeError:
+        raise InvalidArgumentError("parameters must be UTF-8", field="query") from None
+    except ValueError:
+        most = limits.FOREIGN_PARAMETERS_MAX
+        raise InvalidArgumentError(f"more than {most} parameters", field="query") from None
+
+
+class RejectedError(Exception):
+    """Ends a request with a response in the protocol's own words."""
+
+    def __init__(self, response: Response) -> None:
+        super().__init__(response.status)
+        self.response = response
+
+
+class Request:
+    """One request, with its whole body."""
+
+    __slots__ = (
+        *("_port", "_receive", "_scope"),
+        *("address", "body", "headers", "method", "pairs", "path", "query", "raw_path"),
+    )
+
+    def __init__(self, port: ForeignApp, scope: Scope, receive: Receive) -> None:
+        self._port, self._scope, self._receive = port, scope, receive
+        self.method: str = scope["method"]
+        self.raw_path: str = scope["raw_path"].decode("ascii")
+        self.headers = headers_of(scope["headers"])
+        """By lower-case name."""
+        peer = scope["client"] or ("?", 0)
+        self.address = port.outside.client(peer, self.headers.get("x-forwarded-for", ""))[0]
+        self.path: dict[str, str] = {}
+        """The decoded values of the route's placeholders."""
+        self.pairs: list[tuple[str, str]] = []
+        """The query in order, with repeated names."""
+        self.query: dict[str, str] = {}
+        """The first value of each name in the query."""
+        self.body = b""
+
+    def waiting(self, time_ms: int, check: Callable[[], None]) -> AbstractAsyncContextManager[None]:
+        """Allow a block to wait that long; it is cancelled if the client leaves or the node stops.
+
+        `check` is called when rights change, and raises if the caller has lost its right.
+        """
+        self._scope["extensions"][TIME_EXTENSION](time_ms + limits.HTTP_REQUEST_MS)
+
+        def check_all() -> None:
+            self._port.check_running()
+            check()
+
+        self._port.check_running()
+        return self._port.listeners.listening(check_all, self._receive)
+
+
+Handler: TypeAlias = Callable[[Request], Awaitable[Response]]
+
+
+class Router:
+    """Maps methods and paths to handlers. A fixed segment wins over a placeholder.
+
+    In a pattern, `{name}` matches one segment. A final `{name...}` matches the rest of the path,
+    which may be empty and keeps its slashes.
+    """
+
+    def __init__(self) -> None:
+        self._fixed: dict[str, Router] = {}
+        self._one: Router | None = None
+        self._here: dict[str, tuple[Handler, list[str]]] = {}
+        self._rest: dict[str, tuple[Handler, list[str]]] = {}
+
+    def add(self, methods: str, pattern: str, handler: Handler) -> None:
+        """Add a route for one or more methods, separated by spaces."""
+        node, names = self, []
+        table = None
+        for segment in filter(None, pattern.split("/")):
+            if segment.endswith("...}"):
+                names.append(segment[1:-4])
+                table = node._rest
+            elif segment.startswith("{"):
+                names.append(segment[1:-1])
+                node._one = node._one or Router()
+                node = node._one
+            else:
+                node = node._fixed.setdefault(segment, Router())
+        for method in methods.split():
+            (node._here if table is None else table)[method] = handler, names
+
+    def find(self, raw_path: str) -> dict[str, tuple[Handler, dict[str, str]]]:
+        """Return, by method, each matching handler and its placeholders."""
+        found: dict[str, tuple[Handler, dict[str, str]]] = {}
+        self._collect(raw_path, [], found)
+        return found
+
+    def _collect(
+        self, rest: str, values: list[str], found: dict[str, tuple[Handler, dict[str, str]]]
+    ) -> None:
+        segment, slash, after = rest.lstrip("/").partition("/")
+        if not segment:
+            for method, (handler, names) in self._here.items():
+                found.setdefault(method, (handler, dict(zip(names, values, strict=True))))
+        else:
+            if segment in self._fixed:
+                self._fixed[segment]._collect(slash + after, values, found)
+            if self._one is not None:
+                self._one._collect(slash + after, [*values, _decoded(segment)], found)
+        for method, (handler, names) in self._rest.items():
+            whole = [*values, _decoded(rest.removeprefix("/"))]
+            found.setdefault(method, (handler, dict(zip(names, whole, strict=True))))
+
+
+def _decoded(segment: str) -> str:
+    try:
+        return unquote(segment, errors="strict")
+    except UnicodeError:
+        raise InvalidArgumentError("the path must be UTF-8", field="path") from None
+
+
+def plain_rejection(_request: Request, status: int, error: SsGovernError | None) -> Response:
+    """Return an error as plain text. `error` is None for an unknown path or method."""
+    return text_response("" if error is None else error.message, status)
+
+
+class Dialect(NamedTuple):
+    """A protocol's routes and the way it reports errors."""
+
+    routes: Router
+    rejection: Callable[[Request, int, SsGovernError | None], Response] = plain_rejection
+    """Receives the status that our own API would use."""
+    body_bytes_max: Callable[[str, str], int] = lambda _method, _path: limits.HTTP_BODY_BYTES_MAX
+    """Receives the method and the raw path."""
+
+
+class ForeignApp:
+    """The ASGI application of one protocol's port."""
+
+    def __init__(
+        self,
+        protocol: str,
+        dialect: Dialect,
+        access: Access,
+        audit: Audit,
+        outside: ProxySettings,
+        count: Callable[[str], None],
+    ) -> None:
+        """`count` receives the class of each response's status, such as `2xx`."""
+        self._protocol = protocol
+        self._dialect = dialect
+        self._access = access
+        self._audit = audit
+        self._count = count
+        self._is_stopping = False
+        self.outside = outside
+        self.listeners = Listeners()
+        access.listeners.append(lambda _changed: self.listeners.recheck())
+
+    def stop(self) -> None:
+        """End the waiting requests."""
+        self._is_stopping = True
+        self.listeners.recheck()
+
+    def check_running(self) -> None:
+        """Raise ShuttingDownError after `stop`."""
+        if self._is_stopping:
+            raise ShuttingDownError("this node is stopping: ask another")
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request."""
+        request = Request(self, scope, receive)
+        try:
+            response = await self._answer(request, scope, receive)
+        except RejectedError as rejected:
+            response = rejected.response
+        except SsGovernError as error:
+            if isinstance(error, UnauthenticatedError | PermissionDeniedError):
+                method, path = request.method.lower(), request.raw_path
+                self._audit.note(None, request.address, self._protocol, method, path, error=error)
+            response = self._dialect.rejection(request, STATUSES[error.code], error)
+        except ListenerLeft:
+            return
+        except Exception:
+            # The outermost handler: a bug fails one request, not the node.
+            log.exception("%s: %s %.200s failed", self._protocol, request.method, request.raw_path)
+            response = text_response("internal error; see the node's log", 500)
+        self._count(f"{response.status // 100}xx")
+        await _send(send, response)
+
+    async def _answer(self, request: Request, scope: Scope, receive: Receive) -> Response:
+        self._check_browser(request.headers)
+        found = self._dialect.routes.find(request.raw_path)
+        route = found.get("GET" if request.method == "HEAD" else request.method)
+        if route is None:
+            response = self._dialect.rejection(request, 405 if found else 404, None)
+            allowed = {"allow": ",".join(found)} if found else {}
+            return response._replace(headers={**allowed, **response.headers})
+        handler, request.path = route
+        if scope["query_string"]:
+            request.pairs = parse_pairs(scope["query_string"])
+            request.query = dict(reversed(request.pairs))
+        request.body = await _body(receive)
+        return await handler(request)
+
+    def _check_browser(self, headers: Mapping[str, str]) -> None:
+        """Reject requests from web pages: these protocols accept forms and have no CSRF tokens."""
+        if not is_of_browser(headers):
+            return
+        host = headers.get("host", "").rpartition(":")[0] or headers.get("host", "")
+        # A page can point its own DNS name at this node, and is then of the same origin.
+        is_rebound = may_be_of_anybody(host.strip("[]")) and not self._access.enforced
+        is_of_page = "origin" in headers or headers.get("sec-fetch-site", "none") != "none"
+        if is_of_page or is_rebound:
+            raise PermissionDeniedError(
+                "this port is for programs; in a browser, open the console", field="origin"
+            )
+
+
+async def _body(receive: Receive) -> bytes:
+    """Read the body. The server has limited its size."""
+    pieces = []
+    while True:
+        message = await receive()
+        if message["type"] == "http.disconnect":
+            raise ListenerLeft
+        pieces.append(message.get("body", b""))
+        if not message.get("more_body"):
+            return b"".join(pieces)
+
+
+async def _send(send: Send, response: Response) -> None:
+    status, body, media_type, named = response
+    headers = [(name.encode(), value.encode("latin-1")) for name, value in named.items()]
+    headers += _ON_EVERY_RESPONSE
+    if media_type:
+        headers.append((b"content-type", media_type.encode()))
+    if status not in (204, 304):
+        headers.append((b"content-length", b"%d" % len(body)))
+    await send({"type": "http.response.start", "status": status, "headers": headers})
+    await send({"type": "http.response.body", "body": body})

@@ -1,0 +1,182 @@
+"""Registers and renews instances by name, for clients that hold no lease token.
+
+The lease's secret is derived from the protocol and the instance's name, so any node can renew it
+and no node keeps state. The secret is therefore no proof of ownership: every method checks the
+caller's right to the service instead. Expiry, protection and failover are those of any lease.
+
+Invariant: an instance that a protocol registered can be renewed through that protocol only.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.catalogue import Catalogue
+from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.errors import NotOwnerError, RevisionConflictError, SsGovernError
+from ssgovern.model import ServiceKey, check_instance_id, valid_key
+from ssgovern.model.session import SESSION_SECRET_BYTES
+from ssgovern.registry.entries import undecided
+from ssgovern.service.access import Access
+from ssgovern.service.audit import Audit, Changed
+from ssgovern.service.events import changes_between
+from ssgovern.wire.pb import model_pb2, native_pb2
+
+
+class Lifetime(NamedTuple):
+    """What happens to an instance whose client is silent. Times count from the last renewal.
+
+    With neither time, the instance has no lease and stays until it is deregistered.
+    """
+
+    unhealthy_after_ms: int = 0
+    """0: it stays healthy until it is removed."""
+    remove_after_ms: int = 0
+    """0: never."""
+
+
+class LeaseName(NamedTuple):
+    """The name of the lease on one instance."""
+
+    key: ServiceKey
+    id: str
+    holder: str = ""
+    """Distinguishes several owners of one instance, such as connections."""
+
+
+class Keeper:
+    """Writes instances for the clients of one protocol. Methods raise `SsGovernError`s."""
+
+    def __init__(
+        self,
+        protocol: str,
+        registrar: Registrar,
+        catalogue: Catalogue,
+        access: Access,
+        audit: Audit,
+    ) -> None:
+        self._protocol = protocol
+        self._registrar = registrar
+        self._catalogue = catalogue
+        self._access = access
+        self._audit = audit
+
+    def document_of(self, instance: model_pb2.Instance) -> bytes | None:
+        """Return an instance's foreign document; None if it is not of this protocol."""
+        foreign = instance.foreign
+        return foreign.document if foreign.protocol == self._protocol else None
+
+    # --- as the owner, with the right `register` -------------------------------------------
+
+    async def register(
+        self,
+        caller: Caller,
+        key: ServiceKey,
+        instance: model_pb2.Instance,
+        lifetime: Lifetime,
+        *,
+        holder: str = "",
+        condition: native_pb2.Condition | None = None,
+    ) -> native_pb2.RegisterResult:
+        """Register an instance, which must have an id. Repeating it only renews the lease."""
+        name = LeaseName(key, instance.id, holder)
+        self._check(caller, "register", name)
+        unhealthy_ms, remove_ms = lifetime
+        lingers = unhealthy_ms > 0 and not 0 < remove_ms <= unhealthy_ms
+        ttl_ms = unhealthy_ms if lingers else remove_ms
+        instance.foreign.protocol = self._protocol
+        instance.persistent = lingers or not ttl_ms
+        if lingers and remove_ms:
+            instance.remove_after_ms = min(remove_ms - unhealthy_ms, 2**32 - 1)
+        lease = self._lease(name, ttl_ms) if ttl_ms else None
+        result = await self._registrar.register(key, instance, lease, condition)
+        if not result.instance_revision:
+            self._catalogue.note_write(key, result.revision)
+        return result
+
+    async def renew(self, caller: Caller, name: LeaseName, *, revive_ms: int = 0) -> bool:
+        """Renew a lease; return False if the client must register again.
+
+        With `revive_ms`, an instance that became unhealthy but was not yet removed gets a new
+        lease with that time to live.
+        """
+        self._check(caller, "register", name)
+        if await self._registrar.renew(name.key, self._lease(name)):
+            return True
+        found = await self._registrar.find(name.key, name.id) if revive_ms else None
+        if found is None or not found.unhealthy or self.document_of(found) is None:
+            return False
+        try:
+            result = await self._registrar.register(
+                name.key,
+                undecided(found),
+                self._lease(name, revive_ms),
+                native_pb2.Condition(revision=found.revision),
+            )
+        except RevisionConflictError:
+            return False
+        self._catalogue.note_write(name.key, result.revision)
+        return True
+
+    async def renew_held(self, names: Sequence[LeaseName]) -> list[int | SsGovernError]:
+        """Renew leases on behalf of open connections; see `Registrar.renew_all`."""
+        return await self._registrar.renew_all([(each.key, self._lease(each)) for each in names])
+
+    async def deregister(self, caller: Caller, name: LeaseName) -> bool:
+        """Remove an instance; return whether it existed.
+
+        Without a holder, a caller with the right `write` acts as an operator: it removes any
+        instance, and with it the operators' decisions, as other registries do.
+        """
+        self._check(caller, "register", name)
+        as_operator = not name.holder and self._access.allows(caller.principal, "write", name.key)
+        target = InstanceRef(name.key, name.id, None if as_operator else self._lease(name))
+        try:
+            response = await self._registrar.deregister(target)
+        except NotOwnerError:
+            if name.holder:
+                return False
+            raise
+        # If another holder remains, subscribers may see no change that a read could wait for.
+        if response.removed and not name.holder:
+            self._catalogue.note_write(name.key, response.revision)
+        if response.removed and self.document_of(response.before) is None:
+            self._note(caller, "deregister", name, changes_between(response.before, None))
+        return response.removed
+
+    # --- as an operator, with the right `write` --------------------------------------------
+
+    async def update(
+        self, caller: Caller, key: ServiceKey, instance_id: str, change: native_pb2.InstanceChange
+    ) -> model_pb2.Instance:
+        """Change an instance, however it was registered. Raises NotFoundError."""
+        name = LeaseName(key, instance_id)
+        self._check(caller, "write", name)
+        response = await self._registrar.update(InstanceRef(key, instance_id), change)
+        self._catalogue.note_write(key, response.instance.revision)
+        self._note(caller, "update", name, changes_between(response.before, response.instance))
+        return response.instance
+
+    def _check(self, caller: Caller, action: str, name: LeaseName) -> None:
+        valid_key(*name.key)
+        check_instance_id(name.id)
+        self._access.check(caller.principal, action, *name.key)
+
+    def _lease(self, name: LeaseName, ttl_ms: int = limits.LEASE_TTL_MS_DEFAULT) -> LeaseGrant:
+        text = "\0".join((self._protocol, *name.key, name.id, name.holder))
+        secret = hashlib.sha256(text.encode()).digest()[:SESSION_SECRET_BYTES]
+        return LeaseGrant(
+            secret, min(max(ttl_ms, limits.LEASE_TTL_MS_MIN), limits.LEASE_TTL_MS_MAX)
+        )
+
+    def _note(
+        self, caller: Caller, action: str, name: LeaseName, changes: Sequence[Changed] = ()
+    ) -> None:
+        target = f"{name.key}/{name.id}"
+        self._audit.note(
+            caller.principal, caller.address, self._protocol, action, target, changes=changes
+        )

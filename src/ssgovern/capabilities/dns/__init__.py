@@ -1,0 +1,11 @@
+"""Serves unmodified DNS clients."""
+
+from __future__ import annotations
+
+from ssgovern.capability import Capability
+
+_HERE = "ssgovern.capabilities.dns"
+
+CAPABILITY = Capability(
+    "dns", settings=f"{_HERE}.settings:DnsSettings", serve=f"{_HERE}.port:serve"
+)

@@ -1,0 +1,17 @@
+"""The section `[dns]` of a node's configuration."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import Field
+
+from ssgovern.node.config.keys import ProtocolSection
+
+
+class DnsSettings(ProtocolSection):
+    """`[dns]`: the port for DNS clients."""
+
+    port: Annotated[
+        int, Field(ge=0, le=65535, description="port for DNS clients, usually 8600; 0: off")
+    ] = 0
