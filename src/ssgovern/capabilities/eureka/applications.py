@@ -1,0 +1,207 @@
+"""One namespace as Eureka clients see it: applications, their hash, and recent changes. Pure.
+
+Invariant: every response is rendered from one state, so a client that applies a delta to any list
+of the last minutes arrives at the delta's hash.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Iterable, Sequence
+from enum import Enum
+
+from ssgovern.api.foreign.http import json_bytes
+from ssgovern.capabilities.eureka import xml
+from ssgovern.capabilities.eureka.document import (
+    ADDED,
+    DELETED,
+    MODIFIED,
+    extras_of,
+    info_of,
+    status_of,
+)
+from ssgovern.wire.pb import model_pb2
+
+DELTA_WINDOW_MS = 180_000
+
+
+class Format(Enum):
+    """The two encodings, by media type."""
+
+    JSON = "application/json"
+    XML = "application/xml"
+
+
+class Listed:
+    """One version of an instance. It is encoded when first needed, and then only once."""
+
+    __slots__ = ("_encoded", "action", "app", "extras", "instance", "service", "status")
+
+    def __init__(self, service: str, instance: model_pb2.Instance, action: str) -> None:
+        self.service = service
+        self.app = service.upper()
+        self.instance = instance
+        self.action = action
+        self.extras = extras_of(instance)
+        self.status = status_of(instance, self.extras)
+        self._encoded: dict[Format, bytes] = {}
+
+    def has_vip(self, field: str, vip: str) -> bool:
+        """Whether `vipAddress` or `secureVipAddress`, a list with commas, contains an address."""
+        vips = self.service if self.extras is None else self.extras.texts.get(field, "")
+        return vip.upper() in vips.upper().split(",")
+
+    def encoded(self, form: Format) -> bytes:
+        """Return the InstanceInfo."""
+        found = self._encoded.get(form)
+        if found is None:
+            info = info_of(self.service, self.instance, self.extras) | {"actionType": self.action}
+            if form is Format.JSON:
+                found = json_bytes(info)
+            else:
+                spelt = {_XML_NAMES.get(name, name): value for name, value in info.items()}
+                found = xml.element("instance", spelt).encode()
+            self._encoded[form] = found
+        return found
+
+
+_XML_NAMES = {"overriddenStatus": "overriddenstatus"}
+
+
+class Applications:
+    """The instances of one group. Services whose names differ only in case are one application."""
+
+    def __init__(self) -> None:
+        self._apps: dict[str, dict[str, Listed]] = {}
+        self._hidden: dict[tuple[str, str], dict[str, Listed]] = {}
+        """By service, instances whose id is also in another spelling of the same application."""
+        self._statuses: Counter[str] = Counter()
+        self._recent: OrderedDict[tuple[str, str], tuple[int, Listed]] = OrderedDict()
+        """The last change of each instance and its time, oldest first."""
+
+    def __repr__(self) -> str:
+        return f"<Applications {len(self._apps)} {hash_of(self._statuses)}>"
+
+    # --- changes ---------------------------------------------------------------------------
+
+    def put(self, service: str, instance: model_pb2.Instance, now_ms: int | None) -> None:
+        """Add or replace an instance. Without a time, it is no part of any delta."""
+        old = self.find(service, instance.id)
+        is_new = old is None or old.instance.registered_at_ms != instance.registered_at_ms
+        listed = Listed(service, instance, ADDED if is_new else MODIFIED)
+        if old is not None and old.service != service:
+            hidden = self._hidden.setdefault((listed.app, instance.id), {})
+            hidden.pop(service, None)
+            hidden[old.service] = old
+        self._show(listed, old, now_ms)
+
+    def remove(self, service: str, instance_id: str, now_ms: int) -> None:
+        """Remove an instance, which must exist."""
+        place = service.upper(), instance_id
+        old = self._apps[place[0]][instance_id]
+        hidden = self._hidden.get(place, {})
+        if old.service != service:
+            del hidden[service]
+        elif hidden:
+            self._show(hidden.popitem()[1], old, now_ms)
+        else:
+            del self._apps[old.app][instance_id]
+            if not self._apps[old.app]:
+                del self._apps[old.app]
+            self._statuses[old.status] -= 1
+            self._note(Listed(service, old.instance, DELETED), now_ms)
+        if not hidden:
+            self._hidden.pop(place, None)
+
+    def _show(self, listed: Listed, old: Listed | None, now_ms: int | None) -> None:
+        if old is not None:
+            self._statuses[old.status] -= 1
+        self._statuses[listed.status] += 1
+        self._apps.setdefault(listed.app, {})[listed.instance.id] = listed
+        if now_ms is not None:
+            self._note(listed, now_ms)
+
+    def _note(self, listed: Listed, now_ms: int) -> None:
+        place = listed.app, listed.instance.id
+        self._recent.pop(place, None)
+        self._recent[place] = now_ms, listed
+        self._forget(now_ms)
+
+    def _forget(self, now_ms: int) -> None:
+        recent = self._recent
+        while recent and next(iter(recent.values()))[0] < now_ms - DELTA_WINDOW_MS:
+            recent.popitem(last=False)
+
+    # --- reads -----------------------------------------------------------------------------
+
+    def find(self, app: str, instance_id: str) -> Listed | None:
+        """Return an instance of an application, whose name may be in any case."""
+        return self._apps.get(app.upper(), {}).get(instance_id)
+
+    def find_anywhere(self, instance_id: str) -> list[Listed]:
+        """Return the instances with this id, of all applications."""
+        return [each[instance_id] for each in self._apps.values() if instance_id in each]
+
+    def of(self, app: str) -> list[Listed]:
+        """Return the instances of an application."""
+        return list(self._apps.get(app.upper(), {}).values())
+
+    def all(self) -> list[Listed]:
+        """Return all instances."""
+        return [listed for each in self._apps.values() for listed in each.values()]
+
+    def recent(self, now_ms: int) -> list[Listed]:
+        """Return the instances that were changed or removed within the delta's window."""
+        self._forget(now_ms)
+        return [listed for _, listed in self._recent.values()]
+
+    @property
+    def hash(self) -> str:
+        """The hash of all instances."""
+        return hash_of(self._statuses)
+
+
+def hash_of(statuses: Counter[str]) -> str:
+    """Return `apps__hashcode`, which clients compute, too, to verify their copy."""
+    return "".join(f"{status}_{count}_" for status, count in sorted(statuses.items()) if count)
+
+
+# --- rendering ----------------------------------------------------------------------------
+
+
+def render_instance(listed: Listed, form: Format) -> bytes:
+    """Return the document of one instance."""
+    encoded = listed.encoded(form)
+    return encoded if form is Format.XML else b'{"instance":%b}' % encoded
+
+
+def render_application(instances: Sequence[Listed], form: Format) -> bytes:
+    """Return the document of one application."""
+    encoded = _application(instances, form)
+    return encoded if form is Format.XML else b'{"application":%b}' % encoded
+
+
+def render_applications(
+    instances: Iterable[Listed], version: int, hashed: str, form: Format
+) -> bytes:
+    """Return the document of a full list or a delta."""
+    by_app: dict[str, list[Listed]] = {}
+    for listed in instances:
+        by_app.setdefault(listed.app, []).append(listed)
+    apps = [_application(each, form) for each in by_app.values()]
+    if form is Format.XML:
+        head = xml.children({"versions__delta": version, "apps__hashcode": hashed})
+        return b"<applications>%b%b</applications>" % (head.encode(), b"".join(apps))
+    return b'{"applications":{"versions__delta":"%d","apps__hashcode":"%b","application":[%b]}}' % (
+        version,
+        hashed.encode(),
+        b",".join(apps),
+    )
+
+
+def _application(instances: Sequence[Listed], form: Format) -> bytes:
+    encoded = [each.encoded(form) for each in instances]
+    if form is Format.XML:
+        name = xml.element("name", instances[0].app).encode()
+        return b"<application>%b%b</application>" % (name, b"".join(encoded))
+    return b'{"name":%b,"instance":[%b]}' % (json_bytes(instances[0].app), b",".join(encoded))

@@ -1,0 +1,281 @@
+"""Translates between our instances and Eureka's InstanceInfo. Pure.
+
+Invariant: whatever was registered, and through whichever protocol, an exported InstanceInfo has
+only fields and types that Spring's strict reader accepts. One bad instance would fail every fetch.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from ssgovern.api.foreign.http import json_bytes, parse_json
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import instance_id
+from ssgovern.wire.pb import model_pb2
+
+PROTOCOL = "eureka"
+UP, DOWN, STARTING, OUT_OF_SERVICE, UNKNOWN = STATUSES = (
+    *("UP", "DOWN", "STARTING", "OUT_OF_SERVICE", "UNKNOWN"),
+)
+ADDED, MODIFIED, DELETED = "ADDED", "MODIFIED", "DELETED"
+NATIVE_STATUS = {
+    UP: model_pb2.STATUS_UP,
+    DOWN: model_pb2.STATUS_DOWN,
+    STARTING: model_pb2.STATUS_STARTING,
+    OUT_OF_SERVICE: model_pb2.STATUS_STOPPING,
+    UNKNOWN: model_pb2.STATUS_DOWN,
+}
+
+Info = dict[str, Any]
+"""An InstanceInfo in the form of its JSON."""
+
+_RENEWAL_S, _DURATION_S = 30, 90
+_WEIGHT = 100.0
+_INT_MAX, _LONG_MAX = 2**31 - 1, 2**63 - 1
+_OWN_DATA_CENTER = "com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo"
+_AMAZON = "com.netflix.appinfo.AmazonInfo"
+_TEXTS = (
+    *("appGroupName", "homePageUrl", "statusPageUrl", "healthCheckUrl", "secureHealthCheckUrl"),
+    *("vipAddress", "secureVipAddress", "asgName"),
+)
+"""Optional fields that are returned as they were registered."""
+
+
+class EurekaRegistration(NamedTuple):
+    """A client's InstanceInfo in our terms."""
+
+    service: str
+    instance: model_pb2.Instance
+    lease_ms: int
+    is_overridden: bool
+    """Whether the client asks to be kept out of service."""
+    dirty_ms: int
+
+
+class Extras(NamedTuple):
+    """The fields of an InstanceInfo that our instances lack. They are its foreign document."""
+
+    host_name: str
+    status: str
+    port: tuple[int, bool]
+    secure_port: tuple[int, bool]
+    country: int
+    data_center: Info
+    renewal_s: int
+    duration_s: int
+    dirty_ms: int
+    texts: dict[str, str]
+
+
+def read_registration(app: str, info: object) -> EurekaRegistration:
+    """Validate a registration for the application in the path. Raises InvalidArgumentError."""
+    if not isinstance(info, dict):
+        raise InvalidArgumentError("Missing instance")
+    host_name, address, named = (_text(info.get(each)) for each in ("hostName", "ipAddr", "app"))
+    center = info.get("dataCenterInfo")
+    for value, what in (
+        (host_name, "hostname"),
+        (address, "ip address"),
+        (named, "appName"),
+    ):
+        if not value:
+            raise InvalidArgumentError(f"Missing {what}")
+    if named.upper() != app.upper():
+        raise InvalidArgumentError(
+            f"Mismatched appName, expecting {app.upper()} but was {named.upper()}"
+        )
+    if not isinstance(center, dict):
+        raise InvalidArgumentError("Missing dataCenterInfo")
+    if not _text(center.get("name")):
+        raise InvalidArgumentError("Missing dataCenterInfo Name")
+    extras = _extras(info)
+    metadata = _pairs(info.get("metadata"))
+    port, is_open = extras.port
+    if not is_open and extras.secure_port[1]:
+        port = extras.secure_port[0]
+    zone = extras.data_center.get("metadata", {}).get("availability-zone", "")
+    instance = model_pb2.Instance(
+        id=_text(info.get("instanceId")) or host_name,
+        host=address,
+        port=port,
+        weight=_WEIGHT,
+        status=NATIVE_STATUS[extras.status],
+        zone=metadata.get("zone", zone),
+        metadata=metadata,
+    )
+    instance.foreign.document = json_bytes(_stored(extras))
+    vip = extras.texts.get("vipAddress", "")
+    overridden = info.get("overriddenStatus") or info.get("overriddenstatus")
+    return EurekaRegistration(
+        # Eureka folds case. Spring's own spelling of the name survives only in the VIP address.
+        vip if vip.upper() == named.upper() else named.lower(),
+        instance,
+        # One more interval, because a client that renews just in time must never expire.
+        (extras.duration_s + extras.renewal_s) * 1000,
+        overridden == OUT_OF_SERVICE,
+        extras.dirty_ms,
+    )
+
+
+def extras_of(instance: model_pb2.Instance) -> Extras | None:
+    """Return the Eureka fields of an instance; None if it was registered in another way."""
+    if instance.foreign.protocol != PROTOCOL:
+        return None
+    try:
+        stored = parse_json(instance.foreign.document)
+    except InvalidArgumentError:
+        return None
+    return _extras(stored) if isinstance(stored, dict) else None
+
+
+def status_of(instance: model_pb2.Instance, extras: Extras | None) -> str:
+    """Return the status that Eureka clients see. As in Eureka, an override cannot hide DOWN."""
+    if instance.unhealthy:
+        return DOWN
+    if instance.status != model_pb2.STATUS_UP:
+        if extras is not None and NATIVE_STATUS[extras.status] == instance.status:
+            return extras.status
+        by_status = {model_pb2.STATUS_STARTING: STARTING, model_pb2.STATUS_STOPPING: OUT_OF_SERVICE}
+        return by_status.get(instance.status, DOWN)
+    return OUT_OF_SERVICE if instance.out_of_service or instance.weight <= 0.0 else UP
+
+
+def info_of(service: str, instance: model_pb2.Instance, extras: Extras | None) -> Info:
+    """Return the InstanceInfo of an instance, without `actionType`."""
+    since_ms = instance.registered_at_ms
+    status = status_of(instance, extras)
+    metadata = {key: value for key, value in sorted(instance.metadata.items()) if key != "@class"}
+    if extras is None:
+        extras = _assumed(service, instance)
+        for key, value in (("zone", instance.zone), ("version", instance.version)):
+            if value:
+                metadata.setdefault(key, value)
+    return {
+        "instanceId": instance.id,
+        "hostName": extras.host_name or instance.host,
+        "app": service.upper(),
+        "ipAddr": instance.host,
+        "status": status,
+        "overriddenStatus": OUT_OF_SERVICE if instance.out_of_service else UNKNOWN,
+        "port": _port_info(extras.port),
+        "securePort": _port_info(extras.secure_port),
+        "countryId": extras.country,
+        "dataCenterInfo": extras.data_center,
+        "leaseInfo": {
+            "renewalIntervalInSecs": extras.renewal_s,
+            "durationInSecs": extras.duration_s,
+            "registrationTimestamp": since_ms,
+            # Renewals are not logged, so only one node would know the true time.
+            "lastRenewalTimestamp": since_ms,
+            "evictionTimestamp": 0,
+            "serviceUpTimestamp": since_ms if instance.status == model_pb2.STATUS_UP else 0,
+        },
+        "metadata": metadata,
+        **extras.texts,
+        "isCoordinatingDiscoveryServer": "false",
+        "lastUpdatedTimestamp": str(since_ms),
+        "lastDirtyTimestamp": str(extras.dirty_ms),
+    }
+
+
+def _assumed(service: str, instance: model_pb2.Instance) -> Extras:
+    """Return the Eureka fields of an instance that was registered in another way."""
+    is_secure = instance.metadata.get("secure", "").lower() == "true"
+    scheme = "https" if is_secure else "http"
+    return Extras(
+        host_name=instance.host,
+        status=UP,
+        port=(instance.port, not is_secure),
+        secure_port=(instance.port if is_secure else 443, is_secure),
+        country=1,
+        data_center=_data_center(None),
+        renewal_s=_RENEWAL_S,
+        duration_s=_DURATION_S,
+        dirty_ms=instance.registered_at_ms,
+        texts={
+            "homePageUrl": f"{scheme}://{instance_id(instance.host, instance.port)}/",
+            "vipAddress": service,
+            "secureVipAddress": service,
+        },
+    )
+
+
+# --- reading leniently --------------------------------------------------------------------
+
+
+def _extras(info: Mapping[str, object]) -> Extras:
+    lease = info.get("leaseInfo")
+    times = lease if isinstance(lease, dict) else {}
+    status = _text(info.get("status")).upper() or UP
+    return Extras(
+        host_name=_text(info.get("hostName")),
+        status=status if status in STATUSES else UNKNOWN,
+        port=_port(info.get("port"), 7001, is_open=True),
+        secure_port=_port(info.get("securePort"), 7002, is_open=False),
+        country=_number(info.get("countryId"), 1),
+        data_center=_data_center(info.get("dataCenterInfo")),
+        renewal_s=_number(times.get("renewalIntervalInSecs"), 0) or _RENEWAL_S,
+        duration_s=_number(times.get("durationInSecs"), 0) or _DURATION_S,
+        dirty_ms=_number(info.get("lastDirtyTimestamp"), 0, _LONG_MAX),
+        texts={name: text for name in _TEXTS if (text := _text(info.get(name)))},
+    )
+
+
+def _stored(extras: Extras) -> Info:
+    """Return the part of an InstanceInfo from which `_extras` reads the same again."""
+    is_usual = extras.data_center["name"] == "MyOwn"
+    return {
+        "hostName": extras.host_name,
+        "status": extras.status,
+        "port": _port_info(extras.port),
+        "securePort": _port_info(extras.secure_port),
+        "countryId": extras.country,
+        **({} if is_usual else {"dataCenterInfo": extras.data_center}),
+        "leaseInfo": {
+            "renewalIntervalInSecs": extras.renewal_s,
+            "durationInSecs": extras.duration_s,
+        },
+        "lastDirtyTimestamp": extras.dirty_ms,
+        **extras.texts,
+    }
+
+
+def _text(value: object) -> str:
+    if isinstance(value, str):
+        return value
+    return "" if value is None else json.dumps(value, ensure_ascii=False)
+
+
+def _number(value: object, default: int, most: int = _INT_MAX) -> int:
+    text = _text(value).strip()
+    is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= most
+    return int(text) if is_number else default
+
+
+def _port(value: object, default: int, *, is_open: bool) -> tuple[int, bool]:
+    if not isinstance(value, dict):
+        return _number(value, default), is_open
+    enabled = value.get("@enabled")
+    if enabled is not None:
+        is_open = _text(enabled).lower() == "true"
+    return _number(value.get("$"), default), is_open
+
+
+def _port_info(port: tuple[int, bool]) -> Info:
+    return {"$": port[0], "@enabled": "true" if port[1] else "false"}
+
+
+def _pairs(value: object) -> dict[str, str]:
+    """Return flat metadata. Java marks an empty map with `@class`, which is no pair."""
+    if not isinstance(value, dict):
+        return {}
+    return {key: _text(each) for key, each in value.items() if key and key != "@class"}
+
+
+def _data_center(value: object) -> Info:
+    """Return one of the two shapes that Java clients can read."""
+    if isinstance(value, dict) and value.get("name") == "Amazon":
+        return {"@class": _AMAZON, "name": "Amazon", "metadata": _pairs(value.get("metadata"))}
+    return {"@class": _OWN_DATA_CENTER, "name": "MyOwn"}

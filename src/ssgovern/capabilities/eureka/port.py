@@ -1,0 +1,21 @@
+"""Assembles the Eureka port."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.capabilities.eureka.routes import EurekaRoutes
+from ssgovern.capabilities.eureka.settings import EurekaSettings
+from ssgovern.capabilities.eureka.views import Views
+
+
+@asynccontextmanager
+async def serve(context: ProtocolContext, settings: EurekaSettings) -> AsyncIterator[None]:
+    """Serve Eureka clients during the block."""
+    views = Views(context.catalogue, context.backend.runtime.wall_ms)
+    context.start(views.run(), "views")
+    dialect = EurekaRoutes(context, views, settings.namespace).dialect()
+    async with context.serving_http(settings.host, settings.port, dialect):
+        yield

@@ -1,0 +1,294 @@
+"""Eureka's REST routes.
+
+Invariant: a renewal answers 404 whenever the client's registration should replace ours, because
+that is the only way to make a Eureka client register again.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from http import HTTPStatus
+from typing import NamedTuple
+
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.http import (
+    JSON,
+    Dialect,
+    RejectedError,
+    Request,
+    Response,
+    Router,
+    json_bytes,
+    parse_json,
+)
+from ssgovern.api.foreign.keeper import LeaseName, Lifetime
+from ssgovern.capabilities.eureka import document
+from ssgovern.capabilities.eureka.applications import (
+    Format,
+    Listed,
+    hash_of,
+    render_application,
+    render_applications,
+    render_instance,
+)
+from ssgovern.capabilities.eureka.views import NamespaceView, Views, compress
+from ssgovern.capabilities.eureka.xml import read_xml
+from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.wire.pb import model_pb2, native_pb2
+
+_BASES = ("/eureka", "/eureka/v2", "/eureka/ns/{namespace}", "/eureka/ns/{namespace}/v2")
+_GZIP_BYTES_MIN = 2048
+_FULL_VERSION, _VIP_VERSION = 1, -1
+"""Eureka's own constants: only a delta has a version that changes."""
+
+
+class _Call(NamedTuple):
+    """An authenticated request."""
+
+    request: Request
+    caller: Caller
+    namespace: str
+
+    def key(self, service: str) -> ServiceKey:
+        return ServiceKey(self.namespace, DEFAULT_GROUP, service)
+
+    @property
+    def form(self) -> Format:
+        return Format.JSON if "json" in self.request.headers.get("accept", "") else Format.XML
+
+    @property
+    def accepts_gzip(self) -> bool:
+        return "gzip" in self.request.headers.get("accept-encoding", "")
+
+
+class EurekaRoutes:
+    """Answers the requests of one port."""
+
+    def __init__(self, context: ProtocolContext, views: Views, namespace: str) -> None:
+        self._context = context
+        self._keeper = context.keeper
+        self._views = views
+        self._namespace = namespace
+
+    def dialect(self) -> Dialect:
+        """Return the routes, under each base path."""
+        router = Router()
+        for method, path, handle in (
+            ("GET", "apps", self._full),
+            ("GET", "apps/delta", self._delta),
+            ("GET", "apps/{app}", self._application),
+            ("POST", "apps/{app}", self._register),
+            ("GET", "apps/{app}/{id}", self._instance),
+            ("PUT", "apps/{app}/{id}", self._renew),
+            ("DELETE", "apps/{app}/{id}", self._cancel),
+            ("PUT", "apps/{app}/{id}/status", self._override),
+            ("DELETE", "apps/{app}/{id}/status", self._end_override),
+            ("PUT", "apps/{app}/{id}/metadata", self._set_metadata),
+            ("GET", "instances/{id}", self._instance),
+            ("GET", "vips/{vip}", partial(self._by_vip, "vipAddress")),
+            ("GET", "svips/{vip}", partial(self._by_vip, "secureVipAddress")),
+        ):
+            for base in _BASES:
+                router.add(method, f"{base}/{path}", partial(self._authenticated, handle))
+        return Dialect(router, self._rejection)
+
+    async def _authenticated(
+        self, handle: Callable[[_Call], Awaitable[Response]], request: Request
+    ) -> Response:
+        authorization = request.headers.get("authorization", "")
+        caller = await self._context.callers.by_header(authorization, request.address)
+        return await handle(_Call(request, caller, request.path.get("namespace", self._namespace)))
+
+    def _rejection(self, request: Request, status: int, error: SsGovernError | None) -> Response:
+        if status == HTTPStatus.BAD_REQUEST and error is not None:
+            return Response(status, error.message.encode(errors="replace"), JSON)
+        body = {
+            "timestamp": self._context.backend.runtime.wall_ms(),
+            "status": status,
+            "error": HTTPStatus(status).phrase,
+            "path": request.raw_path,
+        }
+        if error is not None and status != HTTPStatus.NOT_FOUND:
+            body["message"] = error.message
+        challenge = {"www-authenticate": 'Basic realm="ss-govern"'}
+        headers = challenge if status == HTTPStatus.UNAUTHORIZED else {}
+        return Response(status, json_bytes(body), JSON, headers)
+
+    # --- writes ----------------------------------------------------------------------------
+
+    async def _register(self, call: _Call) -> Response:
+        app = call.request.path["app"]
+        wanted = document.read_registration(app, _body_of(call.request).get("instance"))
+        key, instance = call.key(wanted.service), wanted.instance
+        self._context.access.check(call.caller.principal, "register", *key)
+        old = (await self._views.quick(call.namespace)).applications.find(app, instance.id)
+        # A delayed request must not replace a newer registration.
+        is_late = old is not None and old.extras and old.extras.dirty_ms > wanted.dirty_ms > 0
+        if is_late and await self._keeper.renew(call.caller, LeaseName(key, instance.id)):
+            return Response(204)
+        await self._keeper.register(call.caller, key, instance, Lifetime(0, wanted.lease_ms))
+        if wanted.is_overridden and old is None:
+            # The client restores an override that was lost with its lease.
+            change = native_pb2.InstanceChange(out_of_service=True)
+            if self._context.access.allows(call.caller.principal, "write", key):
+                await self._keeper.update(call.caller, key, instance.id, change)
+        return Response(204)
+
+    async def _renew(self, call: _Call) -> Response:
+        listed = await self._named(call, "register")
+        name = LeaseName(call.key(listed.service), listed.instance.id)
+        if not await self._keeper.renew(call.caller, name):
+            raise NotFoundError("the lease has expired")
+        dirty = call.request.query.get("lastDirtyTimestamp", "")
+        if listed.extras is None or not (dirty.isascii() and dirty.isdigit() and len(dirty) < 20):
+            dirty = "0"
+        known_ms = 0 if listed.extras is None else listed.extras.dirty_ms
+        # A client that sent no timestamp with its registration cannot be ahead of it.
+        if 0 < known_ms < int(dirty):
+            raise NotFoundError("the client has a newer registration")
+        return Response()
+
+    async def _cancel(self, call: _Call) -> Response:
+        listed = await self._named(call, "register")
+        name = LeaseName(call.key(listed.service), listed.instance.id)
+        if not await self._keeper.deregister(call.caller, name):
+            raise NotFoundError("no such instance")
+        return Response()
+
+    async def _override(self, call: _Call) -> Response:
+        listed = await self._named(call, "write")
+        value = self._status_in(call, "")
+        change = native_pb2.InstanceChange(out_of_service=value != document.UP)
+        if value == document.UP and listed.instance.status == model_pb2.STATUS_STOPPING:
+            # The client has registered the override as its own status meanwhile.
+            change.status = model_pb2.STATUS_UP
+        return await self._change(call, listed, change)
+
+    async def _end_override(self, call: _Call) -> Response:
+        listed = await self._named(call, "write")
+        change = native_pb2.InstanceChange(out_of_service=False)
+        value = self._status_in(call, document.UNKNOWN)
+        if value != document.UNKNOWN:
+            change.status = document.NATIVE_STATUS[value]
+        elif listed.extras is not None and listed.extras.status == document.OUT_OF_SERVICE:
+            change.status = model_pb2.STATUS_UP
+        return await self._change(call, listed, change)
+
+    async def _set_metadata(self, call: _Call) -> Response:
+        listed = await self._named(call, "write")
+        change = native_pb2.InstanceChange(metadata_set=call.request.query)
+        return await self._change(call, listed, change)
+
+    async def _change(
+        self, call: _Call, listed: Listed, change: native_pb2.InstanceChange
+    ) -> Response:
+        await self._keeper.update(call.caller, call.key(listed.service), listed.instance.id, change)
+        return Response()
+
+    def _status_in(self, call: _Call, default: str) -> str:
+        value = call.request.query.get("value", default).upper()
+        if value not in document.STATUSES:
+            raise RejectedError(self._rejection(call.request, 500, None))
+        return value
+
+    async def _named(self, call: _Call, action: str) -> Listed:
+        """Return the instance in the path. Raises NotFoundError, also if it is out of reach."""
+        reach = self._context.access.reach(call.caller.principal, action)
+        app, instance_id = call.request.path["app"], call.request.path["id"]
+        view = await self._views.quick(call.namespace)
+        listed = view.applications.find(app, instance_id)
+        if listed is None or self._views.awaits_write(call.key(listed.service)):
+            listed = (await self._views.current(call.namespace)).applications.find(app, instance_id)
+        if listed is None or not _within(call, reach, [listed]):
+            raise NotFoundError("no such instance")
+        return listed
+
+    # --- reads -----------------------------------------------------------------------------
+
+    async def _readable(self, call: _Call) -> tuple[NamespaceView, Reach | None]:
+        reach = self._context.access.reach(call.caller.principal, "read")
+        return await self._views.current(call.namespace), reach
+
+    async def _full(self, call: _Call) -> Response:
+        view, reach = await self._readable(call)
+        applications, form = view.applications, call.form
+        if reach is not None:
+            found = _within(call, reach, applications.all())
+            return _listing(call, render_applications(found, _FULL_VERSION, _hash(found), form))
+        zipped = call.accepts_gzip
+        body = view.full(
+            form,
+            zipped=zipped,
+            render=lambda: render_applications(
+                applications.all(), _FULL_VERSION, applications.hash, form
+            ),
+        )
+        return Response(200, body, form.value, _GZIP if zipped else {})
+
+    async def _delta(self, call: _Call) -> Response:
+        view, reach = await self._readable(call)
+        applications = view.applications
+        changed = _within(call, reach, applications.recent(self._context.backend.runtime.wall_ms()))
+        hashed = applications.hash
+        if reach is not None:
+            hashed = _hash(_within(call, reach, applications.all()))
+        version = self._context.catalogue.clock.now()
+        return _listing(call, render_applications(changed, version, hashed, call.form))
+
+    async def _by_vip(self, field: str, call: _Call) -> Response:
+        view, reach = await self._readable(call)
+        vip = call.request.path["vip"]
+        having = (each for each in view.applications.all() if each.has_vip(field, vip))
+        found = _within(call, reach, having)
+        return _listing(call, render_applications(found, _VIP_VERSION, _hash(found), call.form))
+
+    async def _application(self, call: _Call) -> Response:
+        view, reach = await self._readable(call)
+        found = _within(call, reach, view.applications.of(call.request.path["app"]))
+        if not found:
+            raise NotFoundError("no such application")
+        return Response(200, render_application(found, call.form), call.form.value)
+
+    async def _instance(self, call: _Call) -> Response:
+        view, reach = await self._readable(call)
+        path = call.request.path
+        if "app" in path:
+            having = filter(None, [view.applications.find(path["app"], path["id"])])
+            found = _within(call, reach, having)
+        else:
+            found = _within(call, reach, view.applications.find_anywhere(path["id"]))
+        if not found:
+            raise NotFoundError("no such instance")
+        return Response(200, render_instance(found[0], call.form), call.form.value)
+
+
+_GZIP = {"content-encoding": "gzip"}
+
+
+def _listing(call: _Call, body: bytes) -> Response:
+    if call.accepts_gzip and len(body) >= _GZIP_BYTES_MIN:
+        return Response(200, compress(body), call.form.value, _GZIP)
+    return Response(200, body, call.form.value)
+
+
+def _within(call: _Call, reach: Reach | None, instances: Iterable[Listed]) -> list[Listed]:
+    if reach is None:
+        return list(instances)
+    return [each for each in instances if reach.matches(call.key(each.service))]
+
+
+def _hash(instances: Iterable[Listed]) -> str:
+    return hash_of(Counter(each.status for each in instances))
+
+
+def _body_of(request: Request) -> dict[str, object]:
+    """Parse a body by its first character, because clients do not all send a media type."""
+    is_xml = request.body.lstrip(b"\xef\xbb\xbf\xff\xfe\0 \t\r\n").startswith(b"<")
+    body = read_xml(request.body) if is_xml else parse_json(request.body)
+    if not isinstance(body, dict):
+        raise InvalidArgumentError("Missing instance")
+    return body

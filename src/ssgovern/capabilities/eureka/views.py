@@ -1,0 +1,98 @@
+"""Keeps `Applications` up to date for each namespace that Eureka clients use on this node."""
+
+from __future__ import annotations
+
+import asyncio
+import gzip
+from collections.abc import Callable
+
+from ssgovern import limits
+from ssgovern.api.foreign.catalogue import Catalogue, Followed
+from ssgovern.capabilities.eureka.applications import DELTA_WINDOW_MS, Applications, Format
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.wire.pb import model_pb2
+
+_GZIP_LEVEL = 1
+"""The lists repeat themselves so much that the fastest level shrinks them twenty-fold."""
+
+
+class NamespaceView:
+    """The applications of one namespace, and its last full responses."""
+
+    def __init__(self, followed: Followed, wall_ms: Callable[[], int]) -> None:
+        self.followed = followed
+        self.applications = Applications()
+        self.used_ms = wall_ms()
+        self._wall_ms = wall_ms
+        self._full: dict[tuple[Format, bool], bytes] = {}
+        for service in followed.services():
+            for instance in service.messages():
+                # A client that moves here from another node may lack the newest registrations.
+                is_recent = instance.registered_at_ms > self.used_ms - DELTA_WINDOW_MS
+                time_ms = self.used_ms if is_recent else None
+                self.applications.put(service.key.service, instance, time_ms)
+        followed.listeners[self._on_change] = None
+
+    def close(self) -> None:
+        """Stop following the namespace."""
+        del self.followed.listeners[self._on_change]
+
+    def full(self, form: Format, *, zipped: bool, render: Callable[[], bytes]) -> bytes:
+        """Return the full list, rendering it at most once per change."""
+        found = self._full.get((form, zipped))
+        if found is None:
+            found = self._full[form, zipped] = compress(render()) if zipped else render()
+        return found
+
+    def _on_change(
+        self, key: ServiceKey, upserted: list[model_pb2.Instance], removed: list[model_pb2.Instance]
+    ) -> None:
+        now_ms = self._wall_ms()
+        self._full.clear()
+        for instance in removed:
+            self.applications.remove(key.service, instance.id, now_ms)
+        for instance in upserted:
+            self.applications.put(key.service, instance, now_ms)
+
+
+def compress(body: bytes) -> bytes:
+    """Compress a response."""
+    return gzip.compress(body, _GZIP_LEVEL, mtime=0)
+
+
+class Views:
+    """The views of all namespaces in use."""
+
+    def __init__(self, catalogue: Catalogue, wall_ms: Callable[[], int]) -> None:
+        self._catalogue = catalogue
+        self._wall_ms = wall_ms
+        self._views: dict[str, NamespaceView] = {}
+
+    async def current(self, namespace: str) -> NamespaceView:
+        """Return a view that includes all writes through this node. Raises UnavailableError."""
+        followed = await self._catalogue.group(namespace, DEFAULT_GROUP)
+        view = self._views.get(namespace)
+        if view is None or view.followed is not followed:
+            view = self._views[namespace] = NamespaceView(followed, self._wall_ms)
+        view.used_ms = self._wall_ms()
+        return view
+
+    async def quick(self, namespace: str) -> NamespaceView:
+        """Return a view without waiting for the writes of the last moments."""
+        view = self._views.get(namespace)
+        if view is None or view.followed.watch.error is not None:
+            return await self.current(namespace)
+        view.used_ms = self._wall_ms()
+        return view
+
+    def awaits_write(self, key: ServiceKey) -> bool:
+        """Whether a quick view may lack a write to a service."""
+        return self._catalogue.peek(key) is None
+
+    async def run(self) -> None:
+        """Drop the views that no client uses, until cancelled."""
+        while True:
+            await asyncio.sleep(limits.FOREIGN_UNUSED_MS / 4000.0)
+            for namespace, view in list(self._views.items()):
+                if view.used_ms < self._wall_ms() - limits.FOREIGN_UNUSED_MS:
+                    self._views.pop(namespace).close()
