@@ -21,6 +21,11 @@ class Listening:
         host, port = self._servers[0].sockets[0].getsockname()[:2]
         return str(host), int(port)
 
+    @property
+    def hosts(self) -> list[str]:
+        """The address of every socket."""
+        return [each.getsockname()[0] for server in self._servers for each in server.sockets]
+
     def close(self) -> None:
         """Stop accepting connections."""
         for server in self._servers:

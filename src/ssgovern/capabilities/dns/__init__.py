@@ -1,4 +1,4 @@
-"""Serves unmodified DNS clients."""
+"""Answers DNS queries for services, under `ssg.` and `consul.`."""
 
 from __future__ import annotations
 

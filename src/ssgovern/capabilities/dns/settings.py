@@ -15,3 +15,6 @@ class DnsSettings(ProtocolSection):
     port: Annotated[
         int, Field(ge=0, le=65535, description="port for DNS clients, usually 8600; 0: off")
     ] = 0
+    ttl_s: Annotated[
+        int, Field(ge=0, le=3_600, description="how long resolvers may cache an answer")
+    ] = 1

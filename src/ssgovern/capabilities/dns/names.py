@@ -1,0 +1,81 @@
+"""The meaning of the names under `ssg.` and `consul.`. Pure."""
+
+from __future__ import annotations
+
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import NamedTuple
+
+from ssgovern.model import DEFAULT_GROUP
+
+OURS, CONSUL = "ssg", "consul"
+_ADDRESSES = "addr"
+
+
+class ServiceName(NamedTuple):
+    """A name for the instances of a service. All parts are in lower case."""
+
+    domain: str
+    namespace: str
+    """Empty for the configured one."""
+    group: str
+    service: str
+    """It may begin with a zone or a tag and a dot; only the existing services can tell."""
+    is_also_parent: bool = False
+    """Whether longer names may end in this one. Then it must never be reported as missing."""
+
+
+class OtherName(NamedTuple):
+    """A name in one of the two domains that stands for no service."""
+
+    domain: str
+    exists: bool
+    """Resolvers ask for a name label by label, and stop at the first that does not exist."""
+    address: IPv4Address | IPv6Address | None = None
+
+
+def meaning_of(labels: list[str]) -> ServiceName | OtherName | None:
+    """Interpret a name; return None if it is in neither domain."""
+    if not labels or labels[-1] not in (OURS, CONSUL):
+        return None
+    *rest, domain = labels
+    if rest[1:2] == [_ADDRESSES] and len(rest) <= (2 if domain == OURS else 3):
+        address = _address_in(rest[0])
+        if address is not None:
+            return OtherName(domain, exists=True, address=address)
+    return _ours(rest) if domain == OURS else _of_consul(rest)
+
+
+def _ours(labels: list[str]) -> ServiceName | OtherName:
+    if len(labels) > 2 and labels[0].startswith("_") and labels[1] in ("_tcp", "_udp"):
+        labels = labels[2:]
+    if len(labels) == 1:
+        return ServiceName(OURS, "", DEFAULT_GROUP, labels[0], is_also_parent=True)
+    if len(labels) < 3:
+        return OtherName(OURS, exists=True)
+    *service, group, namespace = labels
+    return ServiceName(OURS, namespace, group, ".".join(service))
+
+
+def _of_consul(labels: list[str]) -> ServiceName | OtherName:
+    # A datacenter may follow `service`. There is only one, so its name does not matter.
+    if labels[-1:] != ["service"]:
+        labels = labels[:-1]
+    if len(labels) < 2 or labels[-1] != "service":
+        return OtherName(CONSUL, exists=labels in ([], ["service"], [_ADDRESSES]))
+    service = labels[:-1]
+    if len(service) == 2 and all(each.startswith("_") for each in service):
+        name, tag = (each[1:] for each in service)
+        service = [name] if tag == "tcp" else [tag, name]
+    return ServiceName(CONSUL, "", DEFAULT_GROUP, ".".join(service))
+
+
+def name_of(address: IPv4Address | IPv6Address, domain: str) -> str:
+    """Return the name by which an SRV record refers to an address."""
+    return f"{address.packed.hex()}.{_ADDRESSES}.{domain}"
+
+
+def _address_in(label: str) -> IPv4Address | IPv6Address | None:
+    try:
+        return ip_address(bytes.fromhex(label))
+    except ValueError:
+        return None

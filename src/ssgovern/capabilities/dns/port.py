@@ -1,0 +1,170 @@
+"""The DNS port, over UDP and TCP.
+
+Invariants: the queries that wait for a copy, the connections and their buffers are all bounded; a
+connection without a query for some seconds is closed (RFC 7766, 6.2.3).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import socket
+from collections import OrderedDict
+from collections.abc import AsyncIterator, Callable
+from contextlib import ExitStack, asynccontextmanager
+from typing import Any, cast
+
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.capabilities.dns.messages import DnsQuery, Rcode, read_query
+from ssgovern.capabilities.dns.resolver import Resolver
+from ssgovern.capabilities.dns.settings import DnsSettings
+from ssgovern.transport.listening import listen
+
+_WAITING_MAX = 1_024
+"""Queries that wait for a group to be followed. Further ones get SERVFAIL."""
+_WORKERS = 16
+_CONNECTIONS_MAX = 512
+"""Beyond it, the connection that has been silent longest is closed."""
+_IDLE_S = 10.0
+_UNSENT_BYTES_MAX = 256 << 10
+"""Beyond it, datagrams are dropped, and a connection is closed."""
+
+_Send = Callable[[bytes], None]
+
+
+class _Queries:
+    """Answers each query at once if possible, and otherwise queues it for the workers."""
+
+    def __init__(self, resolver: Resolver) -> None:
+        self._resolver = resolver
+        self._waiting: asyncio.Queue[tuple[DnsQuery, bool, _Send]] = asyncio.Queue(_WAITING_MAX)
+
+    def on_packet(self, packet: bytes, send: _Send, *, over_tcp: bool) -> None:
+        query = read_query(packet)
+        if query is None:
+            return
+        found = self._resolver.answer_now(query, over_tcp=over_tcp)
+        if found is not None:
+            send(found)
+        elif self._waiting.full():
+            send(self._resolver.failure(query, Rcode.SERVFAIL, over_tcp=over_tcp))
+        else:
+            self._waiting.put_nowait((query, over_tcp, send))
+
+    async def work(self) -> None:
+        while True:
+            query, over_tcp, send = await self._waiting.get()
+            send(await self._resolver.answer_later(query, over_tcp=over_tcp))
+
+
+class _Datagrams(asyncio.DatagramProtocol):
+    def __init__(self, queries: _Queries) -> None:
+        self._queries = queries
+        self._transport: Any = None
+        """Untyped, because uvloop's transports do not inherit from asyncio's."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = transport
+
+    def datagram_received(self, data: bytes, addr: tuple[str | Any, int]) -> None:
+        transport = self._transport
+
+        def send(response: bytes) -> None:
+            if not transport.is_closing() and transport.get_write_buffer_size() < _UNSENT_BYTES_MAX:
+                transport.sendto(response, addr)
+
+        self._queries.on_packet(data, send, over_tcp=False)
+
+
+class _DnsConnection(asyncio.Protocol):
+    def __init__(self, queries: _Queries, all_: OrderedDict[_DnsConnection, float]) -> None:
+        """`all_` holds each connection and the time of its last query, the oldest first."""
+        self._queries = queries
+        self._all = all_
+        self._received = bytearray()
+        self._transport: asyncio.Transport
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast("asyncio.Transport", transport)
+        if len(self._all) >= _CONNECTIONS_MAX:
+            next(iter(self._all)).close()
+        self._all[self] = asyncio.get_running_loop().time()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._all.pop(self, None)
+
+    def close(self) -> None:
+        self._all.pop(self, None)
+        self._transport.abort()
+
+    def data_received(self, data: bytes) -> None:
+        received = self._received
+        received += data
+        while self in self._all and len(received) >= (end := 2 + int.from_bytes(received[:2])):
+            packet = bytes(received[2:end])
+            del received[:end]
+            self._all[self] = asyncio.get_running_loop().time()
+            self._all.move_to_end(self)
+            self._queries.on_packet(packet, self._send, over_tcp=True)
+
+    def _send(self, response: bytes) -> None:
+        if self._transport.is_closing():
+            return
+        if self._transport.get_write_buffer_size() > _UNSENT_BYTES_MAX:
+            self.close()
+        else:
+            self._transport.write(len(response).to_bytes(2) + response)
+
+
+async def _close_idle(connections: OrderedDict[_DnsConnection, float]) -> None:
+    while True:
+        await asyncio.sleep(1.0)
+        _close_before(connections, asyncio.get_running_loop().time() - _IDLE_S)
+
+
+def _close_before(connections: OrderedDict[_DnsConnection, float], time_s: float) -> None:
+    while connections and next(iter(connections.values())) < time_s:
+        next(iter(connections)).close()
+
+
+@asynccontextmanager
+async def serve(context: ProtocolContext, settings: DnsSettings) -> AsyncIterator[None]:
+    """Answer DNS queries during the block."""
+    loop = asyncio.get_running_loop()
+    resolver = Resolver(context, settings)
+    queries = _Queries(resolver)
+    connections: OrderedDict[_DnsConnection, float] = OrderedDict()
+    context.start(resolver.run(), "dns groups")
+    context.start(_close_idle(connections), "dns connections")
+    for _ in range(_WORKERS):
+        context.start(queries.work(), "dns queries")
+    with ExitStack() as sockets:
+        sockets.callback(_close_before, connections, math.inf)
+        with context.binding(settings.host, settings.port):
+            listening = await listen(
+                lambda: _DnsConnection(queries, connections),
+                settings.host,
+                settings.port,
+                backlog=_CONNECTIONS_MAX,
+            )
+            sockets.callback(listening.close)
+            for host in listening.hosts:
+                transport, _ = await loop.create_datagram_endpoint(
+                    lambda: _Datagrams(queries), sock=_udp_socket(host, settings.port)
+                )
+                sockets.callback(transport.close)
+        yield
+
+
+def _udp_socket(host: str, port: int) -> socket.socket:
+    is_v6 = ":" in host
+    bound = socket.socket(socket.AF_INET6 if is_v6 else socket.AF_INET, socket.SOCK_DGRAM)
+    try:
+        if is_v6:
+            # IPv4 has a socket of its own, as it has for TCP.
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        bound.bind((host, port))
+    except OSError:
+        bound.close()
+        raise
+    return bound
