@@ -28,6 +28,9 @@ NATIVE_STATUS = {
     UNKNOWN: model_pb2.STATUS_DOWN,
 }
 
+OVERRIDE_KEY = "eureka.overridden-status"
+"""The metadata key for the status with which an instance was taken out of service, if unusual."""
+
 Info = dict[str, Any]
 """An InstanceInfo in the form of its JSON."""
 
@@ -139,14 +142,22 @@ def status_of(instance: model_pb2.Instance, extras: Extras | None) -> str:
             return extras.status
         by_status = {model_pb2.STATUS_STARTING: STARTING, model_pb2.STATUS_STOPPING: OUT_OF_SERVICE}
         return by_status.get(instance.status, DOWN)
-    return OUT_OF_SERVICE if instance.out_of_service or instance.weight <= 0.0 else UP
+    if instance.out_of_service:
+        return _override_of(instance)
+    return UP if instance.weight > 0.0 else OUT_OF_SERVICE
+
+
+def _override_of(instance: model_pb2.Instance) -> str:
+    named = instance.metadata.get(OVERRIDE_KEY)
+    return named if named in (DOWN, STARTING, UNKNOWN) else OUT_OF_SERVICE
 
 
 def info_of(service: str, instance: model_pb2.Instance, extras: Extras | None) -> Info:
     """Return the InstanceInfo of an instance, without `actionType`."""
     since_ms = instance.registered_at_ms
     status = status_of(instance, extras)
-    metadata = {key: value for key, value in sorted(instance.metadata.items()) if key != "@class"}
+    pairs = sorted(instance.metadata.items())
+    metadata = {key: value for key, value in pairs if key not in ("@class", OVERRIDE_KEY)}
     if extras is None:
         extras = _assumed(service, instance)
         for key, value in (("zone", instance.zone), ("version", instance.version)):
@@ -158,7 +169,7 @@ def info_of(service: str, instance: model_pb2.Instance, extras: Extras | None) -
         "app": service.upper(),
         "ipAddr": instance.host,
         "status": status,
-        "overriddenStatus": OUT_OF_SERVICE if instance.out_of_service else UNKNOWN,
+        "overriddenStatus": _override_of(instance) if instance.out_of_service else UNKNOWN,
         "port": _port_info(extras.port),
         "securePort": _port_info(extras.secure_port),
         "countryId": extras.country,

@@ -6,6 +6,7 @@ that is the only way to make a Eureka client register again.
 
 from __future__ import annotations
 
+import gzip
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
@@ -34,7 +35,7 @@ from ssgovern.capabilities.eureka.applications import (
     render_applications,
     render_instance,
 )
-from ssgovern.capabilities.eureka.views import NamespaceView, Views, compress
+from ssgovern.capabilities.eureka.views import NamespaceView, Views
 from ssgovern.capabilities.eureka.xml import read_xml
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
@@ -42,6 +43,8 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 _BASES = ("/eureka", "/eureka/v2", "/eureka/ns/{namespace}", "/eureka/ns/{namespace}/v2")
 _GZIP_BYTES_MIN = 2048
+_GZIP_LEVEL = 1
+"""The lists repeat themselves so much that the fastest level is enough."""
 _FULL_VERSION, _VIP_VERSION = 1, -1
 """Eureka's own constants: only a delta has a version that changes."""
 
@@ -163,6 +166,10 @@ class EurekaRoutes:
         listed = await self._named(call, "write")
         value = self._status_in(call, "")
         change = native_pb2.InstanceChange(out_of_service=value != document.UP)
+        if value in (document.UP, document.OUT_OF_SERVICE):
+            change.metadata_remove.append(document.OVERRIDE_KEY)
+        else:
+            change.metadata_set[document.OVERRIDE_KEY] = value
         if value == document.UP and listed.instance.status == model_pb2.STATUS_STOPPING:
             # The client has registered the override as its own status meanwhile.
             change.status = model_pb2.STATUS_UP
@@ -170,7 +177,9 @@ class EurekaRoutes:
 
     async def _end_override(self, call: _Call) -> Response:
         listed = await self._named(call, "write")
-        change = native_pb2.InstanceChange(out_of_service=False)
+        change = native_pb2.InstanceChange(
+            out_of_service=False, metadata_remove=[document.OVERRIDE_KEY]
+        )
         value = self._status_in(call, document.UNKNOWN)
         if value != document.UNKNOWN:
             change.status = document.NATIVE_STATUS[value]
@@ -215,36 +224,22 @@ class EurekaRoutes:
 
     async def _full(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
-        applications, form = view.applications, call.form
-        if reach is not None:
-            found = _within(call, reach, applications.all())
-            return _listing(call, render_applications(found, _FULL_VERSION, _hash(found), form))
-        zipped = call.accepts_gzip
-        body = view.full(
-            form,
-            zipped=zipped,
-            render=lambda: render_applications(
-                applications.all(), _FULL_VERSION, applications.hash, form
-            ),
-        )
-        return Response(200, body, form.value, _GZIP if zipped else {})
+        return _listing(call, view, reach, _FULL_VERSION, view.applications.all)
 
     async def _delta(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
-        applications = view.applications
-        changed = _within(call, reach, applications.recent(self._context.backend.runtime.wall_ms()))
-        hashed = applications.hash
-        if reach is not None:
-            hashed = _hash(_within(call, reach, applications.all()))
-        version = self._context.catalogue.clock.now()
-        return _listing(call, render_applications(changed, version, hashed, call.form))
+        now_ms = self._context.backend.runtime.wall_ms()
+        # Every node has the same version unless a change came in this second.
+        version = max(view.followed.changed_at, now_ms - now_ms % 1000)
+        return _listing(call, view, reach, version, lambda: view.applications.recent(now_ms))
 
     async def _by_vip(self, field: str, call: _Call) -> Response:
         view, reach = await self._readable(call)
         vip = call.request.path["vip"]
         having = (each for each in view.applications.all() if each.has_vip(field, vip))
         found = _within(call, reach, having)
-        return _listing(call, render_applications(found, _VIP_VERSION, _hash(found), call.form))
+        body = render_applications(found, _VIP_VERSION, _hash(found), call.form)
+        return Response(200, body, call.form.value)
 
     async def _application(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
@@ -266,13 +261,28 @@ class EurekaRoutes:
         return Response(200, render_instance(found[0], call.form), call.form.value)
 
 
-_GZIP = {"content-encoding": "gzip"}
-
-
-def _listing(call: _Call, body: bytes) -> Response:
+def _listing(
+    call: _Call,
+    view: NamespaceView,
+    reach: Reach | None,
+    version: int,
+    select: Callable[[], list[Listed]],
+) -> Response:
+    """Return a full list or a delta. Callers that may read everything share its bytes."""
+    slot = version == _FULL_VERSION, call.form, call.accepts_gzip
+    known_version, response = view.responses.get(slot, (0, None))
+    if response is not None and known_version == version and reach is None:
+        return response
+    applications = view.applications
+    hashed = applications.hash if reach is None else _hash(_within(call, reach, applications.all()))
+    body = render_applications(_within(call, reach, select()), version, hashed, call.form)
+    response = Response(200, body, call.form.value)
     if call.accepts_gzip and len(body) >= _GZIP_BYTES_MIN:
-        return Response(200, compress(body), call.form.value, _GZIP)
-    return Response(200, body, call.form.value)
+        zipped = gzip.compress(body, _GZIP_LEVEL, mtime=0)
+        response = response._replace(body=zipped, headers={"content-encoding": "gzip"})
+    if reach is None:
+        view.responses[slot] = version, response
+    return response
 
 
 def _within(call: _Call, reach: Reach | None, instances: Iterable[Listed]) -> list[Listed]:
@@ -288,7 +298,11 @@ def _hash(instances: Iterable[Listed]) -> str:
 def _body_of(request: Request) -> dict[str, object]:
     """Parse a body by its first character, because clients do not all send a media type."""
     is_xml = request.body.lstrip(b"\xef\xbb\xbf\xff\xfe\0 \t\r\n").startswith(b"<")
-    body = read_xml(request.body) if is_xml else parse_json(request.body)
+    try:
+        body = read_xml(request.body) if is_xml else parse_json(request.body)
+    except InvalidArgumentError as error:
+        reason = {"error": "cannot parse request body", "message": error.message}
+        raise RejectedError(Response(400, json_bytes(reason), JSON)) from None
     if not isinstance(body, dict):
         raise InvalidArgumentError("Missing instance")
     return body

@@ -3,28 +3,26 @@
 from __future__ import annotations
 
 import asyncio
-import gzip
 from collections.abc import Callable
 
 from ssgovern import limits
 from ssgovern.api.foreign.catalogue import Catalogue, Followed
+from ssgovern.api.foreign.http import Response
 from ssgovern.capabilities.eureka.applications import DELTA_WINDOW_MS, Applications, Format
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.wire.pb import model_pb2
 
-_GZIP_LEVEL = 1
-"""The lists repeat themselves so much that the fastest level shrinks them twenty-fold."""
-
 
 class NamespaceView:
-    """The applications of one namespace, and its last full responses."""
+    """The applications of one namespace, and its responses since the last change."""
 
     def __init__(self, followed: Followed, wall_ms: Callable[[], int]) -> None:
         self.followed = followed
         self.applications = Applications()
         self.used_ms = wall_ms()
         self._wall_ms = wall_ms
-        self._full: dict[tuple[Format, bool], bytes] = {}
+        self.responses: dict[tuple[bool, Format, bool], tuple[int, Response]] = {}
+        """Version and response, by whether it is full, its format and whether it is compressed."""
         for service in followed.services():
             for instance in service.messages():
                 # A client that moves here from another node may lack the newest registrations.
@@ -37,27 +35,15 @@ class NamespaceView:
         """Stop following the namespace."""
         del self.followed.listeners[self._on_change]
 
-    def full(self, form: Format, *, zipped: bool, render: Callable[[], bytes]) -> bytes:
-        """Return the full list, rendering it at most once per change."""
-        found = self._full.get((form, zipped))
-        if found is None:
-            found = self._full[form, zipped] = compress(render()) if zipped else render()
-        return found
-
     def _on_change(
         self, key: ServiceKey, upserted: list[model_pb2.Instance], removed: list[model_pb2.Instance]
     ) -> None:
         now_ms = self._wall_ms()
-        self._full.clear()
+        self.responses.clear()
         for instance in removed:
             self.applications.remove(key.service, instance.id, now_ms)
         for instance in upserted:
             self.applications.put(key.service, instance, now_ms)
-
-
-def compress(body: bytes) -> bytes:
-    """Compress a response."""
-    return gzip.compress(body, _GZIP_LEVEL, mtime=0)
 
 
 class Views:
