@@ -629,6 +629,34 @@ SHARD_TRANSFERS_MAX = 2
 SHARD_INSTALL_RETRY_MS = 1_000
 """Pause before a snapshot that did not fit on the disk is tried again."""
 
+# --- health checks -----------------------------------------------------------------------------
+
+CHECKS_PER_INSTANCE_MAX = 8
+CHECK_ID_BYTES_MAX = 512
+CHECK_TARGET_BYTES_MAX = 1024
+CHECK_REQUEST_BYTES_MAX = 4096
+"""Headers and body of one HTTP check."""
+CHECK_OUTPUT_BYTES_MAX = 1024
+"""A longer output is cut."""
+CHECK_INTERVAL_MS_MIN = 1_000
+CHECK_INTERVAL_MS_MAX = 7 * 86_400_000
+CHECK_TIMEOUT_MS_DEFAULT = 10_000
+CHECK_TIMEOUT_MS_MAX = 60_000
+CHECK_STREAK_MAX = 100
+"""The most consecutive results that a check may require before its state changes."""
+CHECK_OUTPUT_EVERY_MS = 60_000
+CHECK_OUTPUT_BURST = 5
+"""A check whose output changes but not its state is logged at this rate, after such a burst."""
+CHECK_TAKEOVER_MS = 35_000
+"""The least time that a new primary waits for a report, since clients must find it first."""
+CHECK_TTL_SLACK_MS = 400
+"""Added to a time to live, so that a report that has arrived is read before the check expires."""
+CHECK_PROBES_MAX = 256
+CHECK_PROBES_PER_ORIGIN_MAX = 64
+"""Concurrent probes of one node, in all and for one registering address. Further ones wait."""
+CHECKS_PER_TICK_MAX = 2_000
+"""Due checks that one tick handles. Further ones wait for the next."""
+
 # --- the protocols of other registries ---------------------------------------------------------
 
 FOREIGN_PARAMETERS_MAX = 256

@@ -16,9 +16,10 @@ from ssgovern.model import NodeId, ShardId
 
 FORMAT_VERSION = 1
 """The format of a new cluster, supported by every release."""
-FORMAT_VERSION_MAX = 2
+FORMAT_VERSION_MAX = 3
 """The newest format that this release supports. Format 2 adds `Record.rules` to shard entries. It
-also stops nodes from authenticating with the legacy handshake (`ClusterSettings.accepts_older`)."""
+also stops nodes from authenticating with the legacy handshake (`ClusterSettings.accepts_older`).
+Format 3 adds health checks."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from ssgovern import limits
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey, SessionId
 from ssgovern.registry.decisions import OperatorDecision
+from ssgovern.registry.health import has_lost_owner, without_checks
 from ssgovern.registry.topics import Topic
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import model_pb2
@@ -36,6 +37,9 @@ class StoredInstance:
         "session_id",
     )
 
+    definitions = b""
+    """The encoded definitions of its checks; see `CheckedInstance`."""
+
     def __init__(
         self,
         key: ServiceKey,
@@ -57,6 +61,29 @@ class StoredInstance:
 
     def __repr__(self) -> str:
         return f"<StoredInstance {self.key} {self.id}>"
+
+
+class CheckedInstance(StoredInstance):
+    """An instance with checks. It is a subclass, so that other instances need no extra slot."""
+
+    __slots__ = ("definitions",)
+
+
+def with_definitions(entry: StoredInstance, definitions: bytes) -> StoredInstance:
+    """Return an instance with the definitions of its checks, if it has any."""
+    if not definitions:
+        return entry
+    checked = CheckedInstance(
+        entry.key,
+        entry.id,
+        entry.encoded,
+        entry.session_id,
+        entry.persistent,
+        entry.available,
+        entry.lease_ms,
+    )
+    checked.definitions = definitions
+    return checked
 
 
 class Service(Topic[StoredInstance]):
@@ -134,9 +161,9 @@ class Service(Topic[StoredInstance]):
 
 
 def entry_of(
-    key: ServiceKey, instance: model_pb2.Instance, session_id: SessionId
+    key: ServiceKey, instance: model_pb2.Instance, session_id: SessionId, definitions: bytes
 ) -> StoredInstance:
-    return StoredInstance(
+    entry = StoredInstance(
         key,
         instance.id,
         encode(instance),
@@ -145,6 +172,7 @@ def entry_of(
         available=is_available(instance),
         lease_ms=instance.lease_ms,
     )
+    return with_definitions(entry, definitions)
 
 
 def is_available(instance: model_pb2.Instance) -> bool:
@@ -188,8 +216,7 @@ def adds_owner(registered: InstanceToRegister, existing: StoredInstance) -> bool
     """Whether a registration adds an owner to an instance instead of replacing it."""
     incoming = model_pb2.Instance.FromString(registered.instance)
     old = model_pb2.Instance.FromString(existing.encoded)
-    # An unhealthy instance has no owner left, so a new registration replaces it.
-    return (incoming.host, incoming.port) == (old.host, old.port) and not old.unhealthy
+    return (incoming.host, incoming.port) == (old.host, old.port) and not has_lost_owner(old)
 
 
 def visible_owner(owners: tuple[StoredInstance, ...]) -> StoredInstance:
@@ -213,7 +240,10 @@ def same_content(document: model_pb2.Instance, old: model_pb2.Instance) -> bool:
 
 def repeats(entry: StoredInstance, before: StoredInstance) -> bool:
     """Whether `entry` repeats the registration `before` unchanged, as a renewal does."""
-    return same_content(own_document(entry), own_document(before))
+    new, old = own_document(entry), own_document(before)
+    if entry.definitions or before.definitions:
+        new, old = without_checks(new), without_checks(old)
+    return entry.definitions == before.definitions and same_content(new, old)
 
 
 def revision_in(entry: StoredInstance) -> int:

@@ -17,7 +17,8 @@ from ssgovern.registry.decisions import (
     decision_from_wire,
     decision_to_wire,
 )
-from ssgovern.registry.entries import Service, StoredInstance, is_available
+from ssgovern.registry.entries import Service, StoredInstance, is_available, with_definitions
+from ssgovern.registry.health import has_lost_owner
 from ssgovern.registry.parts import Frozen
 from ssgovern.registry.state import ShardState
 from ssgovern.wire.codec import encode, key_to_wire
@@ -85,6 +86,9 @@ def encode_chunks(captured: Captured) -> Iterator[bytes]:
                 instance=entry.encoded,
             )
             filled_bytes += len(entry.encoded) + 64
+            if entry.definitions:
+                saved.definitions = entry.definitions
+                filled_bytes += len(entry.definitions)
             if entry.id in owners:
                 filled_bytes += _add_owners(saved, entry, owners[entry.id])
         if filled_bytes >= limits.SNAPSHOT_CHUNK_BYTES:
@@ -126,8 +130,13 @@ def _add_owners(
         if each.session_id == visible.session_id:
             place = saved.newer
             continue
-        place.add(session_id=each.session_id, persistent=each.persistent, instance=each.encoded)
-        size_bytes += len(each.encoded) + 32
+        place.add(
+            session_id=each.session_id,
+            persistent=each.persistent,
+            instance=each.encoded,
+            definitions=each.definitions,
+        )
+        size_bytes += len(each.encoded) + len(each.definitions) + 32
     return size_bytes
 
 
@@ -159,7 +168,9 @@ def restore_chunk(state: ShardState, chunk: log_pb2.SnapshotChunk) -> None:
         for item in saved.instances:
             entry = _restored(state, key, item.id, item)
             service.instances[entry.id] = entry
-            if model_pb2.Instance.FromString(item.instance).unhealthy:
+            if entry.definitions:
+                state.checked[key, entry.id] = entry
+            if has_lost_owner(model_pb2.Instance.FromString(item.instance)):
                 state.lost[key, entry.id] = entry
             service.available += entry.available
             state.instances += 1
@@ -190,6 +201,7 @@ def _restored(
         available=is_available(instance),
         lease_ms=instance.lease_ms,
     )
+    entry = with_definitions(entry, item.definitions)
     if session_id:
         owned = state.owned.get(session_id)
         if owned is None:
@@ -226,7 +238,7 @@ def digest_chunks(state: ShardState) -> list[bytes]:
 
 
 def _in_order(entry: StoredInstance) -> StoredInstance:
-    return StoredInstance(
+    ordered = StoredInstance(
         entry.key,
         entry.id,
         encode(model_pb2.Instance.FromString(entry.encoded)),
@@ -235,6 +247,7 @@ def _in_order(entry: StoredInstance) -> StoredInstance:
         available=entry.available,
         lease_ms=entry.lease_ms,
     )
+    return with_definitions(ordered, entry.definitions)
 
 
 def _entry_id(entry: StoredInstance) -> str:

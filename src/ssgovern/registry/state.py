@@ -32,13 +32,15 @@ from ssgovern.registry.entries import (
     revision_in,
     same_content,
     visible_owner,
+    with_definitions,
 )
 from ssgovern.registry.events import DEREGISTERED, REGISTERED, UPDATED, RecentEvents
+from ssgovern.registry.health import carry_results, has_lost_owner, settle_health, split_definitions
 from ssgovern.registry.parts import Part, make_part
 from ssgovern.registry.patch import patch_instance
 from ssgovern.registry.refusals import refusal, refused_by_limit, unmet
 from ssgovern.registry.topics import CatchUp, Topic, TopicChange, Topics
-from ssgovern.wire.codec import encode
+from ssgovern.wire.codec import encode, key_from_wire
 from ssgovern.wire.handmade import registered_instance
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.records import InstanceToRegister, Record, registered_of
@@ -60,6 +62,10 @@ class ShardState(Topics[Service]):
         """Live sessions that lost their last instance in this shard since `take_changes` ran."""
         self.lost: dict[tuple[ServiceKey, str], StoredInstance] = {}
         """Persistent instances whose last owner is gone."""
+        self.checked: dict[tuple[ServiceKey, str], StoredInstance] = {}
+        """Instances with checks."""
+        self.rechecked: dict[tuple[ServiceKey, str], None] = {}
+        """The keys whose entry in `checked` changed since `take_changes` ran."""
         self.epoch_starts: list[LogPosition] = []
         self.instances = 0
         self.events: RecentEvents | None = None
@@ -94,6 +100,8 @@ class ShardState(Topics[Service]):
                 return self._updated(revision, record.updated, record.time_ms)
             case "session_ended":
                 return self._session_ended(revision, record.session_ended, record.time_ms)
+            case "check_changed":
+                return self._check_changed(revision, record.check_changed, record.time_ms)
             case "epoch_started":
                 self.epoch_starts.append(self.position)
                 del self.epoch_starts[: -limits.EPOCH_STARTS_KEPT]
@@ -109,6 +117,7 @@ class ShardState(Topics[Service]):
     def take_changes(self) -> list[TopicChange]:
         """Return and clear the pending changes, one per topic, oldest first."""
         self.emptied.clear()
+        self.rechecked.clear()
         changes = super().take_changes()
         for part in self.parts.values():
             changes += part.take_changes()
@@ -172,6 +181,8 @@ class ShardState(Topics[Service]):
             available,
             registered.lease_ms,
         )
+        if registered.has_checks:
+            entry = _with_checks(entry, old, revision, registered.time_ms)
         if joins:
             assert old is not None, "only an existing instance can be joined"
             return self._joined(service, old, entry, revision, registered)
@@ -207,7 +218,7 @@ class ShardState(Topics[Service]):
         # An owner that restores a lost registration is inserted as the oldest, so that it does not
         # hide the registration of a newer owner.
         owners = (entry, *others) if comes_back else (*others, entry)
-        shown = self._recompute(service, old, owners, revision, always=always)
+        shown = self._recompute(service, old, owners, revision, registered.time_ms, always=always)
         if shown.encoded is old.encoded:
             return Outcome(before=old.encoded, instance_revision=revision_in(old))
         if self.events is not None:
@@ -266,7 +277,7 @@ class ShardState(Topics[Service]):
         own, operators = wanted, native_pb2.InstanceChange(reset=wanted.reset)
         if wanted.HasField("out_of_service"):
             operators.out_of_service = wanted.out_of_service
-        has_owner = any(each.session_id for each in owners) or own_document(entry).unhealthy
+        has_owner = any(each.session_id for each in owners) or has_lost_owner(own_document(entry))
         if mine is None and change.any_owner and self._rules and has_owner:
             # Store an operator's change as a decision, so that it survives re-registration. An
             # operator is recognized by `any_owner`. Testing `mine is None` is not enough, because
@@ -286,7 +297,7 @@ class ShardState(Topics[Service]):
             if error is not None:
                 return Outcome(error=error)
             document.revision = revision
-            changed[each] = entry_of(service.key, document, each.session_id)
+            changed[each] = entry_of(service.key, document, each.session_id, each.definitions)
         error = service.note_decision(entry.id, decision)
         if error is not None:
             return Outcome(error=error)
@@ -294,12 +305,32 @@ class ShardState(Topics[Service]):
         # A conditional write always bumps the revision, so that a second write conditional on the
         # same revision fails.
         always = mine is None or change.if_revision > 0 or visible_owner(owners) is changed[mine]
-        shown = self._recompute(service, entry, owners, revision, always=always)
+        shown = self._recompute(service, entry, owners, revision, time_ms, always=always)
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, change.session_id, UPDATED)
         if mine is not None and shown.session_id != mine.session_id:
             # Subscribers see another owner's registration; return the requester's own.
             return Outcome(encoded=changed[mine].encoded, before=mine.encoded)
+        return Outcome(encoded=shown.encoded, before=entry.encoded)
+
+    def _check_changed(self, revision: int, change: log_pb2.CheckChanged, time_ms: int) -> Outcome:
+        entry = self.checked.get((key_from_wire(change.service), change.instance_id))
+        results = model_pb2.Instance.FromString(b"" if entry is None else entry.encoded)
+        check = next((each for each in results.checks if _is_result_of(change, each)), None)
+        if entry is None or check is None:
+            return Outcome(
+                error=NotFoundError(
+                    f"instance {change.instance_id!r} no longer has the check {change.check_id!r}",
+                    instance_id=change.instance_id,
+                )
+            )
+        is_event = check.state != change.state
+        check.state, check.output = change.state, change.output
+        service = self.services[entry.key]
+        owners = service.owners_of(entry)
+        shown = self._recompute(service, entry, owners, revision, time_ms, results=results)
+        if self.events is not None and is_event:
+            self.events.note(time_ms, self.position, entry, shown, NO_SESSION, UPDATED)
         return Outcome(encoded=shown.encoded, before=entry.encoded)
 
     def _session_ended(self, revision: int, change: log_pb2.SessionEnded, time_ms: int) -> Outcome:
@@ -316,12 +347,12 @@ class ShardState(Topics[Service]):
             after: StoredInstance | None = None
             if entry.persistent:
                 instance = model_pb2.Instance.FromString(entry.encoded)
-                instance.unhealthy = True
+                if self._rules and not instance.unhealthy:
+                    instance.unhealthy_since_ms = time_ms
+                instance.unhealthy, instance.failing = True, False
                 instance.lease_ms = 0
                 instance.revision = revision
-                if self._rules:
-                    instance.unhealthy_since_ms = time_ms
-                after = entry_of(entry.key, instance, NO_SESSION)
+                after = entry_of(entry.key, instance, NO_SESSION, entry.definitions)
                 self._put(service, after, revision, entry)
                 self.lost[service.key, after.id] = after
             else:
@@ -343,7 +374,7 @@ class ShardState(Topics[Service]):
         """Remove one of several owners and recompute the instance from the rest."""
         owners = self.services[entry.key].owners_of(entry)
         others = tuple(each for each in owners if each is not mine)
-        shown = self._recompute(self.services[entry.key], entry, others, revision)
+        shown = self._recompute(self.services[entry.key], entry, others, revision, time_ms)
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, session_id, cause)
 
@@ -367,6 +398,8 @@ class ShardState(Topics[Service]):
                 self._disown(other)
         if self.lost:
             self.lost.pop((service.key, entry.id), None)
+        if entry.definitions or self.checked:
+            self._index_checks(entry, entry)
         service.available += entry.available
         service.size_bytes += len(entry.encoded)
         self._own(entry)
@@ -379,17 +412,24 @@ class ShardState(Topics[Service]):
         old: StoredInstance,
         owners: tuple[StoredInstance, ...],
         revision: int,
+        time_ms: int,
         *,
         always: bool = False,
+        results: model_pb2.Instance | None = None,
     ) -> StoredInstance:
         """Recompute an instance from its owners' registrations (oldest first) and return it.
 
         If subscribers would see no difference, bytes and revision are kept, unless `always` is set.
+        The checks get their results from `results`, by default from `old`.
         """
         visible = visible_owner(owners)
         document = own_document(visible)
         apply_decision(document, service.decisions.get(old.id))
         encoded = old.encoded
+        if visible.definitions:
+            before = model_pb2.Instance.FromString(encoded) if results is None else results
+            carry_results(document, visible.definitions, before, old.definitions, revision)
+            settle_health(document, before, time_ms)
         if always or not same_content(document, model_pb2.Instance.FromString(encoded)):
             document.revision = revision
             encoded = encode(document)
@@ -403,6 +443,8 @@ class ShardState(Topics[Service]):
             available=is_available(document),
             lease_ms=visible.lease_ms,
         )
+        shown = with_definitions(shown, visible.definitions)
+        self._index_checks(old, shown)
         after = tuple(shown if each is visible else each for each in owners)
         service.size_bytes += sum(len(each.encoded) for each in after) - service.bytes_of(old)
         for each in service.owners_of(old):
@@ -429,9 +471,20 @@ class ShardState(Topics[Service]):
         for each in service.owners.pop(entry.id, (entry,)):
             self._disown(each)
         self.lost.pop((entry.key, entry.id), None)
+        if entry.definitions:
+            self._index_checks(entry, None)
         if self._rules and entry.id in service.decisions:
             decision = service.decisions[entry.id]
             service.decisions[entry.id] = decision._replace(left_ms=time_ms)
+
+    def _index_checks(self, named: StoredInstance, now: StoredInstance | None) -> None:
+        """Update `checked` for the id of `named`, which is now stored as `now`."""
+        place = named.key, named.id
+        if now is not None and now.definitions:
+            self.checked[place] = now
+        elif self.checked.pop(place, None) is None:
+            return
+        self.rechecked[place] = None
 
     def _own(self, entry: StoredInstance) -> None:
         session_id = entry.session_id
@@ -557,6 +610,8 @@ class ShardState(Topics[Service]):
             assert service.owners.keys() <= service.instances.keys(), service
             count += len(service.instances)
         assert count == self.instances, self
+        checked = {(each.key, each.id): each for each in self.entries() if each.definitions}
+        assert self.checked == checked, self
         for (key, instance_id), entry in self.lost.items():
             assert self.services[key].instances[instance_id] is entry, entry
             assert not entry.session_id, f"{entry!r} is lost and has an owner"
@@ -565,3 +620,21 @@ class ShardState(Topics[Service]):
             for entry in owned:
                 service = self.services[entry.key]
                 assert entry in service.owners_of(service.instances[entry.id]), entry
+
+
+def _with_checks(
+    entry: StoredInstance, old: StoredInstance | None, revision: int, time_ms: int
+) -> StoredInstance:
+    """Return a new registration with the results of the checks that it shares with `old`."""
+    document = model_pb2.Instance.FromString(entry.encoded)
+    definitions = split_definitions(document)
+    before = model_pb2.Instance.FromString(b"" if old is None else old.encoded)
+    carry_results(document, definitions, before, b"" if old is None else old.definitions, revision)
+    settle_health(document, before, time_ms)
+    return entry_of(entry.key, document, entry.session_id, definitions)
+
+
+def _is_result_of(change: log_pb2.CheckChanged, check: model_pb2.Check) -> bool:
+    if change.check_revision:
+        return check.id == change.check_id and check.revision == change.check_revision
+    return check.id == change.check_id and check.kind == model_pb2.CHECK_KIND_TTL

@@ -6,7 +6,8 @@ entry and is never replayed.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SessionForeignError
@@ -35,6 +36,18 @@ from ssgovern.service.placement import ALL_SHARDS, mask_from_wire
 from ssgovern.wire.codec import encode, key_from_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
 from ssgovern.wire.records import InstanceToRegister
+
+
+class Sender(Protocol):
+    """The connection on which a registration arrived."""
+
+    @property
+    def address(self) -> str:
+        """The client's IP address."""
+
+    @property
+    def is_node(self) -> bool:
+        """Whether the client is a node, which forwards the registrations of its own clients."""
 
 
 def service_key(message: model_pb2.ServiceKey) -> ServiceKey:
@@ -86,11 +99,14 @@ def registered(
     lease_ms: int = 0,
     condition: native_pb2.Condition | None = None,
     rules: int = 0,
+    admit_checks: Callable[[model_pb2.Instance, Sender | None], None] | None = None,
+    sender: Sender | None = None,
 ) -> InstanceToRegister:
     """Validate an instance and return its registration record.
 
     Fills in a missing id and overwrites `lease_ms`. Unusable hosts such as 0.0.0.0 are left to the
-    `hosts` module, because they are rejected only if the instance is new.
+    `hosts` module, because they are rejected only if the instance is new. `admit_checks` is called
+    for an instance with health checks.
     """
     host = message.host
     if host[:1] == "[":
@@ -110,6 +126,10 @@ def registered(
         message.ClearField("own")
     if message.unhealthy_since_ms:
         message.unhealthy_since_ms = 0
+    has_checks = bool(message.checks)
+    if has_checks:
+        assert admit_checks is not None, "checks must not reach the log unvalidated"
+        admit_checks(message, sender)
     encoded = encode(message)
     size_bytes = len(encoded)
     check_metadata(message.metadata, size_bytes)
@@ -133,6 +153,7 @@ def registered(
         lease_ms,
         condition,
         rules,
+        has_checks,
     )
 
 

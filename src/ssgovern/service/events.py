@@ -17,6 +17,7 @@ from ssgovern.model import NodeId, Reach, ServiceKey, check_name, shard_of
 from ssgovern.model.hosts import Address
 from ssgovern.registry.events import DEREGISTERED, REGISTERED, InstanceEvent, RecentEvents
 from ssgovern.service.cluster_events import ClusterEvents, add_cluster
+from ssgovern.wire.codec import check_from_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 
 
@@ -235,11 +236,20 @@ def _kind(
 
 
 _NOT_COMPARED = frozenset(
-    {"id", "revision", "registered_at_ms", "metadata", "own", "unhealthy_since_ms"}
+    {
+        "id",
+        "revision",
+        "registered_at_ms",
+        "metadata",
+        "own",
+        "unhealthy_since_ms",
+        "checks",
+        "failing",
+    }
 )
 """Fields skipped when two instances are compared field by field.
 
-Metadata is compared separately, key by key. The other skipped fields are only bookkeeping.
+Metadata and checks are compared separately, one by one. The other fields are only bookkeeping.
 """
 _OPPOSITES = {"persistent": "ephemeral", "unhealthy": "healthy", "out_of_service": "enabled"}
 """Maps wire flags to their opposites, which the SDK, the HTTP API and events use.
@@ -266,6 +276,14 @@ def _differences(
         had, has = before.metadata.get(key), after.metadata.get(key)
         if had != has:
             yield f"metadata.{key}", had or "", has or ""
+    states_before, states = _check_states(before), _check_states(after)
+    for key in {**states_before, **states}:
+        if states_before.get(key) != states.get(key):
+            yield f"check.{key}", states_before.get(key, ""), states.get(key, "")
+
+
+def _check_states(instance: model_pb2.Instance) -> dict[str, str]:
+    return {each.id: check_from_wire(each).state.name.lower() for each in instance.checks}
 
 
 def _formatted(name: str, value: object) -> str:

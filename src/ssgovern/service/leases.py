@@ -36,6 +36,7 @@ class SessionRegistry(Protocol):
         request: native_pb2.RegisterRequest,
         waiter: Waiter,
         lease_ms: int = 0,
+        sender: checks.Sender | None = None,
     ) -> list[Proposal]:
         """Propose every registration of the request, or none."""
 
@@ -71,6 +72,7 @@ class Leases:
         waiter: Waiter,
         end_waiter: Waiter,
         now_ms: float,
+        sender: checks.Sender | None = None,
     ) -> list[Proposal]:
         """Propose the request's registrations under its lease, either all of them or none.
 
@@ -80,14 +82,14 @@ class Leases:
         checks.batch(len(request.registrations))
         if checks.is_ownerless(request.lease):
             checks.persistent(request.registrations)
-            return self._registry.register(None, request, waiter)
+            return self._registry.register(None, request, waiter, sender=sender)
         lease_id = self.owner(request.lease)
         ttl_ms = checks.lease_ttl_ms(request.lease.ttl_ms)
         shard = _only_shard(request)
         lease = self._open(lease_id, shard, ttl_ms, now_ms, end_waiter)
         try:
             proposals = self._registry.register(
-                lease, request, _LeaseWaiter(self, lease, waiter), lease_ms=ttl_ms
+                lease, request, _LeaseWaiter(self, lease, waiter), ttl_ms, sender
             )
         except SsGovernError:
             self._table.drop_idle(lease)

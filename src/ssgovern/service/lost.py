@@ -1,7 +1,9 @@
-"""Removes persistent instances that have had no owner for a configured time.
+"""Removes persistent instances that have been unhealthy for a configured time.
 
 A persistent instance outlives its process, marked unhealthy, and would otherwise stay for ever. The
-time is the instance's own `remove_after_ms`, or else that of the node's configuration.
+time is the instance's own `remove_after_ms`, or else that of the node's configuration. An instance
+that only fails a check is removed by its own `remove_after_ms` alone.
+
 Invariants: removal is conditional on the revision, so an instance that came back stays; only a
 shard's primary removes, and only a bounded number per pass.
 """
@@ -44,7 +46,7 @@ class LostInstances:
         """Propose removing the instances past their retention time; return their number."""
         count = 0
         for state in states:
-            for entry in list(state.lost.values()):
+            for entry in _unhealthy(state):
                 if count >= limits.LOST_REMOVALS_MAX:
                     return count
                 if self._is_over(entry, now_ms):
@@ -61,12 +63,23 @@ class LostInstances:
 
     def _is_over(self, entry: StoredInstance, now_ms: int) -> bool:
         instance = model_pb2.Instance.FromString(entry.encoded)
+        if not instance.unhealthy or (instance.failing and not instance.remove_after_ms):
+            return False
         keep_ms = instance.remove_after_ms or next(
             (rule.ms for rule in self._rules if rule.services.matches(entry.key)), None
         )
         if keep_ms is None:
             return False
         return now_ms - (instance.unhealthy_since_ms or self._began_ms) >= keep_ms
+
+
+def _unhealthy(state: ShardState) -> list[StoredInstance]:
+    """Return the persistent instances that have lost their owner or may be failing a check."""
+    found = list(state.lost.values())
+    for place, entry in state.checked.items():
+        if entry.persistent and not entry.available and place not in state.lost:
+            found.append(entry)
+    return found
 
 
 def _removal(entry: StoredInstance) -> native_pb2.DeregisterRequest:

@@ -38,7 +38,9 @@ from ssgovern.registry.state import ShardState
 from ssgovern.registry.topics import TopicChange
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.service import checks, sizes
+from ssgovern.service.checks import Sender
 from ssgovern.service.directories import Directories
+from ssgovern.service.health import CheckRunner, TargetPolicy, admit_checks
 from ssgovern.service.hosts import Hosts
 from ssgovern.service.leases import Leases
 from ssgovern.service.pending_ends import PendingEnds
@@ -51,7 +53,7 @@ from ssgovern.service.placement import (
 )
 from ssgovern.service.removals import NotifyOwners
 from ssgovern.wire.codec import key_to_wire
-from ssgovern.wire.pb import log_pb2, native_pb2, raw_pb2
+from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 from ssgovern.wire.records import Record
 
 _PAGE_TOKEN_JOINT = " "
@@ -128,6 +130,8 @@ class RegistryService:
         """Session ends that are proposed but not yet applied, so the instances still exist."""
         self.placement = placement
         self.followers: Followers | None = None
+        self.check_runner: CheckRunner | None = None
+        self.check_policy = TargetPolicy()
         self.sessions = sessions
         self.leases = Leases(self)
         self.events = RecentEvents()
@@ -148,12 +152,13 @@ class RegistryService:
         request: native_pb2.RegisterRequest,
         waiter: Waiter,
         lease_ms: int = 0,
+        sender: Sender | None = None,
     ) -> list[Proposal]:
         """Propose every registration of the request or none; return the proposals.
 
         If any shard is not writable here, the error names the first one. Without a session the
         instances have no owner. To register under a lease, call `Leases.register`, which passes
-        `lease_ms`.
+        `lease_ms`. Without a `sender`, checks may probe only the configured networks.
         """
         sent = request.registrations
         checks.batch(len(sent))
@@ -175,6 +180,8 @@ class RegistryService:
                 if registration.HasField("condition")
                 else None,
                 rules,
+                self._admit_checks,
+                sender,
             )
             for registration in registrations
         ]
@@ -203,6 +210,19 @@ class RegistryService:
             proposals.append(proposer.propose(shard, record, waiter))
         self.registrations += len(proposals)
         return proposals
+
+    def _admit_checks(self, instance: model_pb2.Instance, sender: Sender | None) -> None:
+        origin = "" if sender is None else None if sender.is_node else sender.address
+        admit_checks(instance, origin, self.check_policy, self.placement.rules)
+
+    def change_check(self, shard: ShardId, change: log_pb2.CheckChanged, waiter: Waiter) -> None:
+        """Propose a new result of a check."""
+        self.placement.check_write(shard)
+        self._proposer.check_room(1, change.ByteSize())
+        record = log_pb2.Record(
+            time_ms=self._wall_ms(), rules=self.placement.rules, check_changed=change
+        )
+        self._proposer.propose(shard, record, waiter)
 
     def deregister(
         self, session: ServerSession | None, request: native_pb2.DeregisterRequest, waiter: Waiter
@@ -459,6 +479,8 @@ class RegistryService:
         count = 0
         for shard in shards:
             state = self._states[shard]
+            if self.check_runner is not None:
+                self.check_runner.claim(shard)
             for session_id in state.owned:
                 lease_ms = state.lease_ms(session_id)
                 session = table.find(session_id)
@@ -488,6 +510,8 @@ class RegistryService:
         leaving = list(shards)
         for shard in leaving:
             self._pending_ends.drop(shard)
+            if self.check_runner is not None:
+                self.check_runner.unclaim(shard)
         self.sessions.unclaim_all(mask_of(leaving))
 
     def drop_shard(self, shard: ShardId) -> None:
@@ -599,6 +623,8 @@ class RegistryService:
             state = self._states[shard]
             if state.emptied:
                 self.leases.forget_emptied(state)
+            if state.rechecked and self.check_runner is not None:
+                self.check_runner.follow(state)
             changes += state.take_changes()
         self.directories.follow(changes)
         return changes

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from google.protobuf.message import Message
 
-from ssgovern.wire.codec import encode
-from ssgovern.wire.pb import native_pb2
+from ssgovern.model import ServiceKey
+from ssgovern.model.health import bounded_output
+from ssgovern.wire.codec import encode, key_to_wire
+from ssgovern.wire.pb import model_pb2, native_pb2
 
 
 def request_to(capability: str, operation: str, request: Message) -> native_pb2.CapabilityRequest:
@@ -13,3 +15,17 @@ def request_to(capability: str, operation: str, request: Message) -> native_pb2.
     return native_pb2.CapabilityRequest(
         capability=capability, operation=operation, body=encode(request)
     )
+
+
+def report_request(
+    key: ServiceKey, instance_id: str, check_id: str, state: int, output: str
+) -> native_pb2.CapabilityRequest:
+    """Return the request that reports a TTL check. Its response is an `Instance`."""
+    report = native_pb2.ReportCheckRequest(
+        service=key_to_wire(key),
+        instance_id=instance_id,
+        check_id=check_id,
+        state=model_pb2.CheckState.Name(state),
+        output=bounded_output(output),
+    )
+    return request_to("checks", "report", report)

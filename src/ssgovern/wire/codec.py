@@ -13,6 +13,7 @@ from google.protobuf.message import DecodeError, Message
 
 from ssgovern.errors import InvalidArgumentError, SsGovernError, error_from_wire
 from ssgovern.model import Instance, Pattern, Reach, ServiceKey, Status
+from ssgovern.model.health import CheckKind, CheckState, HealthCheck
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 M = TypeVar("M", bound=Message)
@@ -66,6 +67,47 @@ def pattern_to_wire(pattern: Pattern) -> native_pb2.Pattern:
 def pattern_from_wire(pattern: native_pb2.Pattern) -> Pattern:
     """Return a pattern from a message, without validating its names."""
     return Pattern(pattern.namespace, pattern.group, pattern.prefix)
+
+
+def check_to_wire(check: HealthCheck) -> model_pb2.Check:
+    """Return a health check as a message."""
+    return model_pb2.Check(
+        id=check.id,
+        kind=model_pb2.CheckKind.Name(check.kind),
+        target=check.target,
+        interval_ms=check.interval_ms,
+        timeout_ms=check.timeout_ms,
+        method=check.method,
+        headers=check.headers,
+        body=check.body,
+        tls=check.tls,
+        tls_skip_verify=check.tls_skip_verify,
+        failures_before_critical=check.failures_before_critical,
+        passes_before_passing=check.passes_before_passing,
+        state=model_pb2.CheckState.Name(check.state),
+        output=check.output,
+    )
+
+
+def check_from_wire(message: model_pb2.Check) -> HealthCheck:
+    """Return a health check from a message. An unknown kind reads as TTL, a state as CRITICAL."""
+    kind, state = message.kind, message.state
+    return HealthCheck(
+        id=message.id,
+        kind=CheckKind(kind) if 0 <= kind <= CheckKind.GRPC else CheckKind.TTL,
+        target=message.target,
+        interval_ms=message.interval_ms,
+        timeout_ms=message.timeout_ms,
+        method=message.method,
+        headers=MappingProxyType(dict(sorted(message.headers.items()))),
+        body=message.body,
+        tls=message.tls,
+        tls_skip_verify=message.tls_skip_verify,
+        failures_before_critical=message.failures_before_critical,
+        passes_before_passing=message.passes_before_passing,
+        state=CheckState(state) if 0 <= state <= CheckState.PASSING else CheckState.CRITICAL,
+        output=message.output,
+    )
 
 
 def instance_to_wire(instance: Instance) -> model_pb2.Instance:

@@ -13,8 +13,10 @@ from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.handmade import registered_record
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
-RULES = 1
+RULES = 2
 """The newest supported version of the rules for applying entries; see `Record.rules`."""
+RULES_WITH_CHECKS = 2
+"""Under older rules, a registration's checks were unknown fields that no node validated."""
 
 
 class InstanceToRegister:
@@ -22,6 +24,7 @@ class InstanceToRegister:
 
     __slots__ = (
         "condition",
+        "has_checks",
         "in_traffic",
         "instance",
         "instance_id",
@@ -45,6 +48,7 @@ class InstanceToRegister:
         lease_ms: int = 0,
         condition: native_pb2.Condition | None = None,
         rules: int = 0,
+        has_checks: bool = False,
     ) -> None:
         self.key = key
         self.instance_id = instance_id
@@ -60,6 +64,7 @@ class InstanceToRegister:
         """A precondition on the existing instance with this id, if any."""
         self.rules = rules
         """The version of the rules for applying this entry; see `Record.rules`."""
+        self.has_checks = has_checks
 
     def __repr__(self) -> str:
         return f"<Registered {self.key} {self.instance_id}>"
@@ -116,6 +121,7 @@ def _registered_of(raw: raw_pb2.RawRecord) -> InstanceToRegister:
         lease_ms=fields.lease_ms,
         condition=registered.condition if registered.HasField("condition") else None,
         rules=raw.rules,
+        has_checks=raw.rules >= RULES_WITH_CHECKS if fields.checks else False,
     )
 
 

@@ -290,7 +290,7 @@ def test_lowering_the_minimum_clears_eligibility(make_cluster: MakeCluster) -> N
         ClusterSettings(min_in_sync=0),
         ClusterSettings(moves_max=0),
         ClusterSettings(fence_after_ms=10),
-        ClusterSettings(format_version=3),
+        ClusterSettings(format_version=99),
     ],
 )
 def test_settings_that_cannot_work(settings: ClusterSettings) -> None:

@@ -11,6 +11,7 @@ from pathlib import Path
 import access_messages
 import applied_messages
 import changing_messages
+import checking_messages
 import cluster_messages
 import configuration_messages
 import observing_messages
@@ -253,6 +254,7 @@ RECORDS: dict[str, log_pb2.Record] = {
     "session_ended": ended("s"),
     "epoch_started": epoch_started(3),
     "capability": configuration_messages.RECORD,
+    "check_changed": checking_messages.RECORD,
 }
 
 CHUNK = log_pb2.SnapshotChunk(
@@ -313,6 +315,7 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
         applied_messages,
         observing_messages,
         changing_messages,
+        checking_messages,
         configuration_messages,
     ):
         for name, part in messages.PARTS.items():

@@ -93,7 +93,9 @@ class Keeper:
         if lingers and remove_ms:
             instance.remove_after_ms = min(remove_ms - unhealthy_ms, 2**32 - 1)
         lease = self._lease(name, ttl_ms) if ttl_ms else None
-        result = await self._registrar.register(key, instance, lease, condition)
+        result = await self._registrar.register(
+            key, instance, lease, condition, origin=caller.address
+        )
         if not result.instance_revision:
             self._catalogue.note_write(key, result.revision)
         return result
@@ -108,7 +110,8 @@ class Keeper:
         if await self._registrar.renew(name.key, self._lease(name)):
             return True
         found = await self._registrar.find(name.key, name.id) if revive_ms else None
-        if found is None or not found.unhealthy or self.document_of(found) is None:
+        # Readers do not get the full definitions of checks, so only the client can restore those.
+        if found is None or found.checks or not found.unhealthy or self.document_of(found) is None:
             return False
         try:
             result = await self._registrar.register(
@@ -125,6 +128,21 @@ class Keeper:
     async def renew_held(self, names: Sequence[LeaseName]) -> list[int | SsGovernError]:
         """Renew leases on behalf of open connections; see `Registrar.renew_all`."""
         return await self._registrar.renew_all([(each.key, self._lease(each)) for each in names])
+
+    async def report_check(
+        self,
+        caller: Caller,
+        key: ServiceKey,
+        instance_id: str,
+        check_id: str,
+        state: int,
+        output: str = "",
+    ) -> model_pb2.Instance:
+        """Set the result of a TTL check and restart its timer; see `Registrar.report_check`."""
+        self._check(caller, "register", LeaseName(key, instance_id))
+        instance = await self._registrar.report_check(key, instance_id, check_id, state, output)
+        self._catalogue.note_write(key, instance.revision)
+        return instance
 
     async def deregister(self, caller: Caller, name: LeaseName) -> bool:
         """Remove an instance; return whether it existed.

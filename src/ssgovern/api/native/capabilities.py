@@ -98,6 +98,11 @@ class NativeRequest(Generic[R]):
         principal = self._connection.principal
         return "" if principal is None else principal.name
 
+    @property
+    def address(self) -> str:
+        """The caller's IP address."""
+        return self._connection.address
+
     def reach(self, requested: list[model_pb2.ServiceKey], group: str) -> Reach | None:
         """Return the readable part of a group, narrowed to `requested`; None means all of it."""
         return self._connection.reach(requested, like=f"{self.capability}@@{group}")

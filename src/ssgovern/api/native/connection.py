@@ -520,9 +520,9 @@ class NativeConnection(FrameConnection):
         host = self.host
         if request.HasField("lease"):
             ends = host.session_end_refused()
-            proposals = host.registry.leases.register(request, waiter, ends, host.now_ms())
+            proposals = host.registry.leases.register(request, waiter, ends, host.now_ms(), self)
         else:
-            proposals = host.registry.register(session, request, waiter)
+            proposals = host.registry.register(session, request, waiter, 0, self)
         if isinstance(waiter, replies.RegisterBatchReply):
             waiter.expect(proposals)
         self.in_flight += 1

@@ -31,6 +31,7 @@ from ssgovern.model import (
 )
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.capability import report_request
 from ssgovern.wire.codec import error_from_message, instance_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
@@ -41,6 +42,9 @@ OnChanged = Callable[[model_pb2.Instance, model_pb2.Instance | None], None]
 """Receives an instance before and after an update; after a removal, the second is None."""
 RenewLocally = Callable[[ServiceKey, native_pb2.RenewRequest], native_pb2.RenewResponse | None]
 """Renews leases in this process if it is the primary of the key's shard; otherwise returns None."""
+
+AdmitChecks = Callable[[model_pb2.Instance, str], Awaitable[None]]
+"""Validates an instance's checks and records in them the address of the client that sent them."""
 
 
 class PrimaryCaller(Protocol):
@@ -108,11 +112,13 @@ class Registrar:
         timeout_ms: int = limits.HTTP_FORWARD_MS,
         on_changed: OnChanged | None = None,
         renew_locally: RenewLocally | None = None,
+        admit_checks: AdmitChecks | None = None,
     ) -> None:
         self._primaries = primaries
         self._timeout_ms = timeout_ms
         self._on_changed = on_changed
         self._renew_locally = renew_locally
+        self._admit_checks = admit_checks
 
     def __repr__(self) -> str:
         return f"<Registrar over {self._primaries!r}>"
@@ -123,12 +129,16 @@ class Registrar:
         instance: model_pb2.Instance,
         lease: LeaseGrant | None,
         condition: native_pb2.Condition | None = None,
+        *,
+        origin: str = "",
     ) -> native_pb2.RegisterResult:
         """Register an instance. One with the same id is replaced, and returned as `before`.
 
         Only a persistent instance may have no lease. Raises RevisionConflictError if the condition
-        does not hold.
+        does not hold. `origin` is the client's address, which the instance's checks may probe.
         """
+        if self._admit_checks is not None and instance.checks:
+            await self._admit_checks(instance, origin)
         request = native_pb2.RegisterRequest(
             lease=native_pb2.Lease() if lease is None else lease.to_wire(), tell_before=True
         )
@@ -192,6 +202,17 @@ class Registrar:
             for batch in remote:
                 tasks.create_task(send(batch))
         return outcomes
+
+    async def report_check(
+        self, key: ServiceKey, instance_id: str, check_id: str, state: int, output: str = ""
+    ) -> model_pb2.Instance:
+        """Set the result of a TTL check and restart its timer; return the instance.
+
+        Raises NotFoundError for an unknown instance or check, and InvalidArgumentError for a check
+        of another kind. If only the output changes, and does so often, it is stored later.
+        """
+        request = report_request(key, instance_id, check_id, state, output)
+        return await self._call(key, MessageType.CAPABILITY, request, model_pb2.Instance)
 
     async def update(
         self, target: InstanceRef, change: native_pb2.InstanceChange

@@ -17,7 +17,7 @@ SESSION_END_EXPIRED: SessionEnd
 SESSION_END_GOODBYE: SessionEnd
 
 class Record(_message.Message):
-    __slots__ = ("time_ms", "registered", "deregistered", "updated", "session_ended", "epoch_started", "capability", "rules")
+    __slots__ = ("time_ms", "registered", "deregistered", "updated", "session_ended", "epoch_started", "capability", "check_changed", "rules")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     REGISTERED_FIELD_NUMBER: _ClassVar[int]
     DEREGISTERED_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +25,7 @@ class Record(_message.Message):
     SESSION_ENDED_FIELD_NUMBER: _ClassVar[int]
     EPOCH_STARTED_FIELD_NUMBER: _ClassVar[int]
     CAPABILITY_FIELD_NUMBER: _ClassVar[int]
+    CHECK_CHANGED_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     registered: InstanceRegistered
@@ -33,8 +34,9 @@ class Record(_message.Message):
     session_ended: SessionEnded
     epoch_started: EpochStarted
     capability: CapabilityEntry
+    check_changed: CheckChanged
     rules: int
-    def __init__(self, time_ms: _Optional[int] = ..., registered: _Optional[_Union[InstanceRegistered, _Mapping]] = ..., deregistered: _Optional[_Union[InstanceDeregistered, _Mapping]] = ..., updated: _Optional[_Union[InstanceUpdated, _Mapping]] = ..., session_ended: _Optional[_Union[SessionEnded, _Mapping]] = ..., epoch_started: _Optional[_Union[EpochStarted, _Mapping]] = ..., capability: _Optional[_Union[CapabilityEntry, _Mapping]] = ..., rules: _Optional[int] = ...) -> None: ...
+    def __init__(self, time_ms: _Optional[int] = ..., registered: _Optional[_Union[InstanceRegistered, _Mapping]] = ..., deregistered: _Optional[_Union[InstanceDeregistered, _Mapping]] = ..., updated: _Optional[_Union[InstanceUpdated, _Mapping]] = ..., session_ended: _Optional[_Union[SessionEnded, _Mapping]] = ..., epoch_started: _Optional[_Union[EpochStarted, _Mapping]] = ..., capability: _Optional[_Union[CapabilityEntry, _Mapping]] = ..., check_changed: _Optional[_Union[CheckChanged, _Mapping]] = ..., rules: _Optional[int] = ...) -> None: ...
 
 class InstanceRegistered(_message.Message):
     __slots__ = ("service", "instance", "session_id", "condition")
@@ -77,6 +79,22 @@ class InstanceUpdated(_message.Message):
     if_revision: int
     change: _native_pb2.InstanceChange
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., session_id: _Optional[bytes] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[_native_pb2.InstanceChange, _Mapping]] = ...) -> None: ...
+
+class CheckChanged(_message.Message):
+    __slots__ = ("service", "instance_id", "check_id", "check_revision", "state", "output")
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
+    CHECK_ID_FIELD_NUMBER: _ClassVar[int]
+    CHECK_REVISION_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    service: _model_pb2.ServiceKey
+    instance_id: str
+    check_id: str
+    check_revision: int
+    state: _model_pb2.CheckState
+    output: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., check_id: _Optional[str] = ..., check_revision: _Optional[int] = ..., state: _Optional[_Union[_model_pb2.CheckState, str]] = ..., output: _Optional[str] = ...) -> None: ...
 
 class SessionEnded(_message.Message):
     __slots__ = ("session_id", "reason")
@@ -164,27 +182,31 @@ class Decision(_message.Message):
     def __init__(self, instance_id: _Optional[str] = ..., out_of_service: _Optional[bool] = ..., weight: _Optional[float] = ..., metadata_set: _Optional[_Mapping[str, str]] = ..., metadata_removed: _Optional[_Iterable[str]] = ..., left_ms: _Optional[int] = ...) -> None: ...
 
 class SnapshotInstance(_message.Message):
-    __slots__ = ("id", "session_id", "persistent", "instance", "older", "newer")
+    __slots__ = ("id", "session_id", "persistent", "instance", "older", "newer", "definitions")
     ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     PERSISTENT_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     OLDER_FIELD_NUMBER: _ClassVar[int]
     NEWER_FIELD_NUMBER: _ClassVar[int]
+    DEFINITIONS_FIELD_NUMBER: _ClassVar[int]
     id: str
     session_id: bytes
     persistent: bool
     instance: bytes
     older: _containers.RepeatedCompositeFieldContainer[SnapshotOwner]
     newer: _containers.RepeatedCompositeFieldContainer[SnapshotOwner]
-    def __init__(self, id: _Optional[str] = ..., session_id: _Optional[bytes] = ..., persistent: _Optional[bool] = ..., instance: _Optional[bytes] = ..., older: _Optional[_Iterable[_Union[SnapshotOwner, _Mapping]]] = ..., newer: _Optional[_Iterable[_Union[SnapshotOwner, _Mapping]]] = ...) -> None: ...
+    definitions: bytes
+    def __init__(self, id: _Optional[str] = ..., session_id: _Optional[bytes] = ..., persistent: _Optional[bool] = ..., instance: _Optional[bytes] = ..., older: _Optional[_Iterable[_Union[SnapshotOwner, _Mapping]]] = ..., newer: _Optional[_Iterable[_Union[SnapshotOwner, _Mapping]]] = ..., definitions: _Optional[bytes] = ...) -> None: ...
 
 class SnapshotOwner(_message.Message):
-    __slots__ = ("session_id", "persistent", "instance")
+    __slots__ = ("session_id", "persistent", "instance", "definitions")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     PERSISTENT_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    DEFINITIONS_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     persistent: bool
     instance: bytes
-    def __init__(self, session_id: _Optional[bytes] = ..., persistent: _Optional[bool] = ..., instance: _Optional[bytes] = ...) -> None: ...
+    definitions: bytes
+    def __init__(self, session_id: _Optional[bytes] = ..., persistent: _Optional[bool] = ..., instance: _Optional[bytes] = ..., definitions: _Optional[bytes] = ...) -> None: ...

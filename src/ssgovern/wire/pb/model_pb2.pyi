@@ -49,7 +49,7 @@ class ServiceKey(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., group: _Optional[str] = ..., service: _Optional[str] = ...) -> None: ...
 
 class Instance(_message.Message):
-    __slots__ = ("id", "host", "port", "weight", "status", "zone", "version", "metadata", "persistent", "unhealthy", "out_of_service", "revision", "registered_at_ms", "lease_ms", "own", "unhealthy_since_ms", "foreign", "remove_after_ms", "checks")
+    __slots__ = ("id", "host", "port", "weight", "status", "zone", "version", "metadata", "persistent", "unhealthy", "out_of_service", "revision", "registered_at_ms", "lease_ms", "own", "unhealthy_since_ms", "foreign", "remove_after_ms", "checks", "failing")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -76,6 +76,7 @@ class Instance(_message.Message):
     FOREIGN_FIELD_NUMBER: _ClassVar[int]
     REMOVE_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     CHECKS_FIELD_NUMBER: _ClassVar[int]
+    FAILING_FIELD_NUMBER: _ClassVar[int]
     id: str
     host: str
     port: int
@@ -95,7 +96,8 @@ class Instance(_message.Message):
     foreign: Foreign
     remove_after_ms: int
     checks: _containers.RepeatedCompositeFieldContainer[Check]
-    def __init__(self, id: _Optional[str] = ..., host: _Optional[str] = ..., port: _Optional[int] = ..., weight: _Optional[float] = ..., status: _Optional[_Union[Status, str]] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., persistent: _Optional[bool] = ..., unhealthy: _Optional[bool] = ..., out_of_service: _Optional[bool] = ..., revision: _Optional[int] = ..., registered_at_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., own: _Optional[_Union[Own, _Mapping]] = ..., unhealthy_since_ms: _Optional[int] = ..., foreign: _Optional[_Union[Foreign, _Mapping]] = ..., remove_after_ms: _Optional[int] = ..., checks: _Optional[_Iterable[_Union[Check, _Mapping]]] = ...) -> None: ...
+    failing: bool
+    def __init__(self, id: _Optional[str] = ..., host: _Optional[str] = ..., port: _Optional[int] = ..., weight: _Optional[float] = ..., status: _Optional[_Union[Status, str]] = ..., zone: _Optional[str] = ..., version: _Optional[str] = ..., metadata: _Optional[_Mapping[str, str]] = ..., persistent: _Optional[bool] = ..., unhealthy: _Optional[bool] = ..., out_of_service: _Optional[bool] = ..., revision: _Optional[int] = ..., registered_at_ms: _Optional[int] = ..., lease_ms: _Optional[int] = ..., own: _Optional[_Union[Own, _Mapping]] = ..., unhealthy_since_ms: _Optional[int] = ..., foreign: _Optional[_Union[Foreign, _Mapping]] = ..., remove_after_ms: _Optional[int] = ..., checks: _Optional[_Iterable[_Union[Check, _Mapping]]] = ..., failing: _Optional[bool] = ...) -> None: ...
 
 class Foreign(_message.Message):
     __slots__ = ("protocol", "document")
@@ -106,7 +108,7 @@ class Foreign(_message.Message):
     def __init__(self, protocol: _Optional[str] = ..., document: _Optional[bytes] = ...) -> None: ...
 
 class Check(_message.Message):
-    __slots__ = ("id", "kind", "target", "interval_ms", "timeout_ms", "method", "headers", "body", "tls", "tls_skip_verify", "failures_before_critical", "passes_before_passing", "state", "output")
+    __slots__ = ("id", "kind", "target", "interval_ms", "timeout_ms", "method", "headers", "body", "tls", "tls_skip_verify", "failures_before_critical", "passes_before_passing", "state", "output", "origin", "revision")
     class HeadersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -128,6 +130,8 @@ class Check(_message.Message):
     PASSES_BEFORE_PASSING_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
     id: str
     kind: CheckKind
     target: str
@@ -142,7 +146,9 @@ class Check(_message.Message):
     passes_before_passing: int
     state: CheckState
     output: str
-    def __init__(self, id: _Optional[str] = ..., kind: _Optional[_Union[CheckKind, str]] = ..., target: _Optional[str] = ..., interval_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., method: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., body: _Optional[str] = ..., tls: _Optional[bool] = ..., tls_skip_verify: _Optional[bool] = ..., failures_before_critical: _Optional[int] = ..., passes_before_passing: _Optional[int] = ..., state: _Optional[_Union[CheckState, str]] = ..., output: _Optional[str] = ...) -> None: ...
+    origin: str
+    revision: int
+    def __init__(self, id: _Optional[str] = ..., kind: _Optional[_Union[CheckKind, str]] = ..., target: _Optional[str] = ..., interval_ms: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., method: _Optional[str] = ..., headers: _Optional[_Mapping[str, str]] = ..., body: _Optional[str] = ..., tls: _Optional[bool] = ..., tls_skip_verify: _Optional[bool] = ..., failures_before_critical: _Optional[int] = ..., passes_before_passing: _Optional[int] = ..., state: _Optional[_Union[CheckState, str]] = ..., output: _Optional[str] = ..., origin: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Own(_message.Message):
     __slots__ = ("weight", "metadata")

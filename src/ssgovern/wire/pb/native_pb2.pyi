@@ -215,6 +215,20 @@ class Lease(_message.Message):
     ttl_ms: int
     def __init__(self, session_id: _Optional[bytes] = ..., session_secret: _Optional[bytes] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
+class ReportCheckRequest(_message.Message):
+    __slots__ = ("service", "instance_id", "check_id", "state", "output")
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
+    CHECK_ID_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    service: _model_pb2.ServiceKey
+    instance_id: str
+    check_id: str
+    state: _model_pb2.CheckState
+    output: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., check_id: _Optional[str] = ..., state: _Optional[_Union[_model_pb2.CheckState, str]] = ..., output: _Optional[str] = ...) -> None: ...
+
 class RegisterResult(_message.Message):
     __slots__ = ("instance_id", "epoch", "revision", "error", "before", "instance_revision")
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]

@@ -85,15 +85,17 @@ class RawInstanceRegistered(_message.Message):
     def __init__(self, service: _Optional[bytes] = ..., instance: _Optional[bytes] = ..., session_id: _Optional[bytes] = ..., condition: _Optional[_Union[_native_pb2.Condition, _Mapping]] = ...) -> None: ...
 
 class RawInstance(_message.Message):
-    __slots__ = ("id", "weight", "status", "persistent", "lease_ms")
+    __slots__ = ("id", "weight", "status", "persistent", "lease_ms", "checks")
     ID_FIELD_NUMBER: _ClassVar[int]
     WEIGHT_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     PERSISTENT_FIELD_NUMBER: _ClassVar[int]
     LEASE_MS_FIELD_NUMBER: _ClassVar[int]
+    CHECKS_FIELD_NUMBER: _ClassVar[int]
     id: str
     weight: float
     status: _model_pb2.Status
     persistent: bool
     lease_ms: int
-    def __init__(self, id: _Optional[str] = ..., weight: _Optional[float] = ..., status: _Optional[_Union[_model_pb2.Status, str]] = ..., persistent: _Optional[bool] = ..., lease_ms: _Optional[int] = ...) -> None: ...
+    checks: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, id: _Optional[str] = ..., weight: _Optional[float] = ..., status: _Optional[_Union[_model_pb2.Status, str]] = ..., persistent: _Optional[bool] = ..., lease_ms: _Optional[int] = ..., checks: _Optional[_Iterable[bytes]] = ...) -> None: ...

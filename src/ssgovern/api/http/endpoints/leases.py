@@ -26,7 +26,8 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import ServiceKey, valid_key
-from ssgovern.wire.pb import native_pb2
+from ssgovern.registry.health import has_lost_owner
+from ssgovern.wire.pb import model_pb2, native_pb2
 
 HEADER = "lease"
 _TOKEN = re.compile(r"ssl_([A-Za-z0-9_-]{22})")
@@ -93,7 +94,7 @@ async def _why_unknown(context: ApiContext, key: ServiceKey, instance_id: str) -
     only if it serves that same address.
     """
     there = await Registrar(context.backend.gateway).find(key, instance_id)
-    if there is None or there.unhealthy:
+    if there is None or has_lost_owner(there):
         return _unknown()
     return SessionUnknownError(
         f"{instance_id} has another owner, at {there.host}:{there.port}: register again if you "
@@ -134,7 +135,12 @@ def registrar_of(backend: Backend) -> Registrar:
         now_ms = asyncio.get_running_loop().time() * 1000.0
         return backend.registry.leases.renew(request, now_ms)
 
-    return Registrar(backend.gateway, renew_locally=renew_locally)
+    async def admit_checks(instance: model_pb2.Instance, origin: str) -> None:
+        runner = backend.registry.check_runner
+        assert runner is not None, "every node has the capability `checks`"
+        await runner.admit(instance, origin)
+
+    return Registrar(backend.gateway, renew_locally=renew_locally, admit_checks=admit_checks)
 
 
 def _unknown() -> SsGovernError:

@@ -1,0 +1,55 @@
+"""The native operations of checks: reporting a TTL check, and trying checks before registering."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.checks.service import CheckService
+from ssgovern.errors import PermissionDeniedError
+from ssgovern.service import checks
+from ssgovern.wire.pb import model_pb2, native_pb2
+
+
+def _report(call: NativeRequest[native_pb2.ReportCheckRequest]) -> None:
+    service: CheckService = call.service
+    key = checks.service_key(call.request.service)
+    try:
+        call.check("read", key)
+    except PermissionDeniedError:
+        may_read = False
+    else:
+        may_read = True
+
+    def response(encoded: bytes) -> model_pb2.Instance:
+        found = model_pb2.Instance.FromString(encoded)
+        return found if may_read else model_pb2.Instance(id=found.id, revision=found.revision)
+
+    encoded, change = service.report(key, call.request)
+    if change is None:
+        call.reply(response(encoded))
+        return
+    call.propose(
+        partial(service.propose, change),
+        lambda _, outcome: response(outcome.encoded),
+        f"{key}/{call.request.instance_id}",
+    )
+
+
+def _admit(call: NativeRequest[native_pb2.Registration]) -> None:
+    service: CheckService = call.service
+    call.wait(
+        lambda: service.admit(call.request.instance, call.address),
+        then=lambda _: call.reply(native_pb2.RegisterResponse()),
+    )
+
+
+OPERATIONS: dict[str, NativeOperation[Any]] = {
+    "report": NativeOperation(
+        native_pb2.ReportCheckRequest, _report, "register", lambda request: request.service
+    ),
+    "admit": NativeOperation(
+        native_pb2.Registration, _admit, "register", lambda request: request.service
+    ),
+}

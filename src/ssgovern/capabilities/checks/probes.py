@@ -1,0 +1,244 @@
+"""Performs one HTTP, TCP or gRPC probe.
+
+Invariants: a probe connects only to addresses that the policy permits, and never resolves a name
+twice; it follows no redirect and uses no proxy; its time and the bytes that it reads are bounded;
+no text from the target reaches the output, which every reader of the service can see.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+import re
+import socket
+import ssl
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import cache
+from importlib import import_module
+
+from ssgovern import limits
+from ssgovern.capabilities.checks.timetable import CheckResult
+from ssgovern.model.health import ProbeTarget, parse_target
+from ssgovern.model.hosts import Address
+from ssgovern.service.health import TargetPolicy, literal_addresses
+from ssgovern.wire.handmade import varint
+from ssgovern.wire.pb import model_pb2
+
+TIMED_OUT = "no answer within"
+"""The start of the output of a probe that timed out."""
+
+_PASSING = model_pb2.CHECK_STATE_PASSING
+_CRITICAL = model_pb2.CHECK_STATE_CRITICAL
+_STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-5][0-9][0-9])[ \r\n]")
+_LINE_BYTES_MAX = 4096
+_LINES_MAX = 64
+_REST_BYTES_MAX = 64 << 10
+_REST_S = 0.2
+_ADDRESSES_MAX = 4
+_LOOKUP_THREADS = 4
+_OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
+_GRPC_STATUSES = {
+    b"\x08\x01": "SERVING",
+    b"\x08\x02": "NOT_SERVING",
+    b"\x08\x03": "SERVICE_UNKNOWN",
+}
+"""By encoded `grpc.health.v1.HealthCheckResponse`."""
+
+Resolve = Callable[[str], Awaitable[list[str]]]
+"""Returns the addresses of a host name; none if it does not resolve."""
+
+
+class NameLookups:
+    """Resolves names in threads of its own, so that slow lookups delay nothing else."""
+
+    def __init__(self) -> None:
+        self._threads: ThreadPoolExecutor | None = None
+
+    async def resolve(self, host: str) -> list[str]:
+        """Return the addresses of a host name; none if it does not resolve."""
+        if self._threads is None:
+            self._threads = ThreadPoolExecutor(_LOOKUP_THREADS, "check lookups")
+        try:
+            found = await asyncio.get_running_loop().run_in_executor(
+                self._threads, socket.getaddrinfo, host, None, 0, socket.SOCK_STREAM
+            )
+        except (socket.gaierror, UnicodeError):
+            return []
+        return list(dict.fromkeys(str(each[4][0]) for each in found))
+
+    def close(self) -> None:
+        """Let the threads end."""
+        if self._threads is not None:
+            self._threads.shutdown(wait=False, cancel_futures=True)
+            self._threads = None
+
+
+async def probe(
+    check: model_pb2.Check, policy: TargetPolicy, resolve: Resolve
+) -> CheckResult | None:
+    """Probe a check's target. Return None if this node lacks the resources to try."""
+    target = parse_target(check.kind, check.target)
+    timeout_s = (check.timeout_ms or limits.CHECK_TIMEOUT_MS_DEFAULT) / 1000.0
+    if check.kind == model_pb2.CHECK_KIND_GRPC:
+        await _load_grpc()
+    deadline = asyncio.get_running_loop().time() + timeout_s
+    host = target.address.host
+    try:
+        async with asyncio.timeout_at(deadline):
+            resolved = literal_addresses(host) or await resolve(host)
+        if not resolved:
+            return CheckResult(_CRITICAL, f"the name {host} does not resolve")
+        addresses = policy.permitted(host, resolved, check.origin)[:_ADDRESSES_MAX]
+        if not addresses:
+            return CheckResult(
+                _CRITICAL,
+                f"not probed: {host} is neither the address that registered the check nor in "
+                "checks.allowed_networks",
+            )
+        attempt = _call_grpc if check.kind == model_pb2.CHECK_KIND_GRPC else _connect
+        for address in addresses[:-1]:
+            # The target may listen on only one of its addresses.
+            with suppress(OSError):
+                return await attempt(check, target, address, deadline)
+        return await attempt(check, target, addresses[-1], deadline)
+    except TimeoutError:
+        return CheckResult(_CRITICAL, f"{TIMED_OUT} {timeout_s:g} s")
+    except OSError as error:
+        is_ours = error.errno in _OUT_OF_RESOURCES and not isinstance(error, ssl.SSLError)
+        return None if is_ours else CheckResult(_CRITICAL, _reason(error))
+
+
+def _reason(error: OSError) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return "TLS: the certificate is not trusted for this host"
+    if isinstance(error, ssl.SSLError):
+        return "TLS: the handshake failed"
+    return os.strerror(error.errno) if error.errno and error.errno > 0 else "the connection failed"
+
+
+@cache
+def _tls_context(*, verify: bool) -> ssl.SSLContext:
+    if verify:
+        return ssl.create_default_context()
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+# --- TCP and HTTP -------------------------------------------------------------------------
+
+
+async def _connect(
+    check: model_pb2.Check, target: ProbeTarget, address: str, deadline: float
+) -> CheckResult:
+    is_http = check.kind == model_pb2.CHECK_KIND_HTTP
+    is_tls = target.is_https if is_http else check.tls
+    async with asyncio.timeout_at(deadline):
+        reader, writer = await asyncio.open_connection(
+            address,
+            target.address.port,
+            ssl=_tls_context(verify=not check.tls_skip_verify) if is_tls else None,
+            server_hostname=target.address.host.removesuffix(".") if is_tls else None,
+            limit=_LINE_BYTES_MAX,
+        )
+    try:
+        if not is_http:
+            return CheckResult(_PASSING, "connected")
+        writer.write(_request(check, target))
+        async with asyncio.timeout_at(deadline):
+            status = await read_status(reader)
+        # Read a short response to its end, so that the target logs no connection reset.
+        with suppress(OSError, asyncio.IncompleteReadError):
+            async with asyncio.timeout(_REST_S):
+                await reader.readexactly(_REST_BYTES_MAX)
+        return _http_result(status)
+    finally:
+        # A graceful close would wait for the target, and keep the descriptor beyond the probe.
+        writer.transport.abort()
+
+
+def _request(check: model_pb2.Check, target: ProbeTarget) -> bytes:
+    body = check.body.encode()
+    headers = {"Host": str(target.address), "User-Agent": "ss-govern check", "Accept": "*/*"}
+    for name, value in sorted(check.headers.items()):
+        headers.pop(name.title(), None)
+        headers[name] = value
+    headers["Connection"] = "close"
+    if body or check.method in ("POST", "PUT", "PATCH"):
+        headers["Content-Length"] = str(len(body))
+    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+    return f"{check.method or 'GET'} {target.path} HTTP/1.1\r\n{lines}\r\n".encode() + body
+
+
+async def read_status(reader: asyncio.StreamReader) -> int:
+    """Return the status of a response, skipping interim ones; 0 if the response is not HTTP."""
+    is_first_line = True
+    for _ in range(_LINES_MAX):
+        try:
+            line = await reader.readline()
+        except ValueError:
+            break
+        if is_first_line:
+            found = _STATUS_LINE.match(line)
+            if found is None:
+                break
+            if int(found[1]) >= 200:
+                return int(found[1])
+        is_first_line = not line.strip()
+    return 0
+
+
+def _http_result(status: int) -> CheckResult:
+    if not status:
+        return CheckResult(_CRITICAL, "the response is not HTTP")
+    if status < 300:
+        return CheckResult(_PASSING, f"HTTP {status}")
+    if status < 400:
+        return CheckResult(_CRITICAL, f"HTTP {status}: redirects are not followed")
+    state = model_pb2.CHECK_STATE_WARNING if status == 429 else _CRITICAL
+    return CheckResult(state, f"HTTP {status}")
+
+
+# --- gRPC ---------------------------------------------------------------------------------
+
+
+async def _load_grpc() -> None:
+    """Import the library in a thread: the first import would stall the event loop."""
+    await asyncio.get_running_loop().run_in_executor(None, import_module, "grpc.aio")
+
+
+async def _call_grpc(
+    check: model_pb2.Check, target: ProbeTarget, address: str, deadline: float
+) -> CheckResult:
+    import grpc
+
+    where = f"{'ipv6' if ':' in address else 'ipv4'}:{Address(address, target.address.port)}"
+    options = [
+        ("grpc.default_authority", str(target.address)),
+        ("grpc.enable_http_proxy", 0),
+        ("grpc.enable_retries", 0),
+        ("grpc.max_receive_message_length", _LINE_BYTES_MAX),
+        # A shared pool would remember failures, and back off instead of connecting.
+        ("grpc.use_local_subchannel_pool", 1),
+    ]
+    channel = (
+        grpc.aio.secure_channel(where, grpc.ssl_channel_credentials(), options)
+        if check.tls
+        else grpc.aio.insecure_channel(where, options)
+    )
+    service = target.path.encode()
+    try:
+        async with channel, asyncio.timeout_at(deadline):
+            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]
+            call = channel.unary_unary("/grpc.health.v1.Health/Check")
+            response = await call(b"\x0a" + varint(len(service)) + service)
+    except grpc.aio.AioRpcError as error:
+        if error.code() is grpc.StatusCode.UNAVAILABLE:
+            raise ConnectionError from None
+        return CheckResult(_CRITICAL, f"gRPC error {error.code().name}")
+    status = _GRPC_STATUSES.get((response or b"")[:2], "UNKNOWN")
+    return CheckResult(_PASSING if status == "SERVING" else _CRITICAL, f"gRPC {status}")

@@ -1,0 +1,283 @@
+"""Drives the timetable: runs the checks of the shards that this node leads, and logs changes.
+
+Invariants: a shard's checks run only while this node may answer as its primary, and are taken over
+afresh after any interruption; a node without checks has no timer.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from ssgovern import limits
+from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.checks.probes import TIMED_OUT, NameLookups, Resolve, probe
+from ssgovern.capabilities.checks.settings import ChecksSettings
+from ssgovern.capabilities.checks.timetable import (
+    CheckChange,
+    CheckResult,
+    StallFreeClock,
+    TimedCheck,
+    Timetable,
+)
+from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
+from ssgovern.model import Outcome, ServiceKey, ShardId, check_instance_id, shard_of
+from ssgovern.model.health import bounded_output, parse_target
+from ssgovern.model.hosts import is_loopback
+from ssgovern.registry.health import full_checks
+from ssgovern.registry.state import ShardState
+from ssgovern.replication.primary import NO_WAITER, Proposal, Waiter
+from ssgovern.runtime import Runtime
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.service.access import Access
+from ssgovern.service.health import TargetPolicy, admit_checks, check_state, literal_addresses
+from ssgovern.service.registry import RegistryService
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
+
+if TYPE_CHECKING:
+    from ssgovern.node.config.keys import ServerConfig
+
+_logger = logging.getLogger("ssgovern.checks")
+
+_TICK_MS = 250.0
+_USUAL_LATENESS_MS = 100.0
+_LONG_STALL_MS = 2_000.0
+"""After a stall this long, clients may have disconnected, so every TTL check starts afresh."""
+_LOOKUP_S = 2.0
+
+_CheckName = tuple[ServiceKey, str, str]
+
+
+class CheckService:
+    """The checks of one node. Implements `service.health.CheckRunner`."""
+
+    def __init__(self, registry: RegistryService) -> None:
+        self._registry = registry
+        self._clock = StallFreeClock(_TICK_MS + _USUAL_LATENESS_MS)
+        self._lookups = NameLookups()
+        self.resolve: Resolve = self._lookups.resolve
+        self.timetable = Timetable(lambda: 0.5)
+        self.probes = 0
+        self._led: dict[ShardId, None] = {}
+        self._arriving: dict[ShardId, None] = {}
+        """Led shards whose checks are not in the timetable yet."""
+        self._in_flight: Counter[_CheckName] = Counter()
+        self._has_checks = asyncio.Event()
+
+    def __repr__(self) -> str:
+        return f"<CheckService {self.timetable!r} arriving={len(self._arriving)}>"
+
+    def attach(self, policy: TargetPolicy, runtime: Runtime) -> None:
+        """Start following the registry. Call once, before the node leads a shard."""
+        self.timetable = Timetable(runtime.rng.random)
+        self._registry.check_policy = policy
+        self._registry.check_runner = self
+
+    # --- shards ----------------------------------------------------------------------------
+
+    def claim(self, shard: ShardId) -> None:
+        """Start running a shard's checks, as its new primary."""
+        self._led[shard] = None
+        self.timetable.drop_shard(shard)
+        if self._registry.state_at(shard).checked:
+            self._arriving[shard] = None
+            self._has_checks.set()
+
+    def unclaim(self, shard: ShardId) -> None:
+        """Stop running a shard's checks."""
+        self._led.pop(shard, None)
+        self._arriving.pop(shard, None)
+        self.timetable.drop_shard(shard)
+
+    def follow(self, state: ShardState) -> None:
+        """Handle the changes of the instances in `state.rechecked`."""
+        if state.shard not in self._led or state.shard in self._arriving:
+            return
+        now_ms = self._now_ms()
+        for place in state.rechecked:
+            entry = state.checked.get(place)
+            checks = [] if entry is None else full_checks(entry.encoded, entry.definitions)
+            self.timetable.follow(place, checks, now_ms)
+        self._has_checks.set()
+
+    def _take_over(self, now_ms: float) -> None:
+        """Move arriving shards into the timetable, a bounded number of instances per tick."""
+        taken = 0
+        for shard in list(self._arriving):
+            if taken < limits.CHECKS_PER_TICK_MAX and self._is_primary(shard):
+                del self._arriving[shard]
+                for place, entry in self._registry.state_at(shard).checked.items():
+                    checks = full_checks(entry.encoded, entry.definitions)
+                    self.timetable.follow(place, checks, now_ms, inherited=True)
+                    taken += len(checks)
+
+    def _is_primary(self, shard: ShardId) -> bool:
+        try:
+            self._registry.placement.check_read(shard, replica_too=False)
+        except SsGovernError:
+            return False
+        return True
+
+    # --- requests --------------------------------------------------------------------------
+
+    async def admit(self, instance: model_pb2.Instance, origin: str) -> None:
+        """Validate a client's checks and record their origin. Raises if a target is not allowed.
+
+        A name that does not resolve now is accepted: every probe resolves and judges it again.
+        """
+        policy = self._registry.check_policy
+        admit_checks(instance, origin, policy, self._registry.placement.rules)
+        deadline = asyncio.get_running_loop().time() + _LOOKUP_S
+        for check in instance.checks:
+            if check.kind == model_pb2.CHECK_KIND_TTL:
+                continue
+            host = parse_target(check.kind, check.target).address.host
+            try:
+                async with asyncio.timeout_at(deadline):
+                    resolved = literal_addresses(host) or await self.resolve(host)
+            except OSError as error:
+                _logger.debug("%s was not resolved at registration: %r", host, error)
+                continue
+            if resolved and not policy.permitted(host, resolved, check.origin):
+                raise policy.refusal(check.id, host, check.origin)
+
+    def report(
+        self, key: ServiceKey, request: native_pb2.ReportCheckRequest
+    ) -> tuple[bytes, CheckChange | None]:
+        """Restart a TTL check's timer; return the encoded instance and the change to propose."""
+        instance_id, check_id = request.instance_id, request.check_id
+        check_instance_id(instance_id)
+        check_state(request.state)
+        self._registry.placement.check_read(shard_of(*key), replica_too=False)
+        state = self._registry.state_of(key)
+        entry = state.checked.get((key, instance_id))
+        checks = () if entry is None else model_pb2.Instance.FromString(entry.encoded).checks
+        check = next((each for each in checks if each.id == check_id), None)
+        if entry is None or check is None:
+            raise NotFoundError(
+                f"no instance {instance_id!r} with a check {check_id[:100]!r} in service "
+                f"{key.service!r}: register it with that check",
+                instance_id=instance_id,
+            )
+        if check.kind != model_pb2.CHECK_KIND_TTL:
+            raise InvalidArgumentError(
+                f"check {check_id!r} is probed by the registry: only TTL checks are reported",
+                field="check_id",
+            )
+        output = bounded_output(request.output)
+        if state.services[key].size_bytes + len(output) > limits.SERVICE_BYTES_MAX:
+            output = ""
+        result = CheckResult(request.state, output)
+        is_new = self.timetable.on_report((key, instance_id), check, result, self._now_ms())
+        # A change in flight, such as an expiry, would overwrite a report that is not logged.
+        if is_new or (key, instance_id, check_id) in self._in_flight:
+            return entry.encoded, CheckChange(key, instance_id, check_id, 0, result)
+        return entry.encoded, None
+
+    def propose(self, change: CheckChange, waiter: Waiter) -> None:
+        """Propose a check's new result. Raises if the shard accepts no writes now."""
+        name = change.key, change.instance_id, change.check_id
+        entry = log_pb2.CheckChanged(
+            service=key_to_wire(change.key),
+            instance_id=change.instance_id,
+            check_id=change.check_id,
+            check_revision=change.revision,
+            state=change.result.state,
+            output=change.result.output,
+        )
+        shard = shard_of(*change.key)
+        self._registry.change_check(shard, entry, _CheckWaiter(self._in_flight, name, waiter))
+        self._in_flight[name] += 1
+
+    # --- running ---------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Run checks until cancelled."""
+        try:
+            async with TaskGroup() as tasks:
+                while True:
+                    await self._has_checks.wait()
+                    self._clock.tick(_real_ms())
+                    while self.timetable or self._arriving:
+                        await asyncio.sleep(_TICK_MS / 1000.0)
+                        self._tick()
+                        self._start_probes(tasks)
+                    self._has_checks.clear()
+        finally:
+            self._lookups.close()
+
+    def _tick(self) -> None:
+        stalled_ms = self._clock.tick(_real_ms())
+        now_ms = self._now_ms()
+        for shard in self.timetable.shards:
+            if stalled_ms > _LONG_STALL_MS or not self._is_primary(shard):
+                self.claim(shard)
+        self._take_over(now_ms)
+        for change in self.timetable.tick(now_ms):
+            self._log(change)
+
+    def _start_probes(self, tasks: TaskGroup) -> None:
+        for timed in self.timetable.take_probes():
+            self.probes += 1
+            tasks.create_task(self._probe(timed, tasks), name="probe")
+
+    async def _probe(self, timed: TimedCheck, tasks: TaskGroup) -> None:
+        stalled_ms = self._clock.stalled_ms(_real_ms())
+        result = await probe(timed.check, self._registry.check_policy, self.resolve)
+        has_stalled = self._clock.stalled_ms(_real_ms()) > stalled_ms
+        if has_stalled and result is not None and result.output.startswith(TIMED_OUT):
+            # The response may have been waiting in the socket.
+            result = None
+        change = self.timetable.on_probed(timed, result, self._now_ms())
+        if change is not None:
+            self._log(change)
+        self._start_probes(tasks)
+
+    def _log(self, change: CheckChange) -> None:
+        if (change.key, change.instance_id, change.check_id) in self._in_flight:
+            return
+        try:
+            self.propose(change, NO_WAITER)
+        except SsGovernError as error:
+            # The timetable produces the change again for as long as it is not committed.
+            _logger.debug("check %r of %s: %s", change.check_id, change.instance_id, error)
+
+    def _now_ms(self) -> float:
+        return self._clock.now_ms(_real_ms())
+
+
+class _CheckWaiter:
+    """Counts a check's change as no longer in flight, then calls the wrapped waiter."""
+
+    __slots__ = ("_in_flight", "_name", "_waiter")
+
+    def __init__(self, in_flight: Counter[_CheckName], name: _CheckName, waiter: Waiter) -> None:
+        self._in_flight, self._name, self._waiter = in_flight, name, waiter
+
+    def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
+        self._in_flight[self._name] -= 1
+        if not self._in_flight[self._name]:
+            del self._in_flight[self._name]
+        self._waiter.on_outcome(proposal, outcome)
+
+
+def _real_ms() -> float:
+    return asyncio.get_running_loop().time() * 1000.0
+
+
+def configure(
+    service: CheckService, config: ServerConfig, runtime: Runtime, _access: Access
+) -> None:
+    """Set the addresses that checks may probe, and attach the service to the registry."""
+    settings = getattr(config, "checks", None) or ChecksSettings()
+    is_one_machine = not config.is_clustered or all(map(is_loopback, config.listen.hosts))
+    allowed = filter(None, settings.allowed_networks.split(","))
+    service.attach(TargetPolicy(allowed, is_one_machine=is_one_machine), runtime)
+
+
+async def run_checks(service: CheckService, _gateway: Gateway) -> None:
+    """Run a node's checks until cancelled."""
+    await service.run()

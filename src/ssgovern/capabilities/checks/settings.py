@@ -1,0 +1,33 @@
+"""The section `[checks]` of a node's configuration."""
+
+from __future__ import annotations
+
+import re
+from ipaddress import ip_network
+from typing import Annotated
+
+from pydantic import AfterValidator, Field
+
+from ssgovern.node.config.keys import Allowed, Section
+
+_NAME = re.compile(r"(\*\.)?([a-z0-9_-]+\.)*[a-z][a-z0-9_-]*\.?")
+
+
+def _targets(text: str) -> str:
+    """Check networks and host names, and join them by commas."""
+    found = (each.strip().lower() for each in text.split(",") if each.strip())
+    return ",".join(each if _NAME.fullmatch(each) else str(ip_network(each)) for each in found)
+
+
+class ChecksSettings(Section):
+    """`[checks]`: what the health checks of instances may probe."""
+
+    allowed_networks: Annotated[
+        str,
+        AfterValidator(_targets),
+        Allowed(
+            "networks (10.0.0.0/8) and host names (*.example.com), separated by commas",
+            several=True,
+        ),
+        Field(description="what checks may probe besides the address that registered them"),
+    ] = ""

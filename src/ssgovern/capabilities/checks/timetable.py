@@ -1,0 +1,291 @@
+"""Decides when checks are probed or expire, and which results are worth a log entry.
+
+Pure: committed checks, reports, probe results and the time come in; probes to start and changes to
+log go out. Everything here is soft state, which a new primary builds from the shard.
+
+Invariants: a check has at most one probe running; a TTL check never expires before its time to
+live has passed since its last report; the heap holds a bounded number of stale items.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter, deque
+from collections.abc import Callable, Sequence
+from itertools import count
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.model import ServiceKey, ShardId, shard_of
+from ssgovern.wire.pb import model_pb2
+
+_CRITICAL = model_pb2.CHECK_STATE_CRITICAL
+_JITTER = 0.1
+_FIRST_PROBE_MS = 1_000
+"""A new check is probed within this time, because it is usually critical until then."""
+_EXPIRY_RETRY_MS = 1_000
+
+InstancePlace = tuple[ServiceKey, str]
+
+
+class CheckResult(NamedTuple):
+    """A state and its reason."""
+
+    state: model_pb2.CheckState
+    output: str
+
+
+class CheckChange(NamedTuple):
+    """A result to log. `revision` is that of the check it was found for, or 0 for a report."""
+
+    key: ServiceKey
+    instance_id: str
+    check_id: str
+    revision: int
+    result: CheckResult
+
+
+class TimedCheck:
+    """One check of one registration."""
+
+    __slots__ = (
+        "check",
+        "due_ms",
+        "failures",
+        "is_dropped",
+        "output_ms",
+        "passes",
+        "place",
+        "queued_ms",
+    )
+
+    def __init__(self, place: InstancePlace, check: model_pb2.Check) -> None:
+        self.place = place
+        self.check = check
+        """The definition, with the committed result."""
+        self.due_ms = 0.0
+        self.queued_ms: float | None = None
+        """The time of its valid item in the heap; None while it waits for or runs a probe."""
+        self.failures = self.passes = 0
+        self.output_ms = float("-inf")
+        """When its allowance for changes of the output alone is full again."""
+        self.is_dropped = False
+
+    def __repr__(self) -> str:
+        return f"<TimedCheck {self.place[0]} {self.place[1]} {self.check.id} due={self.due_ms}>"
+
+    def change(self, result: CheckResult) -> CheckChange:
+        """Return the change that applies a result to this registration of the check only."""
+        return CheckChange(*self.place, self.check.id, self.check.revision, result)
+
+
+class Timetable:
+    """The checks of the shards that one node leads. `random` returns numbers from 0 to 1."""
+
+    def __init__(self, random: Callable[[], float]) -> None:
+        self._random = random
+        self._shards: dict[ShardId, dict[InstancePlace, dict[str, TimedCheck]]] = {}
+        self._count = 0
+        self._heap: list[tuple[float, int, TimedCheck]] = []
+        self._order = count()
+        self._ready: dict[str, deque[TimedCheck]] = {}
+        """Due probes by origin. Origins take turns, so that slow targets of one delay no other."""
+        self._running: Counter[str] = Counter()
+
+    def __len__(self) -> int:
+        return self._count
+
+    def __repr__(self) -> str:
+        return f"<Timetable checks={self._count} running={self._running.total()}>"
+
+    @property
+    def shards(self) -> list[ShardId]:
+        """The shards that have checks."""
+        return list(self._shards)
+
+    @property
+    def waiting(self) -> int:
+        """The number of probes that are due and not started."""
+        return sum(map(len, self._ready.values()))
+
+    def count_states(self) -> Counter[int]:
+        """Count the checks by their committed state."""
+        return Counter(
+            each.check.state
+            for instances in self._shards.values()
+            for checks in instances.values()
+            for each in checks.values()
+        )
+
+    # --- committed checks ------------------------------------------------------------------
+
+    def follow(
+        self,
+        place: InstancePlace,
+        checks: Sequence[model_pb2.Check],
+        now_ms: float,
+        *,
+        inherited: bool = False,
+    ) -> None:
+        """Set an instance's checks. `inherited` means that another primary may have run them."""
+        shard = shard_of(*place[0])
+        instances = self._shards.setdefault(shard, {})
+        before = instances.pop(place, {})
+        self._count += len(checks) - len(before)
+        for check in checks:
+            timed = before.get(check.id)
+            if timed is not None and timed.check.revision == check.revision:
+                del before[check.id]
+                timed.check = check
+            else:
+                timed = TimedCheck(place, check)
+                self._set_due(timed, now_ms + self._first_wait_ms(check, inherited))
+            instances.setdefault(place, {})[check.id] = timed
+        for timed in before.values():
+            timed.is_dropped = True
+        if not instances:
+            del self._shards[shard]
+
+    def drop_shard(self, shard: ShardId) -> None:
+        """Forget a shard's checks. Results of their running probes are ignored."""
+        for checks in self._shards.pop(shard, {}).values():
+            self._count -= len(checks)
+            for timed in checks.values():
+                timed.is_dropped = True
+
+    def _first_wait_ms(self, check: model_pb2.Check, inherited: bool) -> float:
+        interval_ms = check.interval_ms
+        if check.kind == model_pb2.CHECK_KIND_TTL:
+            grace_ms = limits.CHECK_TAKEOVER_MS if inherited else 0
+            return max(interval_ms, grace_ms) + limits.CHECK_TTL_SLACK_MS
+        return self._random() * (interval_ms if inherited else _FIRST_PROBE_MS)
+
+    def _set_due(self, timed: TimedCheck, due_ms: float) -> None:
+        timed.due_ms = due_ms
+        # A later time needs no new item: the old one is pushed again when it comes up.
+        if timed.queued_ms is None or due_ms < timed.queued_ms:
+            timed.queued_ms = due_ms
+            heapq.heappush(self._heap, (due_ms, next(self._order), timed))
+        if len(self._heap) > 2 * self._count + 64:
+            self._heap = [item for item in self._heap if _is_valid(item[0], item[2])]
+            heapq.heapify(self._heap)
+
+    # --- time ------------------------------------------------------------------------------
+
+    def tick(self, now_ms: float) -> list[CheckChange]:
+        """Queue the probes that are due, and return the changes of TTL checks that expired."""
+        expired = []
+        for _ in range(limits.CHECKS_PER_TICK_MAX):
+            if not self._heap or self._heap[0][0] > now_ms:
+                break
+            queued_ms, _, timed = heapq.heappop(self._heap)
+            if not _is_valid(queued_ms, timed):
+                continue
+            timed.queued_ms = None
+            check = timed.check
+            if timed.due_ms > now_ms:
+                self._set_due(timed, timed.due_ms)
+            elif check.kind != model_pb2.CHECK_KIND_TTL:
+                self._ready.setdefault(check.origin, deque()).append(timed)
+            elif check.state == _CRITICAL:
+                self._set_due(timed, now_ms + check.interval_ms)
+            else:
+                output = f"TTL expired: no report within {check.interval_ms / 1000:g} s"
+                expired.append(timed.change(CheckResult(_CRITICAL, output)))
+                # The log may reject the change, so repeat it until it is committed.
+                self._set_due(timed, now_ms + _EXPIRY_RETRY_MS)
+        return expired
+
+    def take_probes(self) -> list[TimedCheck]:
+        """Return the probes to start now. Call `on_probed` for each when it ends."""
+        started: list[TimedCheck] = []
+        room = limits.CHECK_PROBES_MAX - self._running.total()
+        origins = deque(self._ready if room else ())
+        while origins and len(started) < room:
+            origin = origins.popleft()
+            if self._running[origin] >= limits.CHECK_PROBES_PER_ORIGIN_MAX:
+                continue
+            queue = self._ready.pop(origin)
+            timed = queue.popleft()
+            if not timed.is_dropped:
+                self._running[origin] += 1
+                started.append(timed)
+            if queue:
+                self._ready[origin] = queue
+                origins.append(origin)
+        return started
+
+    # --- results ---------------------------------------------------------------------------
+
+    def on_probed(
+        self, timed: TimedCheck, result: CheckResult | None, now_ms: float
+    ) -> CheckChange | None:
+        """End a probe; return the change to log, if any. None is a probe that proved nothing."""
+        check = timed.check
+        self._running[check.origin] -= 1
+        if not self._running[check.origin]:
+            del self._running[check.origin]
+        if timed.is_dropped:
+            return None
+        self._set_due(timed, now_ms + check.interval_ms * (1.0 + _JITTER * self._random()))
+        if result is None:
+            return None
+        if result.state == _CRITICAL:
+            timed.failures, timed.passes = timed.failures + 1, 0
+            is_confirmed = timed.failures >= check.failures_before_critical
+        else:
+            timed.failures, timed.passes = 0, timed.passes + 1
+            is_confirmed = timed.passes >= check.passes_before_passing
+        if result.state != check.state and not is_confirmed:
+            return None
+        return timed.change(result) if _is_worth_logging(timed, result, now_ms) else None
+
+    def on_report(
+        self, place: InstancePlace, check: model_pb2.Check, result: CheckResult, now_ms: float
+    ) -> bool:
+        """Restart the timer of a committed TTL check; return whether to log the result."""
+        timed = self._shards.get(shard_of(*place[0]), {}).get(place, {}).get(check.id)
+        if timed is None:
+            # The shard is still being taken over, which will start the timer.
+            return result.state != check.state
+        self._set_due(timed, now_ms + check.interval_ms + limits.CHECK_TTL_SLACK_MS)
+        return _is_worth_logging(timed, result, now_ms)
+
+
+def _is_valid(queued_ms: float, timed: TimedCheck) -> bool:
+    return not timed.is_dropped and timed.queued_ms == queued_ms
+
+
+def _is_worth_logging(timed: TimedCheck, result: CheckResult, now_ms: float) -> bool:
+    """Whether the state changed, or the output did and the check has allowance left for that."""
+    if result.state != timed.check.state:
+        return True
+    full_ms = max(timed.output_ms, now_ms) + limits.CHECK_OUTPUT_EVERY_MS
+    burst_ms = limits.CHECK_OUTPUT_BURST * limits.CHECK_OUTPUT_EVERY_MS
+    if result.output == timed.check.output or full_ms - now_ms > burst_ms:
+        return False
+    timed.output_ms = full_ms
+    return True
+
+
+class StallFreeClock:
+    """A clock that stops while the event loop stalls, since no report or response is read then."""
+
+    def __init__(self, step_ms_max: float) -> None:
+        self._step_ms_max = step_ms_max
+        self._ticked_ms = 0.0
+        self._stalled_ms = 0.0
+
+    def stalled_ms(self, real_ms: float) -> float:
+        """Return the total time for which the clock has stopped."""
+        return self._stalled_ms + max(0.0, real_ms - self._ticked_ms - self._step_ms_max)
+
+    def now_ms(self, real_ms: float) -> float:
+        """Return the time, which is at most one step after the last tick."""
+        return real_ms - self.stalled_ms(real_ms)
+
+    def tick(self, real_ms: float) -> float:
+        """Note that the loop runs; return how long it has stalled since the last tick."""
+        before_ms, self._stalled_ms = self._stalled_ms, self.stalled_ms(real_ms)
+        self._ticked_ms = real_ms
+        return self._stalled_ms - before_ms

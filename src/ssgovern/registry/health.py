@@ -1,0 +1,77 @@
+"""How the results of an instance's checks decide its health. Pure.
+
+`unhealthy` has two causes: the last owner is gone, or a check is critical. `failing` is set if only
+the second holds. A check's headers, body and origin are kept apart from the instance, in its
+*definitions*, so that subscribers never receive them.
+"""
+
+from __future__ import annotations
+
+from ssgovern.wire.codec import encode
+from ssgovern.wire.pb import model_pb2
+
+
+def has_lost_owner(instance: model_pb2.Instance) -> bool:
+    """Whether a persistent instance has outlived its last owner."""
+    return instance.unhealthy and not instance.failing
+
+
+def split_definitions(document: model_pb2.Instance) -> bytes:
+    """Remove the private fields from a registration's checks; return the encoded definitions."""
+    definitions = model_pb2.Instance(checks=document.checks)
+    for check in definitions.checks:
+        for name in ("state", "output", "revision"):
+            check.ClearField(name)
+    for check in document.checks:
+        for name in ("headers", "body", "origin"):
+            check.ClearField(name)
+    return encode(definitions)
+
+
+def full_checks(encoded: bytes, definitions: bytes) -> list[model_pb2.Check]:
+    """Return the checks of a stored instance with both their results and their private fields."""
+    checks = list(model_pb2.Instance.FromString(definitions).checks)
+    for check, shown in zip(checks, model_pb2.Instance.FromString(encoded).checks, strict=True):
+        check.state, check.output, check.revision = shown.state, shown.output, shown.revision
+    return checks
+
+
+def carry_results(
+    document: model_pb2.Instance,
+    definitions: bytes,
+    before: model_pb2.Instance,
+    definitions_before: bytes,
+    revision: int,
+) -> None:
+    """Copy results from `before` to the checks with the same id and kind.
+
+    A check keeps its revision only if its definition is unchanged; otherwise it gets `revision`.
+    """
+    old = model_pb2.Instance.FromString(definitions_before).checks
+    earlier = {each.id: (each, shown) for each, shown in zip(old, before.checks, strict=False)}
+    new = model_pb2.Instance.FromString(definitions).checks
+    for definition, check in zip(new, document.checks, strict=True):
+        check.revision = revision
+        if check.id in earlier:
+            was, shown = earlier[check.id]
+            if was.kind == check.kind:
+                check.state, check.output = shown.state, shown.output
+            if was == definition:
+                check.revision = shown.revision
+
+
+def settle_health(document: model_pb2.Instance, before: model_pb2.Instance, time_ms: int) -> None:
+    """Set an instance's health from its checks. `before` is the version that it replaces."""
+    if has_lost_owner(document):
+        return
+    failing = any(each.state == model_pb2.CHECK_STATE_CRITICAL for each in document.checks)
+    since_ms = before.unhealthy_since_ms if before.unhealthy and before.failing else time_ms
+    document.unhealthy = document.failing = failing
+    document.unhealthy_since_ms = since_ms if failing else 0
+
+
+def without_checks(document: model_pb2.Instance) -> model_pb2.Instance:
+    """Remove the checks and their effect on health from an owned instance, and return it."""
+    for name in ("checks", "unhealthy", "failing", "unhealthy_since_ms"):
+        document.ClearField(name)
+    return document

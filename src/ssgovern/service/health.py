@@ -1,0 +1,145 @@
+"""Validates the checks of a registration, and decides which addresses a check may probe. Pure.
+
+Invariant: a node connects only to the address from which the check was registered (its origin), or
+to a network or host name that the configuration allows. A name is judged by the addresses that it
+resolves to, at every probe.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+from typing import Protocol
+
+from ssgovern.errors import InvalidArgumentError, UnsupportedTypeError
+from ssgovern.model import ShardId
+from ssgovern.model.health import (
+    bounded_output,
+    check_count,
+    full_target,
+    parse_target,
+    validate_checks,
+)
+from ssgovern.model.hosts import Address, address_in, folded, without_brackets
+from ssgovern.registry.state import ShardState
+from ssgovern.wire.codec import check_from_wire
+from ssgovern.wire.pb import model_pb2
+from ssgovern.wire.records import RULES_WITH_CHECKS
+
+_THIS_MACHINE = (ip_address("127.0.0.1"), ip_address("::1"))
+
+
+class CheckRunner(Protocol):
+    """Runs the checks of the shards that this node leads; see `capabilities.checks`."""
+
+    def claim(self, shard: ShardId) -> None:
+        """Start running a shard's checks, as its new primary."""
+
+    def unclaim(self, shard: ShardId) -> None:
+        """Stop running a shard's checks."""
+
+    def follow(self, state: ShardState) -> None:
+        """Handle the changes of the instances in `state.rechecked`."""
+
+    async def admit(self, instance: model_pb2.Instance, origin: str) -> None:
+        """Prepare a client's checks for forwarding, as `admit_checks` does; also resolve names."""
+
+
+class TargetPolicy:
+    """The addresses that checks may probe."""
+
+    def __init__(self, allowed: Iterable[str] = (), *, is_one_machine: bool = True) -> None:
+        """`allowed` holds networks, host names, and patterns such as `*.example.com`.
+
+        If the cluster spans machines, a loopback origin allows nothing: the primary would probe
+        its own machine instead of the client's.
+        """
+        self._is_one_machine = is_one_machine
+        self._networks: list[IPv4Network | IPv6Network] = []
+        self._names: list[str] = []
+        for each in allowed:
+            try:
+                self._networks.append(ip_network(each))
+            except ValueError:
+                self._names.append(folded(each))
+
+    def permitted(self, host: str, resolved: Iterable[str], origin: str) -> list[str]:
+        """Return the addresses of a host that a check from `origin` may probe."""
+        name, source = folded(host), address_in(origin)
+        is_named = address_in(host) is None and any(
+            name.endswith(each[1:]) if each.startswith("*.") else name == each
+            for each in self._names
+        )
+        return [
+            str(address)
+            for address in map(address_in, resolved)
+            if address is not None and (is_named or self._allows(address, source))
+        ]
+
+    def _allows(
+        self, address: IPv4Address | IPv6Address, origin: IPv4Address | IPv6Address | None
+    ) -> bool:
+        if any(address in network for network in self._networks):
+            return True
+        if origin is None or (origin.is_loopback and not self._is_one_machine):
+            return False
+        return address == origin or (address in _THIS_MACHINE and origin in _THIS_MACHINE)
+
+    def refusal(self, check_id: str, host: str, origin: str) -> InvalidArgumentError:
+        """Return the error for a check whose host has no permitted address."""
+        source = address_in(origin)
+        why = f"it is not the address that the registration came from ({origin or 'unknown'})"
+        if source is not None and source.is_loopback and not self._is_one_machine:
+            why = "the registration came from a loopback address, which other nodes cannot reach"
+        return InvalidArgumentError(
+            f"check {check_id!r} may not probe {host}: {why}; add the target to "
+            "checks.allowed_networks on every node, or use a TTL check",
+            field="checks",
+        )
+
+
+def literal_addresses(host: str) -> list[str]:
+    """Return a host's addresses if they are known without a lookup; otherwise none."""
+    if folded(host) == "localhost":
+        return [str(each) for each in _THIS_MACHINE]
+    return [] if address_in(host) is None else [host]
+
+
+def admit_checks(
+    instance: model_pb2.Instance, origin: str | None, policy: TargetPolicy, rules: int
+) -> None:
+    """Validate a registration's checks, complete their targets and record their origin.
+
+    `origin` is the client's address, or None if a node forwards checks that it has admitted.
+    """
+    if rules < RULES_WITH_CHECKS:
+        raise UnsupportedTypeError(
+            "not every node of the cluster supports checks yet: upgrade all nodes, or register "
+            "without checks"
+        )
+    check_count(len(instance.checks))
+    for check in instance.checks:
+        if check.kind not in model_pb2.CheckKind.values():
+            raise InvalidArgumentError(f"check kind {check.kind} is not known", field="checks")
+        check_state(check.state)
+    own = Address(without_brackets(instance.host), instance.port)
+    validate_checks([check_from_wire(each) for each in instance.checks], own)
+    for check in instance.checks:
+        check.DiscardUnknownFields()
+        check.output = bounded_output(check.output)
+        if check.kind == model_pb2.CHECK_KIND_TTL:
+            check.origin = ""
+            continue
+        if origin is not None:
+            check.origin = str(address_in(origin) or "")
+        check.target = full_target(check.kind, check.target, own)
+        host = parse_target(check.kind, check.target).address.host
+        known = literal_addresses(host)
+        if known and not policy.permitted(host, known, check.origin):
+            raise policy.refusal(check.id, host, check.origin)
+
+
+def check_state(state: int) -> None:
+    """Raise unless a check's state is one that this version knows."""
+    if state not in model_pb2.CheckState.values():
+        raise InvalidArgumentError(f"check state {state} is not known", field="state")
