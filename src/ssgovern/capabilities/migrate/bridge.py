@@ -1,0 +1,178 @@
+"""Drives the two mirrors of a bridge: reads both registries, applies changes, renews copies.
+
+Invariant: each registry's copies are renewed by a task that never waits for the other registry.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import NamedTuple, NoReturn
+
+from ssgovern.capabilities.migrate.copies import Listing
+from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy
+from ssgovern.capabilities.migrate.progress import BridgeProgress
+from ssgovern.capabilities.migrate.sides.side import (
+    FAILURES,
+    NameFilter,
+    OldRegistryDownError,
+    RegistrySide,
+    for_each,
+)
+from ssgovern.cli.output import counted
+from ssgovern.errors import PermissionDeniedError, Retry, SsGovernError
+from ssgovern.runtime.tasks import TaskGroup
+
+
+class BridgeDirection(NamedTuple):
+    """The copies of `source` in `target`."""
+
+    source: RegistrySide
+    target: RegistrySide
+    mirror: Mirror
+
+
+def is_outage(error: Exception) -> bool:
+    """Whether an error concerns a whole registry and may end by itself."""
+    if isinstance(error, SsGovernError):
+        return error.retry is not Retry.NEVER
+    return isinstance(error, OldRegistryDownError)
+
+
+class Bridge:
+    """Keeps the instances of two registries in step."""
+
+    def __init__(
+        self,
+        directions: Sequence[BridgeDirection],
+        wanted: NameFilter,
+        progress: BridgeProgress,
+        *,
+        is_dry: bool = False,
+    ) -> None:
+        self._directions = directions
+        self._wanted = wanted
+        self._progress = progress
+        self._is_dry = is_dry
+        self._sides = (directions[0].source, directions[0].target)
+
+    def summary(self) -> str:
+        """Describe the copies that the bridge keeps."""
+        return ", ".join(
+            f"{counted(len(each.mirror.copies), 'instance')} of {each.source.title} "
+            f"copied to {each.target.title}"
+            for each in self._directions
+        )
+
+    async def step(self, *, must_read: bool = False, is_first: bool = False) -> None:
+        """Compare both registries once and apply the difference.
+
+        A failed read is raised with `must_read`, and with `is_first` unless it is an outage.
+        """
+        lists = await self._read_both(must_read=must_read, is_first=is_first)
+        now_s = asyncio.get_running_loop().time()
+        async with TaskGroup() as tasks:
+            for each in self._directions:
+                changes = each.mirror.plan(lists[each.source], lists[each.target], now_s)
+                self._report_held(each)
+                tasks.create_task(self._apply(each, changes))
+
+    async def remove_copies(self) -> None:
+        """Remove the copies from the targets. The sources need not answer."""
+        for each in self._directions:
+            listed = await each.target.read(self._wanted)
+            await self._apply(each, each.mirror.plan([], listed, asyncio.get_running_loop().time()))
+
+    async def renew(self, direction: BridgeDirection) -> None:
+        """Renew the copies in one registry."""
+        _, target, mirror = direction
+        try:
+            lost = await target.renew(list(mirror.copies.values()))
+        except FAILURES as error:
+            # The next read reports an outage.
+            if not is_outage(error):
+                text = f"cannot keep the copies in {target.title} alive: {_explained(error)}"
+                self._progress.problem(("renew", target.title), text)
+            return
+        self._progress.solved(("renew", target.title))
+        for copy in lost:
+            mirror.on_lost(copy, asyncio.get_running_loop().time())
+
+    async def keep_alive(self, direction: BridgeDirection, every_s: float) -> NoReturn:
+        """Renew the copies in one registry until cancelled."""
+        while True:
+            has_copies = bool(direction.mirror.copies)
+            await self.renew(direction)
+            # After a restart, the copies are found by the first read and may be about to expire.
+            await asyncio.sleep(every_s if has_copies else min(every_s, 0.2))
+
+    async def _read_both(
+        self, *, must_read: bool, is_first: bool
+    ) -> dict[RegistrySide, list[Listing] | None]:
+        async def read(side: RegistrySide) -> list[Listing] | None:
+            try:
+                listed = await side.read(self._wanted)
+            except FAILURES as error:
+                if must_read or (is_first and not is_outage(error)):
+                    raise
+                text = f"cannot read {side.title}, so its copies stay as they are: {error}"
+                self._progress.problem(("read", side.title), text)
+                return None
+            self._progress.solved(("read", side.title), f"{side.title} answers again")
+            for each in self._directions:
+                if each.target is side:
+                    each.mirror.on_listed(listed, asyncio.get_running_loop().time())
+            return listed
+
+        return dict(zip(self._sides, await for_each(self._sides, read), strict=True))
+
+    async def _apply(self, direction: BridgeDirection, changes: Sequence[CopyChange]) -> None:
+        _, target, mirror = direction
+
+        async def apply_one(change: CopyChange) -> None:
+            copy = change.copy
+            subject = (target.title, copy.key)
+            try:
+                if not self._is_dry and not await _write(target, change):
+                    return
+            except FAILURES as error:
+                if is_outage(error):
+                    raise
+                text = f"cannot write {copy.service} {copy.instance.address} to {target.title}"
+                self._progress.problem(subject, f"{text}: {_explained(error)}")
+                return
+            mirror.on_applied(change, asyncio.get_running_loop().time())
+            self._progress.solved(subject)
+            self._progress.instance(target.title, change)
+
+        try:
+            await for_each(changes, apply_one)
+        except FAILURES as error:
+            text = f"cannot write to {target.title}: {error}"
+            self._progress.problem(("write", target.title), text)
+        else:
+            self._progress.solved(("write", target.title))
+
+    def _report_held(self, direction: BridgeDirection) -> None:
+        source, target, mirror = direction
+        if not mirror.held:
+            self._progress.solved(("held", target.title))
+            return
+        self._progress.problem(
+            ("held", target.title),
+            f"{source.title} may have lost data: the copies of {counted(mirror.held, 'instance')}"
+            f" that it no longer lists stay in {target.title} for the time of --hold",
+        )
+
+
+async def _write(target: RegistrySide, change: CopyChange) -> bool:
+    if isinstance(change, PutCopy):
+        return await target.put(change.copy, change.previous)
+    await target.remove(change.copy)
+    return True
+
+
+def _explained(error: Exception) -> str:
+    if isinstance(error, PermissionDeniedError):
+        return f"{error}; the bridge's token needs the rights read, register and write"
+    return str(error)

@@ -1,0 +1,141 @@
+"""Copies the old registry's configuration into ours. It never deletes, and never writes back."""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.configuration.sdk.configuration import Configuration
+from ssgovern.capabilities.configuration.sdk.values import ConfigItem, ConfigVersion
+from ssgovern.capabilities.migrate.bridge import is_outage
+from ssgovern.capabilities.migrate.items import ItemStep, OldItem, comment_for, step_for
+from ssgovern.capabilities.migrate.progress import BridgeProgress
+from ssgovern.capabilities.migrate.sides.side import FAILURES, NameFilter, OldItemSource, for_each
+from ssgovern.errors import (
+    InvalidArgumentError,
+    NotFoundError,
+    RevisionConflictError,
+    SsGovernError,
+)
+
+_ADOPTED = "ssg-adopted"
+"""A label that makes an adopted version differ from its predecessor, so that it is published."""
+
+
+class ItemCopier:
+    """Follows the wanted items of one old registry."""
+
+    def __init__(
+        self,
+        source: OldItemSource,
+        ours: Configuration,
+        origin: str,
+        wanted: NameFilter,
+        progress: BridgeProgress,
+        *,
+        is_dry: bool = False,
+    ) -> None:
+        self._source = source
+        self._ours = ours
+        self._origin = origin
+        self._wanted = wanted
+        self._progress = progress
+        self._is_dry = is_dry
+        self._settled: dict[tuple[str, str], tuple[str, int]] = {}
+        """The old checksum and our version for which each item was last handled."""
+
+    async def step(self) -> None:
+        """Compare both sides once, and publish the items that may be copied."""
+        try:
+            await self._compare()
+        except FAILURES as error:
+            self._progress.problem("items", f"cannot copy configuration: {error}")
+        else:
+            self._progress.solved("items", "configuration is copied again")
+
+    async def _compare(self) -> None:
+        old = {(it.group, it.name): it for it in await self._source.read_items(self._wanted)}
+        ours: dict[tuple[str, str], ConfigItem] = {}
+        for group in dict.fromkeys(group for group, _ in old):
+            ours |= {(group, each.name): each for each in await self._ours.items(group=group)}
+        for group, name in [key for key in self._settled if key not in old]:
+            del self._settled[group, name]
+            self._progress.solved((group, name))
+            self._progress.note(
+                f"config {group}/{name} is gone from {self._origin} and stays in ss-govern;"
+                " `ss-govern config delete` deletes it"
+            )
+
+        async def handle(key: tuple[str, str]) -> None:
+            listed = ours.get(key)
+            state = old[key].checksum, max(listed.version.version, listed.trial) if listed else 0
+            if self._settled.get(key) == state:
+                return
+            self._progress.solved(key)
+            try:
+                await self._copy(old[key], listed)
+            except RevisionConflictError:
+                # An operator or a second bridge was faster; the next step compares again.
+                return
+            except SsGovernError as error:
+                if is_outage(error):
+                    raise
+                self._progress.problem(key, f"cannot copy config {'/'.join(key)}: {error}")
+            self._settled[key] = state
+
+        await for_each(old, handle)
+
+    async def _copy(self, old: OldItem, listed: ConfigItem | None) -> None:
+        ours = await self._newest(old) if listed is None else listed.version
+        if ours is not None and ours.secret and not ours.deleted:
+            # A list hides the checksum of a secret.
+            ours = await self._ours.get(old.name, group=old.group)
+        on_trial = bool(listed and listed.trial) or bool(ours and ours.audience)
+        step = step_for(old, ours, self._origin, on_trial=on_trial)
+        if step is ItemStep.CONFLICT:
+            assert ours is not None, "a missing item is created"
+            self._progress.problem(
+                (old.group, old.name),
+                f"config {old.group}/{old.name} differs from {self._origin} and is not"
+                f" overwritten, because it was {'deleted' if ours.deleted else 'changed'} in"
+                " ss-govern; make both sides equal, and later changes are copied again",
+            )
+        elif step is not ItemStep.NONE:
+            detail = (
+                "equal on both sides" if step is ItemStep.ADOPT else f"{len(old.content)} bytes"
+            )
+            if not self._is_dry:
+                published = await self._publish(old, ours, step)
+                waits = published.proposal and not published.version
+                detail += ", awaits approval" if waits else f", version {published.version}"
+            self._progress.item("add" if ours is None else "change", old.group, old.name, detail)
+
+    async def _newest(self, old: OldItem) -> ConfigVersion | None:
+        """Return the newest version of an unlisted item, which may be its deletion."""
+        try:
+            return next(iter(await self._ours.history(old.name, group=old.group)), None)
+        except NotFoundError:
+            return None
+
+    async def _publish(
+        self, old: OldItem, ours: ConfigVersion | None, step: ItemStep
+    ) -> ConfigVersion:
+        labels = {} if ours is None else dict(ours.labels)
+        kind = old.type
+        if ours is not None and step is ItemStep.ADOPT:
+            labels[_ADOPTED], kind = str(ours.version), ours.type
+
+        async def publish_as(kind: str | None) -> ConfigVersion:
+            return await self._ours.publish(
+                old.name,
+                old.content,
+                group=old.group,
+                type=kind,
+                comment=comment_for(self._origin),
+                description="" if ours is None else ours.description,
+                labels=labels,
+                if_version=0 if ours is None else ours.version,
+            )
+
+        try:
+            return await publish_as(kind)
+        except InvalidArgumentError:
+            # The old registry accepts any content, and its clients must find it unchanged.
+            return await publish_as("text")

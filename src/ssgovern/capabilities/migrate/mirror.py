@@ -1,0 +1,176 @@
+"""Decides which copies one registry, the target, should hold of another, the source.
+
+Pure: two lists and the time come in, changes go out. A bridge has one mirror for each direction.
+
+Invariants: only originals are copied, so no arrangement of bridges can form a loop; only copies
+with this mirror's origin are changed or removed; an unreadable source causes no removal. All state
+is soft: a new mirror finds its copies in the target's list.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple, TypeAlias
+
+from ssgovern.capabilities.migrate.copies import Listing, ServiceAddress, copy_of
+
+MASS_LOSS_MIN = 5
+"""If this many originals, and more than half, vanish at once, the source may have lost its data."""
+
+
+class PutCopy(NamedTuple):
+    """Create a copy, or replace `previous`."""
+
+    copy: Listing
+    previous: Listing | None
+
+
+class RemoveCopy(NamedTuple):
+    """Remove a copy, because its original is gone or has moved to the target."""
+
+    copy: Listing
+    has_moved: bool
+
+
+CopyChange: TypeAlias = PutCopy | RemoveCopy
+
+
+class TargetTraits(NamedTuple):
+    """How a registry behaves as a target."""
+
+    lag_s: float = 0.0
+    """How long its list may lack a change."""
+    one_per_address: bool = False
+    """Whether a registration replaces the service's instance at the same address."""
+
+
+class _Written(NamedTuple):
+    """A change that the target's list may not show yet; `copy` is None for a removal."""
+
+    copy: Listing | None
+    until_s: float
+
+
+class Mirror:
+    """The copies of one source in one target."""
+
+    def __init__(self, origin: str, traits: TargetTraits, hold_s: float) -> None:
+        self.origin = origin
+        self._traits = traits
+        self._hold_s = hold_s
+        self.copies: dict[ServiceAddress, Listing] = {}
+        """The copies to keep alive."""
+        self.held = 0
+        """The number of copies that stay although the source no longer lists their originals."""
+        self._written: dict[ServiceAddress, _Written] = {}
+        self._held_until_s: dict[ServiceAddress, float] = {}
+        """Copies whose originals may still have to register again after an outage of the source."""
+
+    def __repr__(self) -> str:
+        return f"<Mirror {self.origin} copies={len(self.copies)} held={self.held}>"
+
+    def on_listed(self, target: Sequence[Listing], now_s: float) -> None:
+        """Find the copies in the target's list, so that they are renewed before the next plan."""
+        self.copies = self._own_copies(target, now_s)
+
+    def plan(
+        self, source: Sequence[Listing] | None, target: Sequence[Listing] | None, now_s: float
+    ) -> list[CopyChange]:
+        """Return the changes that the target needs. None stands for an unreadable registry."""
+        if target is not None:
+            self.on_listed(target, now_s)
+        if source is None:
+            self._held_until_s = dict.fromkeys(self.copies, now_s + self._hold_s)
+        if target is None:
+            return []
+        originals = _best_by_address(each for each in source or () if not each.origin)
+        occupied = self._occupied(target, originals)
+        changes: list[CopyChange] = [
+            RemoveCopy(copy, has_moved=True) for key, copy in self.copies.items() if key in occupied
+        ]
+        if source is None:
+            return changes
+        for key, original in originals.items():
+            copy, previous = copy_of(original, self.origin), self.copies.get(key)
+            if key not in occupied and (previous is None or _differs(copy, previous)):
+                changes.append(PutCopy(copy, previous))
+        orphans = [key for key in self.copies if key not in originals and key not in occupied]
+        return changes + self._removals(orphans, target, now_s)
+
+    def on_applied(self, change: CopyChange, now_s: float) -> None:
+        """Record that the target accepted a change."""
+        key, until_s = change.copy.key, now_s + self._traits.lag_s
+        if isinstance(change, PutCopy):
+            self.copies[key] = change.copy
+            self._written[key] = _Written(change.copy, until_s)
+        else:
+            self.copies.pop(key, None)
+            self._written[key] = _Written(None, until_s)
+
+    def on_lost(self, copy: Listing, now_s: float) -> None:
+        """Record that the target refused to renew a copy, so that the next plan restores it."""
+        if self.copies.get(copy.key) == copy:
+            self.on_applied(RemoveCopy(copy, has_moved=False), now_s)
+
+    def _own_copies(self, target: Sequence[Listing], now_s: float) -> dict[ServiceAddress, Listing]:
+        copies = {each.key: each for each in target if each.origin == self.origin}
+        for key, (written, until_s) in list(self._written.items()):
+            listed = copies.get(key)
+            if now_s >= until_s or _digest(listed) == _digest(written):
+                del self._written[key]
+            elif written is None:
+                del copies[key]
+            else:
+                copies[key] = written
+        return copies
+
+    def _occupied(
+        self, target: Sequence[Listing], originals: dict[ServiceAddress, Listing]
+    ) -> set[ServiceAddress]:
+        """Return the addresses at which the target has no room for a copy."""
+        if self._traits.one_per_address:
+            return {each.key for each in target if each.origin != self.origin}
+        occupied = set()
+        for each in target:
+            # An instance that moved away may leave a dead registration behind, for ever in Consul.
+            living = originals.get(each.key) or self.copies.get(each.key)
+            is_leftover = not each.instance.healthy and living and living.instance.healthy
+            if not each.origin and not is_leftover:
+                occupied.add(each.key)
+        return occupied
+
+    def _removals(
+        self, orphans: list[ServiceAddress], target: Sequence[Listing], now_s: float
+    ) -> list[CopyChange]:
+        held = {key: self._held_until_s[key] for key in orphans if key in self._held_until_s}
+        new = [key for key in orphans if key not in held]
+        if len(new) >= MASS_LOSS_MIN and 2 * len(new) > len(self.copies) - len(held):
+            held |= dict.fromkeys(new, now_s + self._hold_s)
+        self._held_until_s = held
+        moved = {(each.service, each.original_id) for each in target if not each.origin}
+        removals: list[CopyChange] = []
+        for key in orphans:
+            copy = self.copies[key]
+            has_moved = (copy.service, copy.original_id) in moved
+            if has_moved or now_s >= held.get(key, -math.inf):
+                removals.append(RemoveCopy(copy, has_moved))
+        self.held = len(orphans) - len(removals)
+        return removals
+
+
+def _best_by_address(originals: Iterable[Listing]) -> dict[ServiceAddress, Listing]:
+    """Choose one original for each address: a restarted process may have left an older one."""
+    ranked = sorted(
+        originals,
+        key=lambda it: (it.key, it.instance.available, it.instance.healthy, it.instance.id),
+    )
+    return {each.key: each for each in ranked}
+
+
+def _differs(wanted: Listing, found: Listing) -> bool:
+    return wanted.digest != found.digest or wanted.instance.available != found.instance.available
+
+
+def _digest(copy: Listing | None) -> str | None:
+    return None if copy is None else copy.digest

@@ -1,0 +1,91 @@
+"""Prints what a bridge does: changes on standard output, problems on standard error."""
+
+from __future__ import annotations
+
+import sys
+from datetime import datetime
+
+import click
+
+from ssgovern.capabilities.migrate.copies import Listing
+from ssgovern.capabilities.migrate.mirror import CopyChange, PutCopy
+from ssgovern.cli.output import print_json, visible
+from ssgovern.model import Status
+
+_SIGNS = {"add": "+", "change": "~", "remove": "-"}
+_PROBLEMS_MAX = 10_000
+
+
+class BridgeProgress:
+    """One line for each change. A problem is printed when it begins, and not again."""
+
+    def __init__(self, *, as_json: bool, with_time: bool) -> None:
+        self._as_json = as_json
+        self._with_time = with_time
+        self._problems: dict[object, str] = {}
+        self.changes = 0
+
+    @property
+    def problems(self) -> int:
+        """The number of problems that have not ended."""
+        return len(self._problems)
+
+    def instance(self, target: str, change: CopyChange) -> None:
+        """Print a change to a copy."""
+        copy = change.copy
+        if isinstance(change, PutCopy):
+            action, detail = "add" if change.previous is None else "change", _state(copy)
+            if change.previous is not None and change.previous.digest == copy.digest:
+                detail += "; a copy follows its original, so make changes there"
+        else:
+            action = "remove"
+            detail = f"the instance is in {target} itself" if change.has_moved else "gone"
+        fields = {"service": copy.service, "address": copy.instance.address}
+        self._change(action, target, fields, detail)
+
+    def item(self, action: str, group: str, name: str, detail: str) -> None:
+        """Print a change to a configuration item."""
+        self._change(action, "ss-govern", {"config": f"{group}/{name}"}, detail)
+
+    def note(self, text: str) -> None:
+        """Print a sentence about the bridge itself."""
+        if self._as_json:
+            print_json({"note": text}, stream=sys.stderr)
+        else:
+            click.echo(self._stamped(text), err=True)
+
+    def problem(self, subject: object, text: str) -> None:
+        """Print a problem, unless the subject already has one."""
+        if subject not in self._problems:
+            if len(self._problems) >= _PROBLEMS_MAX:
+                del self._problems[next(iter(self._problems))]
+            self._problems[subject] = text
+            self.note(text)
+
+    def solved(self, subject: object, text: str = "") -> None:
+        """Forget the subject's problem; print `text` if it had one."""
+        if self._problems.pop(subject, None) is not None and text:
+            self.note(text)
+
+    def _change(self, action: str, target: str, fields: dict[str, str], detail: str) -> None:
+        self.changes += 1
+        if self._as_json:
+            print_json({"action": action, "in": target, **fields, "detail": detail})
+        else:
+            subject = " ".join(["config"] * ("config" in fields) + [*fields.values()])
+            click.echo(self._stamped(f"{_SIGNS[action]} in {target}: {subject} ({detail})"))
+
+    def _stamped(self, text: str) -> str:
+        shown = visible(text)
+        return f"{datetime.now().astimezone():%H:%M:%S} {shown}" if self._with_time else shown
+
+
+def _state(copy: Listing) -> str:
+    instance = copy.instance
+    words = [
+        instance.status.name.lower() if instance.status is not Status.UP else "",
+        "" if instance.healthy else "unhealthy",
+        "" if instance.enabled else "out of service",
+    ]
+    state = ", ".join(filter(None, words)) or "up"
+    return state if instance.weight == 100.0 else f"{state}, weight {instance.weight:g}"

@@ -1,0 +1,225 @@
+"""A Consul agent as one side of a bridge. Names and fields map as on our own Consul port.
+
+Copies are services of that agent. One TTL check is their lease; a second check, which is always
+critical, exists while the original takes no traffic.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+from urllib.parse import quote
+
+from ssgovern.capabilities.migrate.copies import MARKS, Listing, metadata_for_export
+from ssgovern.capabilities.migrate.items import OldItem
+from ssgovern.capabilities.migrate.mirror import TargetTraits
+from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
+from ssgovern.capabilities.migrate.sides.shapes import (
+    OUR_WEIGHT_OF_ONE,
+    number_in,
+    object_in,
+    objects_in,
+    pairs_in,
+    text_in,
+    unexpected,
+    weight_in,
+)
+from ssgovern.capabilities.migrate.sides.side import (
+    NameFilter,
+    OldRegistryError,
+    for_each,
+    lost_among,
+)
+from ssgovern.model import DEFAULT_GROUP, Instance, Status
+
+_ITSELF = "consul"
+"""The service under which Consul lists its own servers."""
+_MAINTENANCE = ("_service_maintenance:", "_node_maintenance")
+_NOT_IN_KEY = re.compile(r"[^A-Za-z0-9_-]")
+_META_PAIRS_MAX, _META_VALUE_BYTES_MAX = 64, 512
+_PLAIN_PREFIX = re.compile(r"[^*?\[]*")
+
+
+class ConsulSide:
+    """Reads Consul's catalogue and KV store, and writes to one agent."""
+
+    title = "Consul"
+    # An agent passes its changes to the catalogue in the background.
+    traits = TargetTraits(lag_s=5.0)
+
+    def __init__(self, http: OldRegistryHttp, credentials: str, ttl_s: float) -> None:
+        self._http = http
+        self._ttl_s = math.ceil(ttl_s)
+        self._headers: dict[str, str] = {}
+        if credentials:
+            http.secrets["token"] = self._headers["X-Consul-Token"] = credentials.split(":", 1)[-1]
+
+    async def read(self, wanted: NameFilter) -> list[Listing]:
+        """Read the health of every wanted service."""
+        agent = object_in(await self._get("/v1/agent/self"), "agent")
+        node = text_in(object_in(agent.get("Config"), "agent").get("NodeName"))
+        names = object_in(await self._get("/v1/catalog/services"), "services")
+
+        async def read_one(name: str) -> list[Listing]:
+            entries = await self._get(f"/v1/health/service/{quote(name, safe='')}")
+            return read_consul(name, entries, node)
+
+        services = [name for name in map(text_in, names) if name != _ITSELF and wanted(name)]
+        return [each for found in await for_each(services, read_one) for each in found]
+
+    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+        """Register a copy, and switch its maintenance mode."""
+        if copy.service == _ITSELF:
+            raise OldRegistryError("Consul reserves this name; leave it out with --service")
+        body = json.dumps(consul_definition(copy, self._ttl_s)).encode()
+        query = {"replace-existing-checks": "true"}
+        self._http.checked(await self._send("PUT", "/v1/agent/service/register", query, body))
+        if not copy.instance.enabled or (previous is not None and not previous.instance.enabled):
+            query = {"enable": str(not copy.instance.enabled).lower(), "reason": copy.origin}
+            path = f"/v1/agent/service/maintenance/{_id(copy)}"
+            self._http.checked(await self._send("PUT", path, query))
+        if previous is not None:
+            # A check that is registered again keeps its status, which may have expired.
+            await self._pass(copy)
+        return True
+
+    async def remove(self, copy: Listing) -> None:
+        """Deregister a copy."""
+        self._check_unless_gone(
+            await self._send("PUT", f"/v1/agent/service/deregister/{_id(copy)}")
+        )
+
+    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+        """Pass the TTL check of each copy."""
+        return await lost_among(copies, self._pass)
+
+    async def read_items(self, wanted: NameFilter) -> list[OldItem]:
+        """Read the KV store. Only the keys below each pattern's plain start are fetched."""
+        found: dict[str, OldItem] = {}
+        for pattern in wanted.patterns:
+            prefix = _PLAIN_PREFIX.findall(pattern)[0]
+            answer = await self._send("GET", f"/v1/kv/{quote(prefix)}", {"recurse": "true"})
+            if answer.status != 404:
+                found |= read_consul_keys(self._http.json_of(answer))
+        return [item for key, item in found.items() if wanted(key)]
+
+    async def _pass(self, copy: Listing) -> bool:
+        return self._check_unless_gone(
+            await self._send("PUT", f"/v1/agent/check/pass/{_id(copy)}-lease")
+        )
+
+    def _check_unless_gone(self, answer: OldAnswer) -> bool:
+        # Before version 1.11 or so, an unknown id is a server error.
+        is_old_miss = answer.status == 500 and (b"Unknown" in answer.body or b"TTL" in answer.body)
+        if answer.status == 404 or is_old_miss:
+            return False
+        self._http.checked(answer)
+        return True
+
+    async def _get(self, path: str) -> object:
+        return self._http.json_of(await self._send("GET", path))
+
+    async def _send(
+        self, method: str, path: str, query: Mapping[str, str] | None = None, body: bytes = b""
+    ) -> OldAnswer:
+        return await self._http.send(method, path, query, body, self._headers)
+
+
+def read_consul(service: str, entries: object, own_node: str) -> list[Listing]:
+    """Return a service's instances, without the copies that only another agent can change."""
+    found = []
+    for entry in objects_in(entries, "health entries"):
+        node = object_in(entry.get("Node"), "node")
+        listing = Listing(service, _instance(entry, node))
+        if not listing.origin or node.get("Node") == own_node:
+            found.append(listing)
+    return found
+
+
+def read_consul_keys(entries: object) -> dict[str, OldItem]:
+    """Return the items by their keys in Consul, without folders and held locks."""
+    found = {}
+    for entry in objects_in(entries, "keys"):
+        key = text_in(entry.get("Key"))
+        try:
+            content = base64.b64decode(text_in(entry.get("Value")), validate=True)
+        except ValueError:
+            raise unexpected("value") from None
+        if not entry.get("Session") and (content or not key.endswith("/")):
+            found[key] = OldItem(DEFAULT_GROUP, key, content)
+    return found
+
+
+def consul_definition(copy: Listing, ttl_s: int) -> dict[str, Any]:
+    """Return the service definition of a copy."""
+    instance = copy.instance
+    metadata = metadata_for_export(instance)
+    tags = metadata.pop("tags", "")
+    checks = [
+        {
+            "CheckID": f"{instance.id}-lease",
+            "Name": "Kept alive by ss-govern migrate",
+            "TTL": f"{ttl_s}s",
+            "Status": "passing",
+            "DeregisterCriticalServiceAfter": "1m",
+        }
+    ]
+    if not instance.healthy or instance.status is not Status.UP or instance.weight <= 0.0:
+        name = "The original takes no traffic"
+        checks.append(
+            {"CheckID": f"{instance.id}-state", "Name": name, "TTL": "1h", "Status": "critical"}
+        )
+    return {
+        "ID": instance.id,
+        "Name": copy.service,
+        "Address": instance.host,
+        "Port": instance.port,
+        "Tags": [tag for tag in tags.split(",") if tag],
+        "Meta": _meta(metadata),
+        "Weights": {
+            "Passing": max(1, math.ceil(instance.weight / OUR_WEIGHT_OF_ONE)),
+            "Warning": 1,
+        },
+        "Checks": checks,
+    }
+
+
+def _meta(metadata: Mapping[str, str]) -> dict[str, str]:
+    """Return the pairs that Consul accepts, the marks first."""
+    keys = sorted(metadata, key=lambda key: (key not in MARKS, key))
+    pairs = [(_NOT_IN_KEY.sub("_", key), metadata[key]) for key in keys]
+    allowed = [
+        (key, value)
+        for key, value in pairs
+        if not key.startswith("consul-") and len(value.encode()) <= _META_VALUE_BYTES_MAX
+    ]
+    # Reversed, so that a key that only resembles a mark cannot replace it.
+    return dict(reversed(allowed[:_META_PAIRS_MAX]))
+
+
+def _instance(entry: dict[str, Any], node: dict[str, Any]) -> Instance:
+    service = object_in(entry.get("Service"), "service")
+    metadata = pairs_in(service.get("Meta"))
+    tags = service.get("Tags")
+    if isinstance(tags, list) and tags:
+        metadata["tags"] = ",".join(map(text_in, tags))
+    checks = objects_in(entry.get("Checks") or [], "checks")
+    critical = [text_in(it.get("CheckID")) for it in checks if it.get("Status") == "critical"]
+    return Instance(
+        id=text_in(service.get("ID")),
+        host=text_in(service.get("Address")) or text_in(node.get("Address")),
+        port=int(number_in(service.get("Port"), 0)),
+        weight=weight_in(pairs_in(service.get("Weights")).get("Passing")),
+        healthy=all(each.startswith(_MAINTENANCE) for each in critical),
+        enabled=not any(each.startswith(_MAINTENANCE) for each in critical),
+        zone=metadata.get("zone", ""),
+        metadata=metadata,
+    )
+
+
+def _id(copy: Listing) -> str:
+    return quote(copy.instance.id, safe="")

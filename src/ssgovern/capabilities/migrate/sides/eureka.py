@@ -1,0 +1,195 @@
+"""A Eureka server as one side of a bridge. Names and fields map as on our own Eureka port."""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+import re
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+from urllib.parse import quote
+
+from ssgovern.capabilities.migrate.copies import Listing, metadata_for_export
+from ssgovern.capabilities.migrate.mirror import TargetTraits
+from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
+from ssgovern.capabilities.migrate.sides.shapes import (
+    OUR_WEIGHT_OF_ONE,
+    number_in,
+    object_in,
+    objects_in,
+    pairs_in,
+    text_in,
+)
+from ssgovern.capabilities.migrate.sides.side import NameFilter, OldRegistryDownError, lost_among
+from ssgovern.model import Instance, Status
+
+_OUT_OF_SERVICE = "OUT_OF_SERVICE"
+_STATUS_OF = {"UP": Status.UP, _OUT_OF_SERVICE: Status.UP, "STARTING": Status.STARTING}
+_XML_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]*")
+_NOT_IN_XML = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
+_RENEWAL_S = 30
+
+
+class EurekaSide:
+    """Reads and writes Eureka's REST interface."""
+
+    title = "Eureka"
+    # Eureka serves its list from a cache that is refreshed every 30 s.
+    traits = TargetTraits(lag_s=65.0)
+
+    def __init__(
+        self, http: OldRegistryHttp, credentials: str, ttl_s: float, wall_ms: Callable[[], int]
+    ) -> None:
+        self._http = http
+        self._ttl_s = math.ceil(ttl_s)
+        self._wall_ms = wall_ms
+        self._headers = {"Content-Type": "application/json"}
+        if credentials:
+            encoded = base64.b64encode(credentials.encode()).decode()
+            http.secrets |= {"password": credentials.split(":", 1)[-1], "header": encoded}
+            self._headers["Authorization"] = f"Basic {encoded}"
+
+    async def read(self, wanted: NameFilter) -> list[Listing]:
+        """Fetch all applications."""
+        answer = await self._send("GET", "/apps/")
+        if answer.status == 403:
+            raise OldRegistryDownError(
+                f"Eureka answered 403 to {answer.request}; wait if it has just started, or give"
+                " credentials with enough rights"
+            )
+        return [each for each in read_eureka(self._http.json_of(answer)) if wanted(each.service)]
+
+    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+        """Register a copy. Only an override switches Eureka between UP and OUT_OF_SERVICE."""
+        info = eureka_info(copy, self._ttl_s, self._wall_ms())
+        status, path = {"value": info["status"]}, _path(copy)
+        is_out = info["status"] == _OUT_OF_SERVICE
+        if previous is not None and not previous.instance.available and not is_out:
+            self._check_unless_gone(await self._send("DELETE", f"{path}/status", status))
+        body = json.dumps({"instance": info}).encode()
+        self._http.checked(await self._send("POST", path.rpartition("/")[0], body=body))
+        if is_out:
+            self._http.checked(await self._send("PUT", f"{path}/status", status))
+        return True
+
+    async def remove(self, copy: Listing) -> None:
+        """Cancel a copy's lease."""
+        self._check_unless_gone(await self._send("DELETE", _path(copy)))
+
+    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+        """Send a heartbeat for each copy."""
+
+        async def renew_one(copy: Listing) -> bool:
+            return self._check_unless_gone(await self._send("PUT", _path(copy)))
+
+        return await lost_among(copies, renew_one)
+
+    def _check_unless_gone(self, answer: OldAnswer) -> bool:
+        if answer.status != 404:
+            self._http.checked(answer)
+        return answer.status != 404
+
+    async def _send(
+        self, method: str, path: str, query: Mapping[str, str] | None = None, body: bytes = b""
+    ) -> OldAnswer:
+        return await self._http.send(method, path, query, body, self._headers)
+
+
+def read_eureka(document: object) -> list[Listing]:
+    """Return the instances in the answer to a full fetch. Raises OldRegistryError."""
+    root = object_in(object_in(document, "applications").get("applications"), "applications")
+    return [
+        _listing(text_in(application.get("name")), info)
+        for application in _one_or_many(root.get("application"), "application")
+        for info in _one_or_many(application.get("instance"), "instance")
+    ]
+
+
+def eureka_info(copy: Listing, ttl_s: int, now_ms: int) -> dict[str, Any]:
+    """Return the InstanceInfo of a copy."""
+    instance = copy.instance
+    metadata = metadata_for_export(instance)
+    if instance.weight not in (0.0, OUR_WEIGHT_OF_ONE):
+        # Eureka has no weights, but Spring Cloud LoadBalancer reads this key.
+        metadata.setdefault("weight", str(math.ceil(instance.weight / OUR_WEIGHT_OF_ONE)))
+    is_secure = metadata.get("secure", "").lower() == "true"
+    return {
+        "instanceId": instance.id,
+        "hostName": instance.host,
+        "ipAddr": instance.host,
+        "app": copy.service.upper(),
+        "vipAddress": copy.service,
+        "secureVipAddress": copy.service,
+        "status": _status_for(instance),
+        "port": {"$": instance.port, "@enabled": str(not is_secure).lower()},
+        "securePort": {
+            "$": instance.port if is_secure else 443,
+            "@enabled": str(is_secure).lower(),
+        },
+        "homePageUrl": f"{'https' if is_secure else 'http'}://{instance.address}/",
+        "dataCenterInfo": {
+            "@class": "com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo",
+            "name": "MyOwn",
+        },
+        "leaseInfo": {
+            "renewalIntervalInSecs": max(1, min(_RENEWAL_S, ttl_s // 3)),
+            "durationInSecs": ttl_s,
+        },
+        # Eureka writes keys as XML element names, and one bad name breaks every XML reader.
+        "metadata": {
+            key: _NOT_IN_XML.sub("", value)
+            for key, value in metadata.items()
+            if _XML_NAME.fullmatch(key)
+        },
+        "lastDirtyTimestamp": str(now_ms),
+    }
+
+
+def _status_for(instance: Instance) -> str:
+    if not instance.healthy or instance.status is Status.DOWN:
+        return "DOWN"
+    if instance.status is Status.STARTING:
+        return "STARTING"
+    return "UP" if instance.available else _OUT_OF_SERVICE
+
+
+def _listing(app: str, info: dict[str, Any]) -> Listing:
+    metadata = pairs_in(info.get("metadata"))
+    metadata.pop("@class", None)
+    port, is_open = _port(info.get("port"), is_open=True)
+    secure_port, is_secure = _port(info.get("securePort"), is_open=False)
+    if is_secure and not is_open:
+        port = secure_port
+        metadata.setdefault("secure", "true")
+    center = info.get("dataCenterInfo")
+    placement = pairs_in(center.get("metadata") if isinstance(center, dict) else None)
+    status = text_in(info.get("status"))
+    overridden = info.get("overriddenStatus") or info.get("overriddenstatus")
+    host_name, vip = text_in(info.get("hostName")), text_in(info.get("vipAddress"))
+    instance = Instance(
+        id=text_in(info.get("instanceId")) or host_name,
+        host=text_in(info.get("ipAddr")) or host_name,
+        port=port,
+        status=_STATUS_OF.get(status, Status.DOWN),
+        enabled=_OUT_OF_SERVICE not in (status, overridden),
+        zone=metadata.get("zone", placement.get("availability-zone", "")),
+        metadata=metadata,
+    )
+    return Listing(vip if vip.upper() == app.upper() else app.lower(), instance)
+
+
+def _port(value: object, *, is_open: bool) -> tuple[int, bool]:
+    if not isinstance(value, dict):
+        return int(number_in(value, 0)), is_open
+    enabled = text_in(value.get("@enabled", is_open)).lower() == "true"
+    return int(number_in(value.get("$"), 0)), enabled
+
+
+def _one_or_many(value: object, what: str) -> list[dict[str, Any]]:
+    """Old Eureka servers write a list of one as an object, and omit an empty list."""
+    return objects_in([value] if isinstance(value, dict) else [] if value is None else value, what)
+
+
+def _path(copy: Listing) -> str:
+    return f"/apps/{quote(copy.service.upper(), safe='')}/{quote(copy.instance.id, safe='')}"

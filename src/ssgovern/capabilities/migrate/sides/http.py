@@ -1,0 +1,262 @@
+"""A small HTTP/1.1 client for the old registry, because the command line has no HTTP library.
+
+It follows no redirect and uses no proxy, so credentials reach only the addresses that the user
+gave. Invariants: every request has a deadline; every answer is bounded; no error holds a secret.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import ssl
+import zlib
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+from urllib.parse import quote, quote_plus, unquote, urlencode, urlsplit
+
+from ssgovern.capabilities.migrate.sides.side import OldRegistryDownError, OldRegistryError
+from ssgovern.version import __version__
+
+BODY_BYTES_MAX = 256 << 20
+_HEADERS_MAX = 200
+_IDLE_MAX = 32
+_EXCERPT_CHARS = 200
+
+_Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+
+
+@dataclass(frozen=True, slots=True)
+class OldServer:
+    """One address of the old registry."""
+
+    host: str
+    port: int
+    path: str
+    is_tls: bool
+    credentials: str = field(default="", repr=False)
+    """`user:password` or a token, if the URL had any."""
+
+    @property
+    def authority(self) -> str:
+        """`host:port`."""
+        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    def __str__(self) -> str:
+        return f"{'https' if self.is_tls else 'http'}://{self.authority}{self.path}"
+
+
+def parse_servers(urls: str, default_port: int, default_path: str) -> list[OldServer]:
+    """Parse URLs separated by commas. Raises ValueError, whose text never quotes them."""
+    servers = []
+    for url in map(str.strip, urls.split(",")):
+        try:
+            parts = urlsplit(url if "://" in url else f"http://{url}")
+            port, host = parts.port, (parts.hostname or "").encode("idna").decode()
+        except ValueError:
+            raise ValueError("its host or port is invalid") from None
+        if parts.scheme not in ("http", "https") or not host or not _is_word(host):
+            raise ValueError("it needs http or https, and a host")
+        if parts.query or parts.fragment or "@" in parts.path or not _is_word(parts.path):
+            raise ValueError("it may have only a plain path after the host")
+        is_tls = parts.scheme == "https"
+        usual_port = 443 if is_tls else 80 if "://" in url else default_port
+        path = parts.path.rstrip("/") or default_path
+        credentials = unquote(parts.netloc.rpartition("@")[0])
+        servers.append(OldServer(host, port or usual_port, path, is_tls, credentials))
+    return servers
+
+
+class OldAnswer(NamedTuple):
+    """A response, and the request as it may be shown."""
+
+    status: int
+    body: bytes
+    request: str
+
+
+class OldRegistryHttp:
+    """Sends requests to one of a registry's servers, and moves to the next when it fails."""
+
+    def __init__(
+        self, title: str, servers: Sequence[OldServer], timeout_s: float, tls: ssl.SSLContext | None
+    ) -> None:
+        self._title = title
+        self._servers = servers
+        self._server = servers[0]
+        self._timeout_s = timeout_s
+        self._tls = tls
+        self._idle: list[_Stream] = []
+        self.secrets: dict[str, str] = {}
+        """Texts to keep out of error messages, by purpose. A server may echo a request."""
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        while self._idle:
+            self._idle.pop()[1].transport.abort()
+
+    async def send(
+        self,
+        method: str,
+        path: str,
+        query: Mapping[str, str] | None = None,
+        body: bytes = b"",
+        headers: Mapping[str, str] | None = None,
+    ) -> OldAnswer:
+        """Send a request that is safe to repeat. Raises OldRegistryDownError."""
+        target = f"{path}?{urlencode(query)}" if query else path
+        for _ in self._servers:
+            server = self._server
+            try:
+                async with asyncio.timeout(self._timeout_s):
+                    status, received = await self._exchange(server, method, target, body, headers)
+                if status not in (502, 503, 504):
+                    return OldAnswer(status, received, f"{method} {server}{path}")
+                why = f"status {status}"
+            except (OSError, EOFError, ValueError, asyncio.LimitOverrunError, zlib.error) as error:
+                why = _why(error, self._timeout_s)
+            if server is self._server:
+                self.close()
+                self._server = self._servers[(self._servers.index(server) + 1) % len(self._servers)]
+        raise OldRegistryDownError(
+            f"{self._title} at {server} does not answer ({why}); check the URL and that it runs"
+        )
+
+    def checked(self, answer: OldAnswer) -> OldAnswer:
+        """Return a successful answer; raise OldRegistryError for any other."""
+        if 200 <= answer.status < 300:
+            return answer
+        text = answer.body[: 64 * _EXCERPT_CHARS].decode(errors="replace")
+        for secret in filter(None, self.secrets.values()):
+            for spelling in (secret, quote_plus(secret), quote(secret), json.dumps(secret)[1:-1]):
+                text = text.replace(spelling, "***")
+        excerpt = "" if text.lstrip().startswith("<") else " ".join(text.split())[:_EXCERPT_CHARS]
+        message = f"{self._title} answered {answer.status} to {answer.request}"
+        message += f" ({excerpt})" if excerpt else ""
+        if answer.status in (401, 403):
+            message += "; give credentials with enough rights, for example with --credentials-file"
+        elif answer.status in (404, 405, 410) or 300 <= answer.status < 400:
+            message += "; check the URL, with its scheme and path, and the kind of registry"
+        # A failed read is an outage, but registries also answer 500 to one instance they dislike.
+        is_outage = answer.request.startswith("GET") and answer.status in (429, *range(500, 600))
+        raise (OldRegistryDownError if is_outage else OldRegistryError)(message)
+
+    def json_of(self, answer: OldAnswer) -> Any:
+        """Return the JSON of a successful answer; raise OldRegistryError otherwise."""
+        try:
+            return json.loads(self.checked(answer).body)
+        except (ValueError, RecursionError):
+            raise OldRegistryError(
+                f"the answer to {answer.request} is not JSON; check that this is {self._title}"
+            ) from None
+
+    async def _exchange(
+        self,
+        server: OldServer,
+        method: str,
+        target: str,
+        body: bytes,
+        headers: Mapping[str, str] | None,
+    ) -> tuple[int, bytes]:
+        fields = {
+            "Host": server.authority,
+            "User-Agent": f"ss-govern-migrate/{__version__}",
+            "Accept": "application/json",
+            "Accept-Encoding": "gzip",
+            "Content-Length": str(len(body)),
+            **(headers or {}),
+        }
+        lines = [f"{method} {server.path}{target} HTTP/1.1", *map(": ".join, fields.items())]
+        request = "\r\n".join([*lines, "", ""]).encode() + body
+        if self._idle:
+            try:
+                return await self._over(self._idle.pop(), server, request)
+            except (ConnectionError, EOFError):
+                # The server has closed this idle connection, and probably the older ones.
+                self.close()
+        tls = self._tls if server.is_tls else None
+        stream = await asyncio.open_connection(server.host, server.port, ssl=tls)
+        return await self._over(stream, server, request)
+
+    async def _over(self, stream: _Stream, server: OldServer, request: bytes) -> tuple[int, bytes]:
+        is_kept = False
+        try:
+            stream[1].write(request)
+            status, body, is_reusable = await read_response(stream[0])
+            is_kept = is_reusable and server is self._server and len(self._idle) < _IDLE_MAX
+            return status, body
+        finally:
+            if is_kept:
+                self._idle.append(stream)
+            else:
+                stream[1].transport.abort()
+
+
+async def read_response(reader: asyncio.StreamReader) -> tuple[int, bytes, bool]:
+    """Return a response's status and body, and whether the connection can be used again."""
+    version, _, rest = (await reader.readuntil(b"\n")).partition(b" ")
+    if not version.startswith(b"HTTP/1."):
+        raise ValueError("not HTTP")
+    status = int(rest[:3])
+    headers = await _read_headers(reader)
+    is_reusable = version == b"HTTP/1.1" and b"close" not in headers.get(b"connection", b"")
+    body = bytearray()
+    if status in (204, 304):
+        return status, b"", is_reusable
+    if b"chunked" in headers.get(b"transfer-encoding", b""):
+        while size := int((await reader.readuntil(b"\n")).partition(b";")[0], 16):
+            _check_size(len(body) + size)
+            body += await reader.readexactly(size)
+            await reader.readuntil(b"\n")
+        await _read_headers(reader)
+    elif b"content-length" in headers:
+        body += await reader.readexactly(_check_size(int(headers[b"content-length"])))
+    else:
+        is_reusable = False
+        while piece := await reader.read(1 << 16):
+            _check_size(len(body) + len(piece))
+            body += piece
+    if body and headers.get(b"content-encoding") == b"gzip":
+        inflater = zlib.decompressobj(zlib.MAX_WBITS | 16)
+        inflated = inflater.decompress(body, BODY_BYTES_MAX)
+        if not inflater.eof:
+            raise ValueError("cut off or too long")
+        return status, inflated, is_reusable
+    return status, bytes(body), is_reusable
+
+
+async def _read_headers(reader: asyncio.StreamReader) -> dict[bytes, bytes]:
+    headers: dict[bytes, bytes] = {}
+    for _ in range(_HEADERS_MAX):
+        line = (await reader.readuntil(b"\n")).strip().lower()
+        if not line:
+            return headers
+        name, _colon, value = line.partition(b":")
+        headers[name] = value.strip()
+    raise ValueError("too many headers")
+
+
+def _check_size(size_bytes: int) -> int:
+    if size_bytes > BODY_BYTES_MAX:
+        raise ValueError("too long")
+    return size_bytes
+
+
+def _is_word(text: str) -> bool:
+    return text.isascii() and text.isprintable() and " " not in text
+
+
+def _why(error: Exception, timeout_s: float) -> str:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"{error.verify_message}: name its CA with --old-ca"
+    if isinstance(error, ssl.SSLError):
+        return f"TLS failed: {error.reason}"
+    if isinstance(error, TimeoutError):
+        return f"no answer in {timeout_s:g} s"
+    if isinstance(error, OSError):
+        number = error.errno or 0
+        return os.strerror(number) if number > 0 else str(error.strerror or error)
+    if isinstance(error, EOFError):
+        return "it closed the connection"
+    return f"its answer is not HTTP, or longer than {BODY_BYTES_MAX >> 20} MiB"

@@ -1,0 +1,113 @@
+"""ss-govern as one side of a bridge.
+
+Copies are held by leases instead of the client's session, which would end with the bridge. A
+lease's secret follows from the origin and the service, so a restarted or a second bridge owns the
+same copies. The secret proves nothing: nodes check the bridge's right to the service.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.migrate.copies import DIGEST, Listing
+from ssgovern.capabilities.migrate.mirror import TargetTraits
+from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
+from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
+from ssgovern.client.registering.registration import checked
+from ssgovern.client.values import ServiceSummary
+from ssgovern.errors import NotOwnerError, SsGovernError
+from ssgovern.model import Instance, ServiceKey, Status, valid_key
+from ssgovern.model.session import SESSION_SECRET_BYTES
+from ssgovern.wire.codec import instance_to_wire
+from ssgovern.wire.pb import native_pb2
+
+
+class OurSide:
+    """One group of one namespace."""
+
+    title = "ss-govern"
+    traits = TargetTraits()
+
+    def __init__(
+        self, gateway: Gateway, namespace: str, group: str, *, ttl_s: float, timeout_s: float
+    ) -> None:
+        self._gateway = gateway
+        self._registrar = Registrar(gateway, timeout_ms=round(timeout_s * 1000))
+        self._namespace = namespace
+        self._group = group
+        self._ttl_ms = round(ttl_s * 1000)
+        self._unchanged: dict[ServiceSummary, list[Listing]] = {}
+        """The last list of each service. A summary includes the service's revision."""
+
+    async def read(self, wanted: NameFilter) -> list[Listing]:
+        """List the services, and read the ones that changed."""
+        registry = await self._gateway.registry(self._namespace)
+        # A failure empties the cache, because a restored node may reuse revisions.
+        known, self._unchanged = self._unchanged, {}
+
+        async def read_one(summary: ServiceSummary) -> list[Listing]:
+            if summary in known:
+                return known[summary]
+            found = await registry.get(summary.service, group=self._group)
+            return [Listing(summary.service, each) for each in found]
+
+        services = [it for it in await registry.services(group=self._group) if wanted(it.service)]
+        self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
+        return [each for found in self._unchanged.values() for each in found]
+
+    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+        """Register a copy. The digest is written last, so an interrupted change is repeated."""
+        wanted = copy.instance
+        status = wanted.status if wanted.healthy else Status.DOWN
+        instance = checked(replace(wanted, status=status, healthy=True, enabled=True))
+        key, lease = self._key(copy), self._lease(copy)
+        target = InstanceRef(key, instance.id, lease)
+        if not wanted.enabled and (previous is None or previous.instance.enabled):
+            # Only an existing instance can be taken out of service, and it must get no traffic.
+            metadata = {**instance.metadata, DIGEST: ""}
+            await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
+            await self._registrar.update(target, native_pb2.InstanceChange(out_of_service=True))
+        await self._register(copy, instance)
+        if previous is not None and wanted.enabled and _may_be_overridden(previous, copy):
+            change = native_pb2.InstanceChange(out_of_service=False, reset=True)
+            await self._registrar.update(target, change)
+        return True
+
+    async def remove(self, copy: Listing) -> None:
+        """Remove a copy as its owner, which cannot affect another owner's instance."""
+        target = InstanceRef(self._key(copy), copy.instance.id, self._lease(copy))
+        # A client has registered an instance with a copy's mark, and keeps it alive itself.
+        with suppress(NotOwnerError):
+            await self._registrar.deregister(target)
+
+    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+        """Renew the lease of each service."""
+        one_each = {copy.service: copy for copy in copies}
+        leases = [(self._key(copy), self._lease(copy)) for copy in one_each.values()]
+        outcomes = dict(zip(one_each, await self._registrar.renew_all(leases), strict=True))
+        for outcome in outcomes.values():
+            if isinstance(outcome, SsGovernError):
+                raise outcome
+        return [copy for copy in copies if not outcomes[copy.service]]
+
+    async def _register(self, copy: Listing, instance: Instance) -> None:
+        await self._registrar.register(
+            self._key(copy), instance_to_wire(instance), self._lease(copy)
+        )
+
+    def _key(self, copy: Listing) -> ServiceKey:
+        return valid_key(self._namespace, self._group, copy.service)
+
+    def _lease(self, copy: Listing) -> LeaseGrant:
+        name = "\0".join(("migrate", copy.origin, *self._key(copy)))
+        secret = hashlib.sha256(name.encode()).digest()[:SESSION_SECRET_BYTES]
+        return LeaseGrant(secret, self._ttl_ms)
+
+
+def _may_be_overridden(previous: Listing, copy: Listing) -> bool:
+    """Whether an operator's decision may hide the new registration."""
+    return not previous.instance.enabled or previous.digest == copy.digest

@@ -1,0 +1,115 @@
+"""What a bridge needs from a registry."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass
+from fnmatch import fnmatchcase
+from typing import Protocol, TypeVar
+
+from ssgovern.capabilities.migrate.copies import Listing
+from ssgovern.capabilities.migrate.items import OldItem
+from ssgovern.capabilities.migrate.mirror import TargetTraits
+from ssgovern.errors import SsGovernError
+from ssgovern.runtime.tasks import TaskGroup
+
+T = TypeVar("T")
+R = TypeVar("R")
+
+REQUESTS_AT_ONCE = 8
+
+
+class OldRegistryError(Exception):
+    """The old registry refused a request. The message names the next step and holds no secret."""
+
+
+class OldRegistryDownError(OldRegistryError):
+    """The old registry did not answer, or cannot serve now."""
+
+
+FAILURES = (OldRegistryError, SsGovernError)
+"""The errors that the methods of a side raise."""
+
+
+@dataclass(frozen=True, slots=True)
+class NameFilter:
+    """Shell patterns, compared without case because Eureka ignores it."""
+
+    patterns: tuple[str, ...] = ("*",)
+
+    def __call__(self, name: str) -> bool:
+        """Return whether any pattern matches."""
+        return any(fnmatchcase(name.casefold(), each.casefold()) for each in self.patterns)
+
+
+class RegistrySide(Protocol):
+    """One registry. A copy that is not renewed expires there by itself."""
+
+    title: str
+    traits: TargetTraits
+
+    async def read(self, wanted: NameFilter) -> list[Listing]:
+        """Return all instances of the wanted services, or raise; never a part of them."""
+
+    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+        """Create or replace a copy; return False if an original has taken its place."""
+
+    async def remove(self, copy: Listing) -> None:
+        """Remove a copy, if it still exists."""
+
+    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+        """Keep copies alive; return the ones that the registry no longer has."""
+
+
+class OldItemSource(Protocol):
+    """A registry that also stores configuration."""
+
+    async def read_items(self, wanted: NameFilter) -> list[OldItem]:
+        """Return the items whose names in the old registry are wanted."""
+
+
+async def for_each(items: Iterable[T], call: Callable[[T], Awaitable[R]]) -> list[R]:
+    """Call a function for a few items at once; return the results in the order of the items.
+
+    The first failure is raised after the running calls have ended, and no further call starts.
+    """
+    pending = enumerate(items)
+    results: dict[int, R] = {}
+    failures: list[Exception] = []
+
+    async def work() -> None:
+        for index, item in pending:
+            if failures:
+                return
+            try:
+                results[index] = await call(item)
+            except FAILURES as error:
+                failures.append(error)
+
+    async with TaskGroup() as tasks:
+        for _ in range(REQUESTS_AT_ONCE):
+            tasks.create_task(work())
+    if failures:
+        raise failures[0]
+    return [results[index] for index in range(len(results))]
+
+
+async def lost_among(
+    copies: Sequence[Listing], renew: Callable[[Listing], Awaitable[bool]]
+) -> list[Listing]:
+    """Renew copies one by one. A refusal is raised last, so that it expires no other copy."""
+    refusals: list[OldRegistryError] = []
+
+    async def is_lost(copy: Listing) -> bool:
+        try:
+            return not await renew(copy)
+        except OldRegistryDownError:
+            raise
+        except OldRegistryError as error:
+            refusals.append(error)
+            return False
+
+    lost = await for_each(copies, is_lost)
+    if refusals:
+        raise refusals[0]
+    return [copy for copy, is_gone in zip(copies, lost, strict=True) if is_gone]
