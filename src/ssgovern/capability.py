@@ -22,7 +22,16 @@ ENTRY_POINTS = "ssgovern.capabilities"
 """The entry point group in which packages register capabilities."""
 _BUILT_IN = tuple(
     f"ssgovern.capabilities.{folder}"
-    for folder in ("registry", "configuration", "checks", "nacos", "eureka", "consul", "dns")
+    for folder in (
+        "registry",
+        "configuration",
+        "checks",
+        "nacos",
+        "eureka",
+        "consul",
+        "dns",
+        "migrate",
+    )
 )
 _NAME = re.compile("[a-z][a-z0-9-]{0,31}")
 
