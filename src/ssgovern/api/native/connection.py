@@ -386,7 +386,7 @@ class NativeConnection(FrameConnection):
         if self.principal is not None:
             return self.principal.credential == INTERNAL
         session = self.session
-        if session is None:
+        if session is None or not self.token:
             return False
         return self.host.access.node_of(self.token, session.id, self.nonce) is not None
 
