@@ -174,6 +174,8 @@ def test_after_a_rotation_the_old_key_is_not_needed(caplog: pytest.LogCaptureFix
             assert await registry.configuration.rotate_key(on_progress=told.append) == 4
             assert told[-1] == 4
             assert await registry.configuration.rotate_key() == 0
+            # The rotation changed the checksum, but the content is still recognised as unchanged.
+            assert (await registry.configuration.publish("db.txt", f"{SECRET}-2")).version == 3
 
     async def read(runtime: SimRuntime) -> None:
         caplog.clear()

@@ -149,6 +149,8 @@ class NativeRequest(Generic[R]):
         self._connection.take_slot()
         propose(_OutcomeReply(self, answer, target, action or self.operation))
         self._connection.in_flight += 1
+        # Only `try_admit` needs the body, so it need not stay in memory until the commit.
+        self._body = b""
 
     def compute(
         self, function: Callable[[*Ts], T], *args: *Ts, then: Callable[[T], None], long: bool

@@ -86,7 +86,7 @@ class Item(Topic[PushedVersion]):
     The history is empty if the item was prepared for a release but has never been published.
     """
 
-    __slots__ = ("is_secret", "key_ids", "last", "stored")
+    __slots__ = ("checksum", "is_secret", "key_ids", "last", "stored")
 
     def __init__(self, key: ServiceKey) -> None:
         super().__init__(key)
@@ -97,6 +97,8 @@ class Item(Topic[PushedVersion]):
         """
         self.last = 0
         """Number of the newest version, or 0 if there is none."""
+        self.checksum = b""
+        """Checksum of the newest version, to detect new content without decoding that version."""
         self.key_ids = _UNENCRYPTED
         """The key id of each encrypted version, by version number."""
         self.is_secret = False
@@ -148,6 +150,7 @@ class Item(Topic[PushedVersion]):
         """Store the next version. The caller updates the documents."""
         self.stored.append(encoded)
         self.last = version.version
+        self.checksum = version.checksum
         self.is_secret = version.secret
         if self.is_secret and version.key_id:
             self.key_ids = {**self.key_ids, self.last: version.key_id}
@@ -156,6 +159,8 @@ class Item(Topic[PushedVersion]):
         """Replace a stored version with its re-encrypted copy."""
         self.stored[version.version - self.oldest] = encode(version)
         self.key_ids = {**self.key_ids, version.version: version.key_id}
+        if version.version == self.last:
+            self.checksum = version.checksum
 
     def restore(self, versions: Sequence[bytes]) -> int:
         """Append versions from a snapshot (at least one); return the last version's revision."""

@@ -169,9 +169,7 @@ class Items(Part):
         item = self.topics.get(key)
         if item is not None and item.stored:
             last = item.stored[-1]
-            # Avoid decoding the last version: if its bytes do not contain the new checksum, the
-            # content has changed.
-            if (version.restores or version.checksum in last) and item.newest:
+            if (version.restores or version.checksum == item.checksum) and item.newest:
                 existing = pb.ConfigVersion.FromString(last)
                 if is_unchanged(version, existing):
                     # Succeed without checking `if_version`: this may be a retry of a publish that
@@ -384,6 +382,7 @@ class Items(Part):
             version = kept[-1]
             assert version.deleted == (not item.documents.keys() - {PREPARED}), item
             assert version.revision <= item.revision, item
+            assert version.checksum == item.checksum, item
 
 
 class FrozenItems(NamedTuple):

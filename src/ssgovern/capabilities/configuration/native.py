@@ -72,6 +72,8 @@ def _propose(call: NativeRequest[pb.PublishConfigRequest], draft: VersionDraft) 
         return response
 
     call.propose(partial(service.publish, request, draft), answer, target, action=action)
+    # The log has the content now, so this copy need not stay in memory until the commit.
+    del call.request
 
 
 def _check(call: NativeRequest[pb.PublishConfigRequest]) -> None:

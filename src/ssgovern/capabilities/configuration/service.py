@@ -71,6 +71,7 @@ class VersionDraft(NamedTuple):
     """A version that has not been proposed to the log yet."""
 
     location: Location
+    shard: ShardId
     entry: pb.ConfigEntry
     """The log entry; the version is in its `published` field."""
     validation: Validation | None
@@ -134,12 +135,12 @@ class ConfigService:
         items = self._items(shard)
         other = items.get(counterpart)
         if other is None and version.type == "text" and not key.service.endswith(SCHEMA):
-            return VersionDraft(location, entry, None)
+            return VersionDraft(location, shard, entry, None)
         compared_with = None if other is None else other.present
         if compared_with is not None:
             published.compared_with = compared_with.version
         validation = self._validation(request, location, version, compared_with, now_ms)
-        return VersionDraft(location, entry, validation)
+        return VersionDraft(location, shard, entry, validation)
 
     def _validation(
         self,
@@ -192,11 +193,11 @@ class ConfigService:
         If the item is protected, the version is not published until a second person approves it.
         """
         self._finish(request, draft)
-        location, entry, _ = draft
+        location, shard, entry, _ = draft
         if self.is_protected(location.name):
             entry.published.person = person_of(entry.published.version.author)
             entry = pb.ConfigEntry(proposed=entry.published)
-        self._propose(shard_of(*location.topic), entry, waiter)
+        self._propose(shard, entry, waiter)
         self.publishes += 1
 
     def prepare(
@@ -216,13 +217,12 @@ class ConfigService:
         self._finish(request.publish, draft)
         prepared = pb.ConfigPrepared(published=published, attempt=request.attempt)
         release = pb.ConfigReleaseEntry(prepared=prepared)
-        self._propose(shard_of(*draft.location.topic), pb.ConfigEntry(release=release), waiter)
+        self._propose(draft.shard, pb.ConfigEntry(release=release), waiter)
         self.publishes += 1
 
     def _finish(self, request: pb.PublishConfigRequest, draft: VersionDraft) -> None:
         """Encrypt a draft if it is secret."""
-        key, _, _ = draft.location
-        shard = shard_of(*key)
+        key, shard = draft.location.topic, draft.shard
         # Check again that this node may write the shard, which may have moved during validation.
         self._registry.placement.check_write(shard)
         item = self._items(shard).get(key)
