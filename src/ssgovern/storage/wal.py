@@ -259,12 +259,14 @@ class Wal:
             await self._roll()
         await self._write(entries, sync=sync)
         self._deferred = ()
-        segment = state.segments[-1]
+        last: dict[int, tuple[int, int]] = {}
         for shard, epoch, revision, _, kind in entries:
             if kind in (ENTRY, CUT):
-                segment.last[shard] = LogPosition(epoch, revision)
+                last[shard] = epoch, revision
             elif kind == EPOCH:
                 state.promises[shard] = max(epoch, state.promises.get(shard, 0))
+        for shard, position in last.items():
+            state.segments[-1].last[shard] = LogPosition(*position)
         self._data_end_lsn = state.end_lsn
 
     async def _sync(self) -> None:
