@@ -11,6 +11,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
+from functools import lru_cache
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
@@ -22,6 +23,9 @@ OK = "ok"
 
 Changed = tuple[str, str, str]
 """A field's name, old value and new value. An unknown or absent value is empty."""
+
+# Cached because it runs for every anonymous change, and parsing an IPv6 address is slow.
+_counted_as = lru_cache(maxsize=1_024)(counted_as)
 
 
 def is_anonymous_failure(entry: native_pb2.AuditEntry) -> bool:
@@ -48,7 +52,7 @@ class _RateLimit:
         if minute != self._minute:
             self._minute, self._total = minute, 0
             self._written.clear()
-        address = counted_as(origin)
+        address = _counted_as(origin)
         if (
             self._total >= limits.AUDIT_LIMITED_PER_MINUTE
             or self._written[address] >= limits.AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE

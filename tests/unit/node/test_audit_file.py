@@ -7,6 +7,7 @@ import json
 import logging
 
 import pytest
+from google.protobuf.json_format import MessageToDict
 from waiting import until
 
 from ssgovern import limits
@@ -64,6 +65,22 @@ def test_entries_survive_a_restart() -> None:
     second.note("c")
     assert second.seen() == [(1, "a"), (2, "b"), (3, "c")]
     assert written(image) == ["a", "b", "c"]
+
+
+def test_a_line_is_the_json_form_of_its_entry() -> None:
+    """Each line equals protobuf's JSON mapping of its entry, with all fields set or with few."""
+    image = DiskImage()
+    life = Life(image)
+    changes = [("line 1", 'a "b"\n', "订单"), ("line 2", "", "c"), ("", "", "")]
+    life.audit.note(ANN, "10.0.0.1", "http", "put", "a", detail="why", changes=changes)
+    life.note("")
+    few, full = life.audit.page(native_pb2.AuditRequest()).entries
+
+    assert len(full.ListFields()) == len(full.DESCRIPTOR.fields)
+    assert image.read(FILE).decode().splitlines() == [
+        json.dumps(MessageToDict(entry, preserving_proto_field_name=True), sort_keys=True)
+        for entry in (full, few)
+    ]
 
 
 def test_full_files_are_rotated() -> None:

@@ -14,7 +14,7 @@ import json
 import logging
 from collections import deque
 
-from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
+from google.protobuf.json_format import ParseDict, ParseError
 
 from ssgovern import limits
 from ssgovern.runtime import Disk
@@ -22,6 +22,8 @@ from ssgovern.service.audit import Audit, is_anonymous_failure
 from ssgovern.wire.pb import native_pb2
 
 log = logging.getLogger("ssgovern.node")
+
+_JSON = json.JSONEncoder(sort_keys=True)
 
 
 class AuditLog:
@@ -52,8 +54,7 @@ class AuditLog:
         if len(queued) >= limits.AUDIT_WAITING_MAX:
             self._audit.lost += 1
             return
-        line = json.dumps(MessageToDict(entry, preserving_proto_field_name=True), sort_keys=True)
-        queued.append(line.encode() + b"\n")
+        queued.append(_JSON.encode(_fields(entry)).encode() + b"\n")
         self._woken.set()
 
     async def run(self) -> None:
@@ -134,6 +135,17 @@ class _Files:
 
     def _numbered(self, number: int) -> str:
         return f"{self._name}.jsonl" if number == 0 else f"{self._name}.{number}.jsonl"
+
+
+def _fields(message: native_pb2.AuditEntry | native_pb2.AuditField) -> dict[str, object]:
+    """Return a message in protobuf's JSON mapping, in which 64-bit numbers are strings.
+
+    `MessageToDict` returns the same, but takes several times as long.
+    """
+    return {
+        field.name: [*map(_fields, value)] if field.name == "changes" else str(value)
+        for field, value in message.ListFields()
+    }
 
 
 def _parsed(line: bytes) -> native_pb2.AuditEntry | None:
