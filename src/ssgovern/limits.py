@@ -674,3 +674,59 @@ FOREIGN_OWN_WRITE_MS = 1_000
 """How long a read waits for a write that went through the same node."""
 FOREIGN_CLOCK_AHEAD_MS = 60_000
 """How far the clock of another node may be ahead of this one's."""
+
+# --- Consul -------------------------------------------------------------------------------
+CONSUL_WAIT_MS_DEFAULT = 300_000
+CONSUL_WAIT_MS_MAX = 600_000
+CONSUL_LAG_MS = 250
+"""How long a request waits for this node's copy to show a change made through another node."""
+CONSUL_PAUSE_MS = 100
+"""Pause of a waiting query of all services after a change that left its response as it was."""
+CONSUL_RENDERED_MAX = 16
+"""Encoded responses, for different queries, that are kept per service or list."""
+CONSUL_ENTRIES_CACHED = 8_192
+"""Instances whose Consul documents are kept, so that a change encodes only the changed ones."""
+CONSUL_FILTER_CHARS_MAX = 2_048
+CONSUL_FILTER_DEPTH_MAX = 16
+CONSUL_KEY_CHANGES_KEPT = 4_096
+"""Recently changed keys. A blocking query with an older index is answered at once."""
+CONSUL_LISTING_BYTES_MAX = 64 << 20
+"""Total size of the values in one recursive read."""
+CONSUL_ATTEMPTS_MAX = 64
+"""Attempts of a write or a read that other writers keep overtaking."""
+CONSUL_SWEEP_MS = 1_000
+"""Interval at which locks are checked for ended sessions, besides when a session ends."""
+
+# --- Nacos -------------------------------------------------------------------------------------
+
+NACOS_MESSAGE_BYTES_MAX = HTTP_CONFIG_BODY_BYTES_MAX
+"""One gRPC message. It fits the largest item, escaped as JSON."""
+NACOS_HEADER_BYTES_MAX = 8 << 10
+"""The HTTP/2 headers of one call. Nacos sends its own headers inside the message."""
+NACOS_CALLS_MAX = 256
+"""Concurrent calls of one connection. Clients queue further ones."""
+NACOS_BUFFERED_BYTES_MAX = 64 << 20
+"""Unfinished input and unsent output of one connection. Beyond it, the connection is closed."""
+NACOS_BUFFERED_TOTAL_BYTES_MAX = 256 << 20
+"""The same for all connections. Beyond it, those above `NACOS_BUFFERED_BYTES_FREE` are closed."""
+NACOS_BUFFERED_BYTES_FREE = 64 << 10
+NACOS_IDLE_MS = 20_000
+"""Silence after which a client is probed, or closed if it has not set up its connection."""
+NACOS_ACKNOWLEDGE_MS = 5_000
+"""How long a probe or a push waits for its acknowledgement."""
+NACOS_MERGE_MS = 100
+"""Changes of a service within this time share one push."""
+NACOS_RENEW_MS = 5_000
+"""How often a node renews the leases of its connections' instances."""
+NACOS_BATCH_MAX = 1_000
+"""Instances in one batch."""
+NACOS_HELD_MAX = 10_000
+"""Instances of one connection."""
+NACOS_SUBSCRIPTIONS_MAX = 10_000
+"""Subscribed services of one connection, and separately its items or those of one long poll."""
+NACOS_RENDERINGS_MAX = 8
+"""Encoded variants of one service's list that a node keeps."""
+NACOS_PAGE_MAX = 500
+"""Items or versions on one page."""
+NACOS_PAGE_BYTES_MAX = 32 << 20
+"""The contents on one page of items."""

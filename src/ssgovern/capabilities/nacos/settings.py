@@ -8,10 +8,18 @@ from pydantic import Field
 
 from ssgovern.node.config.keys import ProtocolSection
 
+GRPC_PORT_OFFSET = 1000
+"""Clients derive the gRPC port from the HTTP port."""
+
 
 class NacosSettings(ProtocolSection):
     """`[nacos]`: the port for Nacos clients."""
 
     port: Annotated[
-        int, Field(ge=0, le=65535, description="port for Nacos clients, usually 8848; 0: off")
+        int,
+        Field(
+            ge=0,
+            le=65535 - GRPC_PORT_OFFSET,
+            description="port for Nacos clients, usually 8848; gRPC uses it plus 1000; 0: off",
+        ),
     ] = 0

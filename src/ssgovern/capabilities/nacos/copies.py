@@ -1,0 +1,202 @@
+"""A node's live copy of the configuration items that its Nacos clients read or listen to.
+
+The copy is a subscription of the gateway, so reads continue while the item's primary is away. Long
+and secret contents are not copied: they are read from the primary, and only their MD5 is kept.
+
+Invariants: a client in a trial's audience gets the trial version; a read that follows a change
+through this node includes that change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from typing import cast
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity, is_in
+from ssgovern.capabilities.configuration.sdk.documents import versions_in
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.nacos.items import CONFIG, READ, READ_SECRET, NacosItems, md5_of
+from ssgovern.client.following.documents import ReceivedDocument
+from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.watches import Watches
+from ssgovern.client.values import Change
+from ssgovern.errors import NotFoundError, OverloadedError, UnavailableError
+from ssgovern.model import ServiceKey
+from ssgovern.model.topics import topic_of
+
+
+def identity_of(
+    address: str, claimed_ip: str = "", app: str = "", labels: Mapping[str, str] | None = None
+) -> AudienceIdentity:
+    """Return the attributes of a client that the audience of a trial selects on."""
+    return AudienceIdentity(claimed_ip or address, (address, app), "", labels or {})
+
+
+class _ItemView(ServiceView):
+    """A view class of its own gives the items their own client and limit of subscriptions."""
+
+    __slots__ = ()
+
+
+class ItemCopy:
+    """One subscribed item. It stays subscribed while it has listeners."""
+
+    def __init__(self, key: ServiceKey, watches: Watches) -> None:
+        self.key = key
+        self.listeners: dict[Callable[[], None], None] = {}
+        """Called after every change, and when the subscription fails. They must not raise."""
+        self.md5s: dict[int, str] = {}
+        """By version, for the present one and the one on trial."""
+        self.used_s = 0.0
+        self.written = 0, 0.0
+        """The revision of a change through this node, and until when reads wait for it."""
+        self._topic = topic_of(CONFIG, key)
+        self._versions: list[ConfigVersion] | None = None
+        self.watch = watches.open(self._topic, self)
+
+    @property
+    def lacks_write(self) -> bool:
+        """Whether a change through this node has not arrived yet."""
+        return self.watch.views[self._topic].position.revision < self.written[0]
+
+    def version_for(self, identity: AudienceIdentity) -> ConfigVersion | None:
+        """Return the version that a client uses, or None if the item does not exist."""
+        if self._versions is None:
+            documents = self.watch.views[self._topic].instances
+            found = versions_in(cast("tuple[ReceivedDocument, ...]", documents))
+            self._versions = [version for _, version in found]
+        present = None
+        for each in self._versions:
+            if each.audience is None:
+                present = each
+            elif is_in(each.audience, identity, self.key.service):
+                return each
+        return present
+
+    def on_change(self, _change: Change) -> None:
+        """Forget the decoded versions and notify the listeners."""
+        self._versions = None
+        self.md5s = {}
+        self.on_ended()
+
+    def on_ended(self) -> None:
+        """Notify the listeners."""
+        for listener in list(self.listeners):
+            listener()
+
+
+class ItemCopies:
+    """All items that one node follows. Methods check rights and raise `SsGovernError`s."""
+
+    def __init__(self, context: ProtocolContext, items: NacosItems) -> None:
+        self._context = context
+        self._items = items
+        self._loop = asyncio.get_running_loop()
+        self._watches: Watches | None = None
+        self._copies: OrderedDict[ServiceKey, ItemCopy] = OrderedDict()
+        """The least recently used comes first."""
+
+    async def open(self, caller: Caller, key: ServiceKey) -> ItemCopy:
+        """Subscribe to an item without waiting for it, so that many can load at once."""
+        self._context.access.check(caller.principal, READ, *key)
+        return await self._open(key)
+
+    async def read(
+        self, caller: Caller, key: ServiceKey, identity: AudienceIdentity
+    ) -> tuple[ConfigVersion, bytes]:
+        """Return the version that a client uses, and its content. Raises NotFoundError."""
+        version = (await self._loaded(await self.open(caller, key))).version_for(identity)
+        if version is None:
+            raise NotFoundError("config data not exist", name=key.service)
+        if version.content is None or version.secret:
+            version = await self._items.read(caller, key, version.version)
+        return version, version.content or b""
+
+    async def md5(self, caller: Caller, copy: ItemCopy, identity: AudienceIdentity) -> str:
+        """Return the MD5 of the version that a client uses; "" if the item does not exist."""
+        version = (await self._loaded(copy)).version_for(identity)
+        if version is None:
+            return ""
+        if version.secret:
+            self._context.access.check(caller.principal, READ_SECRET, *copy.key)
+        md5s = copy.md5s
+        if version.version not in md5s:
+            if version.content is None:
+                version = await self._items.read(caller, copy.key, version.version)
+            md5s[version.version] = md5_of(version.content or b"")
+        return md5s[version.version]
+
+    async def note_write(self, key: ServiceKey, revision: int) -> None:
+        """Make the next reads of an item wait for a revision; 0 stands for no change."""
+        if revision:
+            # Without room for a copy, there is no copy that could be stale.
+            with suppress(OverloadedError):
+                copy = await self._open(key)
+                until_s = self._loop.time() + limits.FOREIGN_OWN_WRITE_MS / 1000.0
+                copy.written = max(copy.written[0], revision), until_s
+
+    async def _open(self, key: ServiceKey) -> ItemCopy:
+        if self._watches is None:
+            self._watches = await self._context.backend.gateway.watches(_ItemView)
+        copy = self._copies.get(key)
+        if copy is None or copy.watch.error is not None:
+            if copy is None and len(self._copies) >= limits.FOREIGN_FOLLOWED_MAX:
+                self._make_room()
+            copy = self._copies[key] = ItemCopy(key, self._watches)
+        copy.used_s = self._loop.time()
+        self._copies.move_to_end(key)
+        return copy
+
+    async def _loaded(self, copy: ItemCopy) -> ItemCopy:
+        watch = copy.watch
+        if not watch.is_loaded:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limits.FOREIGN_LOAD_MS / 1000.0):
+                    await watch.settled.wait()
+        if watch.is_loaded and copy.written[1] > self._loop.time() and copy.lacks_write:
+            changed = asyncio.Event()
+            copy.listeners[changed.set] = None
+            try:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(copy.written[1]):
+                        while watch.error is None and copy.lacks_write:
+                            await changed.wait()
+                            changed.clear()
+            finally:
+                del copy.listeners[changed.set]
+        if watch.error is not None or not watch.is_loaded:
+            raise watch.error or UnavailableError(f"no copy of {copy.key} is reachable")
+        return copy
+
+    def _make_room(self) -> None:
+        # A copy that was used just now may still be awaited by a request.
+        before_s = self._loop.time() - 2 * limits.FOREIGN_LOAD_MS / 1000.0
+        copies = self._copies.values()
+        unused = next((each for each in copies if not each.listeners), None)
+        if unused is None or unused.used_s > before_s:
+            most = limits.FOREIGN_FOLLOWED_MAX
+            raise OverloadedError(
+                f"this node follows {most} items already: ask another node", limit=most
+            )
+        self._drop(unused)
+
+    def _drop(self, copy: ItemCopy) -> None:
+        assert self._watches is not None, "it opened this watch"
+        del self._copies[copy.key]
+        self._watches.release(copy.watch, copy)
+
+    async def run(self) -> None:
+        """End unused subscriptions, until cancelled."""
+        unused_s = limits.FOREIGN_UNUSED_MS / 1000.0
+        while True:
+            await asyncio.sleep(unused_s / 4)
+            before_s = self._loop.time() - unused_s
+            for each in list(self._copies.values()):
+                if each.used_s < before_s and not each.listeners:
+                    self._drop(each)

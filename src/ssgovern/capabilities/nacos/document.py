@@ -1,0 +1,200 @@
+"""Converts between Nacos's instances and ours. Pure.
+
+Invariants: no JSON null is written, because the Python client rejects it; a foreign document of any
+content can be read, because any client may have written it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.api.foreign.http import json_bytes, parse_json
+from ssgovern.api.foreign.keeper import Lifetime
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model.hosts import without_brackets
+from ssgovern.model.instance import instance_id
+from ssgovern.wire.pb import model_pb2
+
+PROTOCOL = "nacos"
+DEFAULT_CLUSTER = "DEFAULT"
+
+_WEIGHT_FACTOR = 100.0
+"""Nacos's default weight is 1, and ours is 100."""
+_NACOS_WEIGHT_MAX = 10_000.0
+_NO_PORT = 1
+"""Stands in for port 0, with which Dubbo registers consumers and which our model rejects."""
+
+
+class NacosExtras(NamedTuple):
+    """The part of a registration that our fields lack."""
+
+    holder: str = ""
+    """The gRPC connection that registered the instance."""
+    weight: float = 0.0
+    """Nacos's weight, if ours cannot express it."""
+    is_portless: bool = False
+
+
+def extras_of(instance: model_pb2.Instance) -> NacosExtras:
+    """Return an instance's extras; the defaults if it has none or they are malformed."""
+    foreign = instance.foreign
+    if foreign.protocol != PROTOCOL or not foreign.document:
+        return NacosExtras()
+    try:
+        values = parse_json(foreign.document)
+        fields = Fields(values if isinstance(values, dict) else {})
+        is_portless = fields.flag("portless", default=False)
+        return NacosExtras(fields.text("holder"), fields.number("weight", 0.0), is_portless)
+    except InvalidArgumentError:
+        return NacosExtras()
+
+
+# --- from Nacos ---------------------------------------------------------------------------
+
+
+def address_in(fields: Fields) -> tuple[str, int]:
+    """Return the host and port that a request names. Raises InvalidArgumentError."""
+    host = without_brackets(fields.required("ip"))
+    if not fields.has("port"):
+        fields.required("port")
+    port = fields.whole("port", 0)
+    if port > 65535:
+        raise InvalidArgumentError(f"port {port}: allowed are 0 to 65535", field="port")
+    return host, port
+
+
+def our_weight(fields: Fields) -> float:
+    """Return a request's weight on our scale. Raises InvalidArgumentError."""
+    weight = fields.number("weight", 1.0)
+    if not 0.0 <= weight <= _NACOS_WEIGHT_MAX:
+        raise InvalidArgumentError(
+            f"weight {weight:g}: allowed are 0 to {_NACOS_WEIGHT_MAX:g}", field="weight"
+        )
+    return min(round(weight * _WEIGHT_FACTOR, 6), limits.WEIGHT_MAX)
+
+
+def is_enabled_in(fields: Fields) -> bool:
+    """Whether a request enables its instance. Clients spell the parameter in two ways."""
+    return fields.flag("enabled" if fields.has("enabled") else "enable", default=True)
+
+
+def read_instance(fields: Fields, holder: str = "") -> model_pb2.Instance:
+    """Return the instance of a registration. Raises InvalidArgumentError.
+
+    The shard's primary checks our limits on it.
+    """
+    host, port = address_in(fields)
+    metadata = fields.pairs("metadata")
+    cluster = fields.text("clusterName", "cluster")
+    weight = our_weight(fields)
+    instance = model_pb2.Instance(
+        id=instance_id(host, port),
+        host=host,
+        port=port or _NO_PORT,
+        weight=weight if port else 0.0,
+        # The Python client sends its missing cluster as the text "None".
+        zone="" if cluster in (DEFAULT_CLUSTER, "None") else cluster,
+        metadata=metadata,
+    )
+    version = metadata.get("version", "")
+    if version and version.isprintable() and len(version.encode()) <= limits.VERSION_BYTES_MAX:
+        instance.version = version
+    if not is_enabled_in(fields):
+        instance.status = model_pb2.STATUS_STOPPING
+    elif not fields.flag("healthy", default=True):
+        instance.status = model_pb2.STATUS_DOWN
+    extras: dict[str, object] = {"holder": holder} if holder else {}
+    if not port:
+        extras["portless"] = True
+    if not port or weight == limits.WEIGHT_MAX:
+        extras["weight"] = fields.number("weight", 1.0)
+    if extras:
+        instance.foreign.document = json_bytes(extras)
+    return instance
+
+
+class Beating(NamedTuple):
+    """The times of an instance that sends beats."""
+
+    interval_ms: int = 5_000
+    lifetime: Lifetime = Lifetime(15_000, 30_000)
+
+
+def beating_of(metadata: Mapping[str, str]) -> Beating:
+    """Return the times that an instance's metadata set. Raises InvalidArgumentError."""
+    fields, usual = Fields(metadata), Beating()
+    interval_ms = fields.whole("preserved.heart.beat.interval", 0) or usual.interval_ms
+    unhealthy_ms = fields.whole("preserved.heart.beat.timeout", 0)
+    remove_ms = fields.whole("preserved.ip.delete.timeout", 0)
+    lifetime = Lifetime(
+        unhealthy_ms or usual.lifetime.unhealthy_after_ms,
+        remove_ms or usual.lifetime.remove_after_ms,
+    )
+    if interval_ms > min(lifetime):
+        raise InvalidArgumentError(
+            "preserved.heart.beat.interval must not exceed preserved.heart.beat.timeout and "
+            "preserved.ip.delete.timeout",
+            field="metadata",
+        )
+    return Beating(interval_ms, lifetime)
+
+
+# --- to Nacos -----------------------------------------------------------------------------
+
+
+def is_at(instance: model_pb2.Instance, host: str, port: int) -> bool:
+    """Whether Nacos clients see an instance at this address."""
+    if instance.host != host:
+        return False
+    return port == (0 if extras_of(instance).is_portless else instance.port)
+
+
+def is_enabled(instance: model_pb2.Instance) -> bool:
+    """Whether an instance appears in the lists of clients."""
+    return not instance.out_of_service and instance.status != model_pb2.STATUS_STOPPING
+
+
+def is_healthy(instance: model_pb2.Instance) -> bool:
+    """Whether Nacos calls an instance healthy, which is independent of being enabled."""
+    is_up = instance.status in (model_pb2.STATUS_UP, model_pb2.STATUS_STOPPING)
+    return is_up and not instance.unhealthy
+
+
+def is_ephemeral(instance: model_pb2.Instance) -> bool:
+    """Whether an instance is removed when its client is gone."""
+    return not instance.persistent or instance.remove_after_ms > 0
+
+
+def cluster_of(instance: model_pb2.Instance) -> str:
+    """Return an instance's Nacos cluster."""
+    return instance.zone or DEFAULT_CLUSTER
+
+
+def write_instance(service: Spelled, instance: model_pb2.Instance) -> dict[str, object]:
+    """Return an instance as Nacos lists it."""
+    port, weight = instance.port, round(instance.weight / _WEIGHT_FACTOR, 8)
+    if port == _NO_PORT or instance.weight == limits.WEIGHT_MAX:
+        extras = extras_of(instance)
+        port = 0 if extras.is_portless else port
+        if extras.weight > 0 and not instance.own.HasField("weight"):
+            weight = extras.weight
+    metadata = dict(sorted(instance.metadata.items()))
+    if instance.version and instance.foreign.protocol != PROTOCOL:
+        metadata.setdefault("version", instance.version)
+    cluster = cluster_of(instance)
+    return {
+        "instanceId": f"{instance.host}#{port}#{cluster}#{service.grouped}",
+        "ip": instance.host,
+        "port": port,
+        "weight": weight,
+        "healthy": is_healthy(instance),
+        "enabled": is_enabled(instance),
+        "ephemeral": is_ephemeral(instance),
+        "clusterName": cluster,
+        "serviceName": service.grouped,
+        "metadata": metadata,
+    }

@@ -1,0 +1,117 @@
+"""Reads the parameters of a request, whether they came as JSON or as the texts of a form. Pure.
+
+Null and empty values count as absent. Methods raise InvalidArgumentError.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+from ssgovern.api.foreign.http import json_bytes, parse_json
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
+
+_WHOLE_MAX = 1 << 63
+
+
+class Fields:
+    """The parameters of a request, or an object inside it."""
+
+    __slots__ = ("values",)
+
+    def __init__(self, values: Mapping[str, object]) -> None:
+        self.values = values
+
+    def has(self, name: str) -> bool:
+        """Whether a parameter is present."""
+        return self.values.get(name) not in (None, "")
+
+    def text(self, name: str, other_name: str = "") -> str:
+        """Return a text, or "" if it is absent under both names."""
+        value = self.values.get(name)
+        if value is None or value == "":
+            return self.text(other_name) if other_name else ""
+        if not isinstance(value, str):
+            raise _invalid(name, "a text")
+        return value
+
+    def required(self, name: str, other_name: str = "") -> str:
+        """Return a text that must be present."""
+        value = self.text(name, other_name)
+        if not value:
+            raise InvalidArgumentError(f"the parameter {name} is required", field=name, missing=1)
+        return value
+
+    def flag(self, name: str, *, default: bool) -> bool:
+        """Return a boolean, written in any case."""
+        value = self.values.get(name)
+        if isinstance(value, bool):
+            return value
+        text = self.text(name).lower()
+        if text not in ("", "true", "false"):
+            raise _invalid(name, "true or false")
+        return text == "true" if text else default
+
+    def number(self, name: str, default: float) -> float:
+        """Return a finite number."""
+        value = self.values.get(name)
+        if value is None or value == "":
+            return default
+        try:
+            number = float(value) if isinstance(value, str | int | float) else math.nan
+        except (ValueError, OverflowError):
+            number = math.nan
+        if not math.isfinite(number):
+            raise _invalid(name, "a number")
+        return number
+
+    def whole(self, name: str, default: int) -> int:
+        """Return an integer that is not negative."""
+        number = self.number(name, default)
+        if not 0 <= number < _WHOLE_MAX or number != int(number):
+            raise _invalid(name, "a whole number from 0")
+        return int(number)
+
+    def inner(self, name: str) -> Fields:
+        """Return an object, which may be written as JSON text; empty if it is absent."""
+        value = self._structure(name, {})
+        if not isinstance(value, dict):
+            raise _invalid(name, "an object")
+        return Fields(value)
+
+    def each(self, name: str, count_max: int) -> list[Fields]:
+        """Return a list of objects, which may be written as JSON text."""
+        value = self._structure(name, [])
+        if not isinstance(value, list) or not all(isinstance(each, dict) for each in value):
+            raise _invalid(name, "a list of objects")
+        if len(value) > count_max:
+            raise LimitExceededError(
+                f"{name} has {len(value)} entries: send at most {count_max} at once",
+                field=name,
+                limit=count_max,
+            )
+        return [Fields(each) for each in value]
+
+    def pairs(self, name: str) -> dict[str, str]:
+        """Return texts by name, from an object or from `key=value,key=value`."""
+        value = self.values.get(name)
+        if isinstance(value, str) and value and not value.lstrip().startswith("{"):
+            split = [each.partition("=") for each in value.split(",")]
+            if not all(equals for _, equals, _ in split):
+                raise _invalid(name, "a JSON object or key=value,key=value")
+            return {key: text for key, _, text in split}
+        return {
+            key: each if isinstance(each, str) else json_bytes(each).decode()
+            for key, each in self.inner(name).values.items()
+            if each is not None
+        }
+
+    def _structure(self, name: str, default: object) -> object:
+        value = self.values.get(name)
+        if value is None or value == "":
+            return default
+        return parse_json(value) if isinstance(value, str) else value
+
+
+def _invalid(name: str, expected: str) -> InvalidArgumentError:
+    return InvalidArgumentError(f"{name} must be {expected}", field=name)

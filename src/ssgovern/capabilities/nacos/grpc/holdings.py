@@ -1,0 +1,277 @@
+"""The instances that gRPC connections have registered.
+
+Each has a lease in the name of its connection, which this node renews. If the node dies, the lease
+outlasts the time that the client needs to register at another node. The instance's document names
+its holder, so the next connection ends that lease at once.
+
+Invariants: the writes of one connection to one service happen in order; an open connection's
+instance returns within one renewal interval if it is removed; a stopping node removes nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+from typing import TypeVar
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.keeper import LeaseName, Lifetime
+from ssgovern.capabilities.nacos import document
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.grpc.session import NacosSession
+from ssgovern.capabilities.nacos.shared import NacosParts
+from ssgovern.errors import LimitExceededError, SsGovernError
+from ssgovern.model import ServiceKey
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.wire.pb import model_pb2, native_pb2
+
+log = logging.getLogger("ssgovern.nacos")
+
+T = TypeVar("T")
+
+# Java and Go register again within 3 s of reconnecting, and Python within 30 s.
+GRACE_S, PYTHON_GRACE_S = 5.0, 35.0
+"""How long the instances of a lost connection stay."""
+_LIFETIME, _PYTHON_LIFETIME = Lifetime(0, 30_000), Lifetime(0, 60_000)
+"""Also covers the time in which a client notices that its node has gone silent."""
+_WRITES_AT_ONCE = 64
+_RENEWALS_AT_ONCE = 1_000
+
+
+@dataclass(slots=True)
+class _Published:
+    """The instances of one connection in one service."""
+
+    caller: Caller
+    instances: dict[str, bytes] = field(default_factory=dict)
+    """Encoded, by id."""
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+
+
+@dataclass(slots=True)
+class _Holder:
+    services: dict[ServiceKey, _Published] = field(default_factory=dict)
+    """Includes services that were deregistered."""
+    count: int = 0
+    """The instances in all services."""
+
+
+class NacosHoldings:
+    """Registers, renews and removes the instances of one node's connections."""
+
+    def __init__(self, parts: NacosParts) -> None:
+        self._naming = parts.naming
+        self._keeper = parts.context.keeper
+        self._access = parts.context.access
+        self._loop = asyncio.get_running_loop()
+        self._holders: dict[NacosSession, _Holder] = {}
+        self._leaving: dict[NacosSession, float] = {}
+        """The lost connections, each with the end of its grace."""
+
+    # --- requests --------------------------------------------------------------------------
+
+    async def replace(
+        self, session: NacosSession, caller: Caller, key: ServiceKey, wanted: Sequence[Fields]
+    ) -> None:
+        """Make these the connection's only instances in a service. Raises `SsGovernError`s."""
+        self._access.check(caller.principal, "register", *key)
+        instances = _instances_of(wanted, session.id)
+        if not session.is_open:
+            return
+        holder = self._holders.get(session) or self._holders.setdefault(session, _Holder())
+        published = holder.services.get(key)
+        before = 0 if published is None else len(published.instances)
+        if holder.count - before + len(instances) > limits.NACOS_HELD_MAX:
+            raise LimitExceededError(
+                f"a connection may register {limits.NACOS_HELD_MAX} instances: use more clients",
+                limit=limits.NACOS_HELD_MAX,
+            )
+        if published is None:
+            if len(holder.services) >= 2 * limits.NACOS_HELD_MAX:
+                _forget_empty(holder)
+            published = holder.services[key] = _Published(caller)
+        async with published.lock:
+            published.caller = caller
+            gone = [each for each in published.instances if each not in instances]
+            new = list(instances.values())
+            if len(new) > 1:
+                # Dubbo repeats its whole batch for each instance that it adds.
+                new = [each for each in new if published.instances.get(each.id) != _encoded(each)]
+            await _for_all(new, partial(self._add, session, holder, key))
+            await _for_all(gone, partial(self._remove, session, holder, key))
+
+    async def deregister(
+        self, session: NacosSession, caller: Caller, key: ServiceKey, instance: Fields
+    ) -> None:
+        """Remove the connection's instances from a service. Raises `SsGovernError`s."""
+        holder = self._holders.get(session)
+        if (holder is None or key not in holder.services) and instance.has("ip"):
+            # The client registered through an earlier connection, and has not repeated that yet.
+            address = document.address_in(instance)
+            for each in await self._naming.instances_at(caller, "register", key, address):
+                await self._take_over(session, caller, key, each)
+        await self.replace(session, caller, key, ())
+
+    async def _add(
+        self, session: NacosSession, holder: _Holder, key: ServiceKey, instance: model_pb2.Instance
+    ) -> None:
+        published = holder.services[key]
+        encoded = _encoded(instance)
+        result = await self._keeper.register(
+            published.caller, key, instance, _lifetime_of(session), holder=session.id
+        )
+        holder.count += instance.id not in published.instances
+        published.instances[instance.id] = encoded
+        if result.HasField("before"):
+            await self._take_over(session, published.caller, key, result.before)
+
+    async def _take_over(
+        self, session: NacosSession, caller: Caller, key: ServiceKey, instance: model_pb2.Instance
+    ) -> None:
+        """End the lease of another connection. If that is still open, it joins again."""
+        other = document.extras_of(instance).holder
+        if other and other != session.id:
+            await self._keeper.deregister(caller, LeaseName(key, instance.id, other))
+
+    async def _remove(
+        self, session: NacosSession, holder: _Holder, key: ServiceKey, instance_id: str
+    ) -> None:
+        published = holder.services[key]
+        await self._keeper.deregister(published.caller, LeaseName(key, instance_id, session.id))
+        del published.instances[instance_id]
+        holder.count -= 1
+
+    # --- connections -----------------------------------------------------------------------
+
+    def on_closed(self, session: NacosSession) -> None:
+        """Start the grace of a lost connection."""
+        if session in self._holders:
+            grace_s = PYTHON_GRACE_S if session.is_python else GRACE_S
+            self._leaving[session] = self._loop.time() + grace_s
+
+    def check_rights(self, session: NacosSession) -> None:
+        """Raise if a connection has lost the right to one of its instances."""
+        holder = self._holders.get(session)
+        for key, published in () if holder is None else holder.services.items():
+            if published.instances:
+                self._access.check(published.caller.principal, "register", *key)
+
+    async def remove_lost(self) -> None:
+        """Remove the instances of connections whose grace is over, until cancelled."""
+        while True:
+            await asyncio.sleep(GRACE_S / 10)
+            now_s = self._loop.time()
+            lost = [session for session, until_s in self._leaving.items() if until_s <= now_s]
+            holders = [(session, self._holders.pop(session)) for session in lost]
+            for session in lost:
+                del self._leaving[session]
+            services = [(*each, key) for each in holders for key in each[1].services]
+            try:
+                await _for_all(services, lambda each: self._clear(*each))
+            except SsGovernError as error:
+                log.info("instances of a lost Nacos connection are left to expire: %s", error)
+
+    async def _clear(self, session: NacosSession, holder: _Holder, key: ServiceKey) -> None:
+        published = holder.services[key]
+        async with published.lock:
+            await _for_all(list(published.instances), partial(self._remove, session, holder, key))
+
+    async def renew(self) -> None:
+        """Renew the leases of open connections, until cancelled."""
+        async with TaskGroup() as tasks:
+            while True:
+                await asyncio.sleep(limits.NACOS_RENEW_MS / 1000.0)
+                held = (
+                    (session, published, LeaseName(key, each, session.id))
+                    for session, holder in list(self._holders.items())
+                    for key, published in list(holder.services.items())
+                    for each in list(published.instances)
+                    if session.is_open
+                )
+                while some := list(islice(held, _RENEWALS_AT_ONCE)):
+                    # Each part has a task, so that an unavailable shard does not delay the others.
+                    tasks.create_task(self._renew(some))
+                    await asyncio.sleep(0)
+
+    async def _renew(self, held: list[tuple[NacosSession, _Published, LeaseName]]) -> None:
+        # A renewal that failed is repeated in the next round.
+        outcomes = await self._keeper.renew_held([name for _, _, name in held])
+        ended = [each for each, outcome in zip(held, outcomes, strict=True) if outcome == 0]
+        try:
+            await _for_all(ended, lambda each: self._restore(*each))
+        except SsGovernError as error:
+            log.info("an instance of a Nacos connection is not restored yet: %s", error)
+
+    async def _restore(self, session: NacosSession, published: _Published, name: LeaseName) -> None:
+        if published.lock.locked():
+            return
+        async with published.lock:
+            encoded = published.instances.get(name.id)
+            if encoded is not None and session.is_open:
+                await self._keeper.register(
+                    published.caller,
+                    name.key,
+                    model_pb2.Instance.FromString(encoded),
+                    _lifetime_of(session),
+                    holder=session.id,
+                    # Join as the oldest owner, so that a newer registration stays visible.
+                    condition=native_pb2.Condition(none=True, or_joins=True),
+                )
+
+
+def _encoded(instance: model_pb2.Instance) -> bytes:
+    return instance.SerializeToString(deterministic=True)
+
+
+def _lifetime_of(session: NacosSession) -> Lifetime:
+    return _PYTHON_LIFETIME if session.is_python else _LIFETIME
+
+
+def _instances_of(wanted: Sequence[Fields], holder: str) -> dict[str, model_pb2.Instance]:
+    instances: dict[str, model_pb2.Instance] = {}
+    repeats: Counter[str] | None = Counter() if len(wanted) > 1 else None
+    for fields in wanted:
+        instance = document.read_instance(fields, holder)
+        if repeats is not None:
+            repeats[instance.id] += 1
+            if repeats[instance.id] > 1:
+                # Dubbo serves several protocols on one port, each as an instance.
+                instance.id += f"#{repeats[instance.id]}"
+        instances[instance.id] = instance
+    return instances
+
+
+def _forget_empty(holder: _Holder) -> None:
+    for key, published in list(holder.services.items()):
+        if not published.instances and not published.lock.locked():
+            del holder.services[key]
+
+
+async def _for_all(values: Iterable[T], write: Callable[[T], Awaitable[None]]) -> None:
+    """Run a write for each value, several at once. Raise the first error after all have ended."""
+    listed = list(values)
+    if len(listed) <= 1:
+        for each in listed:
+            await write(each)
+        return
+    errors: list[SsGovernError] = []
+    pending = iter(listed)
+
+    async def work() -> None:
+        for each in pending:
+            try:
+                await write(each)
+            except SsGovernError as error:
+                errors.append(error)
+
+    async with TaskGroup() as tasks:
+        for _ in range(min(len(listed), _WRITES_AT_ONCE)):
+            tasks.create_task(work())
+    if errors:
+        raise errors[0]

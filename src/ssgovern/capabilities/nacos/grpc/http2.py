@@ -1,0 +1,329 @@
+"""The server side of one gRPC connection: HTTP/2 frames (RFC 9113) and gRPC's message framing.
+
+Pure: bytes go in, messages come out, and output collects until the driver takes it. It knows
+nothing of Nacos. It replaces grpcio's server, which costs more per call than a whole registration
+and cannot close one connection; a Nacos session is its TCP connection.
+
+Invariants: sizes are checked before anything is stored; output respects the client's flow control
+windows; a call counts against the limit until the server ends it, even if the client has reset it.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import deque
+from enum import IntEnum
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.nacos.grpc.hpack import HeaderDecoder, literal
+from ssgovern.errors import RemoteProtocolError
+
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+
+DATA, HEADERS, _PRIORITY, _RESET, SETTINGS, _PROMISE, _PING, _GOAWAY, WINDOW, _MORE = range(10)
+END_STREAM = _ACK = 0x01
+END_HEADERS, _PADDED, _HAS_PRIORITY = 0x04, 0x08, 0x20
+_MAX_STREAMS, _INITIAL_WINDOW, _MAX_HEADER_LIST = 3, 4, 6
+_REFUSED_STREAM = 7
+
+_HEAD = struct.Struct(">IBI")
+"""Length and type, flags, stream."""
+_PREFIX = struct.Struct(">BI")
+"""Whether a message is compressed, and its length."""
+_FRAME_BYTES_MAX = 16_384
+_DEFAULT_WINDOW = 65_535
+_WINDOW_MAX = (1 << 31) - 1
+_OUR_WINDOW = 1 << 20
+_FIXED_SIZES = {_RESET: 4, _PING: 8, WINDOW: 4}
+
+# The first byte empties the table that we never use, which is valid whatever size the client set.
+_RESPONSE_HEADERS = b"\x20\x88" + literal(b"content-type", b"application/grpc")
+
+
+class CallStatus(IntEnum):
+    """The gRPC status codes in use."""
+
+    OK = 0
+    UNIMPLEMENTED = 12
+    INTERNAL = 13
+    UNAVAILABLE = 14
+
+
+_TRAILERS = {each: literal(b"grpc-status", b"%d" % each) for each in CallStatus}
+
+
+def frame(kind: int, flags: int, stream: int, payload: bytes | memoryview) -> bytes:
+    """Encode a frame."""
+    return _HEAD.pack(len(payload) << 8 | kind, flags, stream) + payload
+
+
+def framed(message: bytes) -> bytes:
+    """Prefix a gRPC message with its length."""
+    return _PREFIX.pack(0, len(message)) + message
+
+
+class GrpcCall:
+    """One HTTP/2 stream."""
+
+    __slots__ = (
+        *("has_headers", "has_input", "id", "input", "is_reset"),
+        *("output", "path", "status", "unreturned", "window"),
+    )
+
+    def __init__(self, id_: int, path: bytes, window: int) -> None:
+        self.id = id_
+        self.path = path
+        self.window = window
+        self.input = bytearray()
+        self.unreturned = 0
+        """Received bytes that were not yet added to the client's window again."""
+        self.output: deque[bytes | memoryview] | None = None
+        """Messages that wait for the client's window."""
+        self.status: CallStatus | None = None
+        """Set once the server has ended the call."""
+        self.has_input = True
+        self.has_headers = False
+        self.is_reset = False
+
+
+class CallInput(NamedTuple):
+    """A message of a call, or None when the client has ended or reset the call."""
+
+    call: GrpcCall
+    message: bytes | None
+
+
+class Http2Server:
+    """One connection. The driver must `end` every call from which it has received an input."""
+
+    def __init__(self) -> None:
+        self.buffered_bytes = 0
+        """Incomplete messages, and output that waits for a window."""
+        self._input = b""
+        self._has_preface = False
+        self._decoder = HeaderDecoder()
+        self._block: tuple[int, int, bytes] | None = None
+        """The stream, flags and start of a header block that continues."""
+        self._calls: dict[int, GrpcCall] = {}
+        self._blocked: dict[GrpcCall, None] = {}
+        self._last_id = 0
+        self._window = self._initial_window = _DEFAULT_WINDOW
+        self._unreturned = 0
+        settings = {
+            _MAX_STREAMS: limits.NACOS_CALLS_MAX,
+            _INITIAL_WINDOW: _OUR_WINDOW,
+            _MAX_HEADER_LIST: limits.NACOS_HEADER_BYTES_MAX,
+        }
+        self._output = [
+            frame(SETTINGS, 0, 0, b"".join(struct.pack(">HI", *each) for each in settings.items())),
+            frame(WINDOW, 0, 0, (_OUR_WINDOW - _DEFAULT_WINDOW).to_bytes(4)),
+        ]
+
+    def take_output(self) -> bytes:
+        """Return the bytes to send."""
+        output = b"".join(self._output)
+        self._output.clear()
+        return output
+
+    # --- receiving -------------------------------------------------------------------------
+
+    def receive(self, received: bytes) -> list[CallInput]:
+        """Consume bytes. Raises RemoteProtocolError, after which the connection is unusable."""
+        pending, at = self._input + received, 0
+        if not self._has_preface:
+            if not PREFACE.startswith(pending[: len(PREFACE)]):
+                raise RemoteProtocolError("not HTTP/2: this port speaks only gRPC")
+            self._has_preface = len(pending) >= len(PREFACE)
+            at = len(PREFACE) if self._has_preface else 0
+        inputs: list[CallInput] = []
+        while self._has_preface and len(pending) - at >= _HEAD.size:
+            first, flags, stream = _HEAD.unpack_from(pending, at)
+            if first >> 8 > _FRAME_BYTES_MAX:
+                raise RemoteProtocolError("frame too large")
+            end = at + _HEAD.size + (first >> 8)
+            if end > len(pending):
+                break
+            payload = pending[at + _HEAD.size : end]
+            self._on_frame(first & 0xFF, flags, stream & _WINDOW_MAX, payload, inputs)
+            at = end
+        self._input = pending[at:]
+        return inputs
+
+    def _on_frame(
+        self, kind: int, flags: int, stream: int, payload: bytes, inputs: list[CallInput]
+    ) -> None:
+        if self._block is not None or kind == _MORE:
+            if self._block is None or (kind, stream) != (_MORE, self._block[0]):
+                raise RemoteProtocolError("header block interrupted")
+            (_, first_flags, start), self._block = self._block, None
+            self._on_headers(first_flags | flags & END_HEADERS, stream, start + payload, inputs)
+        elif kind == DATA:
+            self._on_data(flags, stream, payload, inputs)
+        elif kind == HEADERS:
+            block = _unpadded(flags, payload)[5 if flags & _HAS_PRIORITY else 0 :]
+            self._on_headers(flags, stream, block, inputs)
+        elif kind == _PROMISE or len(payload) != _FIXED_SIZES.get(kind, len(payload)):
+            raise RemoteProtocolError(f"invalid frame of type {kind}")
+        elif kind == WINDOW:
+            self._on_window(stream, int.from_bytes(payload) & _WINDOW_MAX)
+        elif kind == _RESET:
+            self._on_reset(stream, inputs)
+        elif kind == SETTINGS and not flags & _ACK:
+            self._on_settings(payload)
+        elif kind == _PING and not flags & _ACK:
+            self._output.append(frame(_PING, _ACK, 0, payload))
+
+    def _on_headers(self, flags: int, stream: int, block: bytes, inputs: list[CallInput]) -> None:
+        if len(block) > limits.NACOS_HEADER_BYTES_MAX:
+            raise RemoteProtocolError("headers too large")
+        if not flags & END_HEADERS:
+            self._block = stream, flags, block
+            return
+        path = self._decoder.decode(block).get(b":path", b"")
+        if not stream & 1:
+            raise RemoteProtocolError("a client's streams have odd numbers")
+        if stream > self._last_id:
+            self._last_id = stream
+            if len(self._calls) >= limits.NACOS_CALLS_MAX:
+                self._output.append(frame(_RESET, 0, stream, _REFUSED_STREAM.to_bytes(4)))
+                return
+            self._calls[stream] = GrpcCall(stream, path, self._initial_window)
+        if flags & END_STREAM and (call := self._calls.get(stream)) is not None:
+            self._end_input(call, inputs)
+
+    def _on_data(self, flags: int, stream: int, payload: bytes, inputs: list[CallInput]) -> None:
+        self._unreturned = self._returned(0, self._unreturned + len(payload))
+        call = self._calls.get(stream)
+        if call is None or not call.has_input:
+            return
+        piece = _unpadded(flags, payload)
+        call.input += piece
+        self.buffered_bytes += len(piece)
+        while len(call.input) >= _PREFIX.size:
+            is_compressed, size = _PREFIX.unpack_from(call.input)
+            if is_compressed or size > limits.NACOS_MESSAGE_BYTES_MAX:
+                raise RemoteProtocolError(
+                    f"a message is compressed or longer than {limits.NACOS_MESSAGE_BYTES_MAX} bytes"
+                )
+            end = _PREFIX.size + size
+            if len(call.input) < end:
+                break
+            inputs.append(CallInput(call, bytes(call.input[_PREFIX.size : end])))
+            del call.input[:end]
+            self.buffered_bytes -= end
+        if flags & END_STREAM:
+            self._end_input(call, inputs)
+        else:
+            call.unreturned = self._returned(stream, call.unreturned + len(payload))
+
+    def _returned(self, stream: int, unreturned: int) -> int:
+        """Refill the client's window once half of it is used; return what is still used."""
+        if unreturned < _OUR_WINDOW // 2:
+            return unreturned
+        self._output.append(frame(WINDOW, 0, stream, unreturned.to_bytes(4)))
+        return 0
+
+    def _end_input(self, call: GrpcCall, inputs: list[CallInput]) -> None:
+        if call.has_input:
+            call.has_input = False
+            self._drop_input(call)
+            inputs.append(CallInput(call, None))
+
+    def _drop_input(self, call: GrpcCall) -> None:
+        self.buffered_bytes -= len(call.input)
+        call.input.clear()
+
+    def _on_reset(self, stream: int, inputs: list[CallInput]) -> None:
+        call = self._calls.get(stream)
+        if call is not None:
+            call.is_reset = True
+            self._end_input(call, inputs)
+            self.buffered_bytes -= sum(map(len, call.output or ()))
+            call.output = None
+            self._drain(call)
+
+    def _on_settings(self, payload: bytes) -> None:
+        if len(payload) % 6:
+            raise RemoteProtocolError("invalid settings")
+        window = dict(struct.iter_unpack(">HI", payload)).get(_INITIAL_WINDOW, self._initial_window)
+        if window > _WINDOW_MAX:
+            raise RemoteProtocolError("window too large")
+        for call in self._calls.values():
+            call.window += window - self._initial_window
+        self._initial_window = window
+        self._output.append(frame(SETTINGS, _ACK, 0, b""))
+        self._unblock()
+
+    def _on_window(self, stream: int, increment: int) -> None:
+        if not stream:
+            self._window = min(self._window + increment, _WINDOW_MAX)
+            self._unblock()
+        elif (call := self._calls.get(stream)) is not None:
+            call.window = min(call.window + increment, _WINDOW_MAX)
+            self._drain(call)
+
+    def _unblock(self) -> None:
+        for call in list(self._blocked):
+            self._drain(call)
+
+    # --- sending ---------------------------------------------------------------------------
+
+    def send(self, call: GrpcCall, message: bytes) -> None:
+        """Send a `framed` message, unless the call is over."""
+        if call.is_reset or call.status is not None:
+            return
+        if not call.has_headers:
+            call.has_headers = True
+            self._output.append(frame(HEADERS, END_HEADERS, call.id, _RESPONSE_HEADERS))
+        size = len(message)
+        if not call.output and size <= min(self._window, call.window, _FRAME_BYTES_MAX):
+            self._window -= size
+            call.window -= size
+            self._output.append(frame(DATA, 0, call.id, message))
+            return
+        call.output = call.output or deque()
+        call.output.append(message)
+        self.buffered_bytes += size
+        self._drain(call)
+
+    def end(self, call: GrpcCall, status: CallStatus) -> None:
+        """End a call after its messages. Only the first status counts."""
+        if call.status is None:
+            call.status = status
+            self._drain(call)
+
+    def go_away(self) -> None:
+        """Announce that the connection closes."""
+        self._output.append(frame(_GOAWAY, 0, 0, self._last_id.to_bytes(4) + bytes(4)))
+
+    def _drain(self, call: GrpcCall) -> None:
+        while call.output:
+            room = min(self._window, call.window, _FRAME_BYTES_MAX)
+            if room <= 0:
+                self._blocked[call] = None
+                return
+            rest = memoryview(call.output.popleft())
+            if len(rest) > room:
+                call.output.appendleft(rest[room:])
+            piece = rest[:room]
+            self._window -= len(piece)
+            call.window -= len(piece)
+            self.buffered_bytes -= len(piece)
+            self._output.append(frame(DATA, 0, call.id, piece))
+        self._blocked.pop(call, None)
+        if call.status is None or self._calls.pop(call.id, None) is None or call.is_reset:
+            return
+        block = (b"" if call.has_headers else _RESPONSE_HEADERS) + _TRAILERS[call.status]
+        self._output.append(frame(HEADERS, END_HEADERS | END_STREAM, call.id, block))
+        if call.has_input:
+            self._drop_input(call)
+            self._output.append(frame(_RESET, 0, call.id, bytes(4)))
+
+
+def _unpadded(flags: int, payload: bytes) -> bytes:
+    if not flags & _PADDED:
+        return payload
+    if not payload or payload[0] >= len(payload):
+        raise RemoteProtocolError("invalid padding")
+    return payload[1 : len(payload) - payload[0]]

@@ -1,0 +1,78 @@
+"""The envelope of every Nacos gRPC message: a type name, headers and a JSON body. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from google.protobuf.message import DecodeError
+
+from ssgovern.api.foreign.http import parse_json
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.grpc.http2 import framed
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.wire.handmade import varint
+
+_Field = descriptor_pb2.FieldDescriptorProto
+_MESSAGES: dict[str, dict[str, tuple[int, str]]] = {
+    "Header": {"name": (1, "string"), "value": (2, "string")},
+    "Metadata": {"type": (3, "string"), "headers": (7, "[Header"), "client_ip": (8, "string")},
+    "Body": {"value": (2, "bytes")},
+    "Payload": {"metadata": (2, "Metadata"), "body": (3, "Body")},
+}
+
+
+def _payload_class() -> Any:
+    """Build the message class in a private pool, because Nacos's own has no package name."""
+    file = descriptor_pb2.FileDescriptorProto(name="nacos.proto", syntax="proto3")
+    scalars = {"string": _Field.TYPE_STRING, "bytes": _Field.TYPE_BYTES}
+    for message_name, fields in _MESSAGES.items():
+        message = file.message_type.add(name=message_name)
+        for name, (number, kind) in fields.items():
+            message.field.add(
+                name=name,
+                number=number,
+                label=_Field.LABEL_REPEATED if kind[0] == "[" else _Field.LABEL_OPTIONAL,
+                type=scalars.get(kind, _Field.TYPE_MESSAGE),
+                type_name=None if kind in scalars else f".{kind.lstrip('[')}",
+            )
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    return message_factory.GetMessageClass(pool.FindMessageTypeByName("Payload"))
+
+
+_PAYLOAD = _payload_class()
+
+
+class Payload(NamedTuple):
+    """A received message."""
+
+    type: str
+    headers: Mapping[str, str]
+    """By lower-case name."""
+    client_ip: str
+    """The address that the client claims."""
+    body: Fields
+
+
+def read_payload(message: bytes) -> Payload:
+    """Decode a message. Raises InvalidArgumentError."""
+    try:
+        decoded = _PAYLOAD.FromString(message)
+    except DecodeError:
+        raise InvalidArgumentError("not a Nacos payload", field="body") from None
+    body = parse_json(decoded.body.value)
+    if not isinstance(body, dict):
+        raise InvalidArgumentError("the body must be a JSON object", field="body")
+    metadata = decoded.metadata
+    headers = {each.name.lower(): each.value for each in metadata.headers}
+    return Payload(metadata.type, headers, metadata.client_ip, Fields(body))
+
+
+def write_payload(type_: str, body: bytes) -> bytes:
+    """Encode a message with its gRPC prefix."""
+    name = type_.encode()
+    value = b"\x12%b%b" % (varint(len(body)), body)
+    metadata = b"\x12%c\x1a%c%b" % (len(name) + 2, len(name), name)
+    return framed(b"%b\x1a%b%b" % (metadata, varint(len(value)), value))

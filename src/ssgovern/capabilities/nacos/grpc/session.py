@@ -1,0 +1,86 @@
+"""A client that has set up its gRPC connection, and the pushes that it has not acknowledged. Pure.
+
+Invariants: at most one push per topic is in flight, and newer ones replace each other meanwhile, so
+a slow client gets the latest state and costs bounded memory; a push is repeated until it is
+acknowledged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
+
+
+class NacosPush(NamedTuple):
+    """An encoded request to clients. All receivers get the same bytes."""
+
+    request_id: str
+    message: bytes
+
+
+@dataclass(slots=True)
+class _InFlight:
+    topic: Hashable
+    push: NacosPush
+    sent_s: float
+    successor: NacosPush | None = None
+
+
+class NacosSession:
+    """The state of one connection."""
+
+    def __init__(
+        self,
+        id_: str,
+        client_version: str,
+        identity: AudienceIdentity,
+        send: Callable[[bytes], None],
+        close: Callable[[], None],
+    ) -> None:
+        self.id = id_
+        """Unique in the cluster."""
+        self.is_python = "python" in client_version.lower()
+        self.identity = identity
+        self.is_open = True
+        self.send = send
+        self.close = close
+        """Closes the connection. The client then reconnects and repeats its requests."""
+        self._by_topic: dict[Hashable, _InFlight] = {}
+        self._by_id: dict[str, _InFlight] = {}
+
+    def __repr__(self) -> str:
+        return f"<NacosSession {self.id} unacknowledged={len(self._by_id)}>"
+
+    def push(self, topic: Hashable, push: NacosPush, now_s: float) -> None:
+        """Send a push, or hold it until the topic's previous one is acknowledged."""
+        earlier = self._by_topic.get(topic)
+        if earlier is not None:
+            earlier.successor = push
+            return
+        self._by_topic[topic] = self._by_id[push.request_id] = _InFlight(topic, push, now_s)
+        self.send(push.message)
+
+    def on_acknowledged(self, request_id: str, now_s: float) -> None:
+        """Handle an acknowledgement. Only its id counts: Python clients mix up the types."""
+        done = self._by_id.get(request_id)
+        if done is not None:
+            self.forget(done.topic)
+            if done.successor is not None:
+                self.push(done.topic, done.successor, now_s)
+
+    def forget(self, topic: Hashable) -> None:
+        """Stop pushing a topic."""
+        pending = self._by_topic.pop(topic, None)
+        if pending is not None:
+            del self._by_id[pending.push.request_id]
+
+    def repeat_overdue(self, now_s: float) -> None:
+        """Send the latest push of each topic whose acknowledgement is overdue."""
+        before_s = now_s - limits.NACOS_ACKNOWLEDGE_MS / 1000.0
+        for each in [each for each in self._by_id.values() if each.sent_s <= before_s]:
+            self.forget(each.topic)
+            self.push(each.topic, each.successor or each.push, now_s)

@@ -1,0 +1,208 @@
+"""Pushes the changes of services and items to the connections that subscribed to them.
+
+Invariants: a service's changes are merged, and each push is encoded once for all subscribers of the
+same selection; every push of a service has a higher `lastRefTime` than anything sent before it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.catalogue import Followed, OnChange
+from ssgovern.api.foreign.http import json_bytes
+from ssgovern.capabilities.nacos.copies import ItemCopy
+from ssgovern.capabilities.nacos.grpc.payload import write_payload
+from ssgovern.capabilities.nacos.grpc.session import NacosPush, NacosSession
+from ssgovern.capabilities.nacos.items import READ
+from ssgovern.capabilities.nacos.listening import changed_items, open_readable
+from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.capabilities.nacos.naming import Selection
+from ssgovern.capabilities.nacos.shared import NacosParts
+from ssgovern.errors import LimitExceededError
+
+
+@dataclass(slots=True)
+class _Selected:
+    """The subscribers of one selection."""
+
+    followed: Followed
+    listener: OnChange
+    sessions: dict[NacosSession, None] = field(default_factory=dict)
+    newcomers: dict[NacosSession, None] = field(default_factory=dict)
+    """The subscribers that have had no push yet."""
+    has_changed: bool = False
+
+
+class _Listened(NamedTuple):
+    caller: Caller
+    copy: ItemCopy
+    listener: Callable[[], None]
+
+
+def item_fields(item: Spelled) -> dict[str, str]:
+    """Return an item's name as the client wrote it."""
+    tenant = {"tenant": item.namespace} if item.namespace else {}
+    return {"dataId": item.key.service, "group": item.group, **tenant}
+
+
+class NacosSubscriptions:
+    """The subscriptions of one node's connections. Requests raise `SsGovernError`s."""
+
+    def __init__(self, parts: NacosParts) -> None:
+        self._context = parts.context
+        self._copies = parts.copies
+        self._loop = asyncio.get_running_loop()
+        self._ids = itertools.count(1)
+        self._selected: dict[Selection, _Selected] = {}
+        self._services: dict[NacosSession, dict[Selection, Caller]] = {}
+        self._items: dict[NacosSession, dict[Spelled, _Listened]] = {}
+        self._due: dict[Selection, None] = {}
+        self._has_due = asyncio.Event()
+
+    def new_push(self, type_: str, fields: Mapping[str, object], more: bytes = b"") -> NacosPush:
+        """Encode a request to clients. `more` holds encoded members, each after a comma."""
+        request_id = str(next(self._ids))
+        head = json_bytes({"requestId": request_id, "headers": {}, **fields})
+        return NacosPush(request_id, write_payload(type_, b"%b%b}" % (head[:-1], more)))
+
+    # --- services --------------------------------------------------------------------------
+
+    async def subscribe(self, session: NacosSession, caller: Caller, selection: Selection) -> bytes:
+        """Subscribe to a selection and return its ServiceInfo."""
+        key, catalogue = selection.service.key, self._context.catalogue
+        self._context.check_read(caller, key)
+        followed = await catalogue.follow(key)
+        # The right may have been revoked during the wait.
+        self._context.check_read(caller, key)
+        if session.is_open:
+            mine = self._services.setdefault(session, {})
+            _check_room(mine, selection)
+            mine[selection] = caller
+            selected = self._selected.get(selection)
+            if selected is None:
+                listener = partial(self._on_change, selection)
+                selected = self._selected[selection] = _Selected(followed, listener)
+                followed.listeners[listener] = None
+            # A client that subscribes again after reconnecting ignores the response.
+            selected.sessions[session] = selected.newcomers[session] = None
+            self._make_due(selection)
+        return selection.service_info(followed.copy_of(key), catalogue.clock.now())
+
+    def unsubscribe(self, session: NacosSession, selection: Selection) -> None:
+        """End a subscription, if it exists."""
+        if self._services.get(session, {}).pop(selection, None) is None:
+            return
+        session.forget(selection)
+        selected = self._selected[selection]
+        del selected.sessions[session]
+        selected.newcomers.pop(session, None)
+        if not selected.sessions:
+            del self._selected[selection], selected.followed.listeners[selected.listener]
+
+    def _on_change(self, selection: Selection, *_change: object) -> None:
+        self._selected[selection].has_changed = True
+        self._make_due(selection)
+
+    def _make_due(self, selection: Selection) -> None:
+        self._due[selection] = None
+        self._has_due.set()
+
+    async def push_changes(self) -> None:
+        """Push the changed services, until cancelled."""
+        while True:
+            await self._has_due.wait()
+            await asyncio.sleep(limits.NACOS_MERGE_MS / 1000.0)
+            self._has_due.clear()
+            due, self._due = self._due, {}
+            for selection in due:
+                if selection in self._selected:
+                    self._push(selection, self._selected[selection])
+                    await asyncio.sleep(0)
+
+    def _push(self, selection: Selection, selected: _Selected) -> None:
+        service = selection.service
+        receivers = list(selected.sessions if selected.has_changed else selected.newcomers)
+        selected.has_changed, selected.newcomers = False, {}
+        copy = selected.followed.copy_of(service.key)
+        info = selection.service_info(copy, self._context.catalogue.clock.tick())
+        names = {
+            "namespace": service.namespace,
+            "groupName": service.group,
+            "serviceName": service.key.service,
+        }
+        push = self.new_push("NotifySubscriberRequest", names, b',"serviceInfo":' + info)
+        now_s = self._loop.time()
+        for session in receivers:
+            session.push(selection, push, now_s)
+
+    # --- items -----------------------------------------------------------------------------
+
+    async def listen(
+        self, session: NacosSession, caller: Caller, known: Mapping[Spelled, str]
+    ) -> list[Spelled]:
+        """Listen to items, given the MD5 that the client knows; return those that differ."""
+
+        def add(item: Spelled, copy: ItemCopy) -> None:
+            if session.is_open:
+                mine = self._items.setdefault(session, {})
+                _check_room(mine, item)
+                if (earlier := mine.get(item)) is not None:
+                    del earlier.copy.listeners[earlier.listener]
+                mine[item] = _Listened(caller, copy, partial(self._notify, session, item))
+                copy.listeners[mine[item].listener] = None
+
+        opened = await open_readable(self._copies, caller, known, add)
+        return await changed_items(self._copies, caller, session.identity, known, opened)
+
+    def stop_listening(self, session: NacosSession, items: Iterable[Spelled]) -> None:
+        """Stop listening to items."""
+        mine = self._items.get(session, {})
+        for item in items:
+            if (listened := mine.pop(item, None)) is not None:
+                del listened.copy.listeners[listened.listener]
+                session.forget(item)
+
+    def _notify(self, session: NacosSession, item: Spelled) -> None:
+        # The client then listens again, which compares its MD5 with the version meant for it.
+        push = self.new_push("ConfigChangeNotifyRequest", item_fields(item))
+        session.push(item, push, self._loop.time())
+
+    # --- connections -----------------------------------------------------------------------
+
+    def on_closed(self, session: NacosSession) -> None:
+        """End the subscriptions of a lost connection."""
+        for selection in list(self._services.get(session, ())):
+            self.unsubscribe(session, selection)
+        self.stop_listening(session, list(self._items.get(session, ())))
+        self._services.pop(session, None)
+        self._items.pop(session, None)
+
+    def check_rights(self, session: NacosSession) -> None:
+        """Raise if a connection has lost the right to one of its subscriptions."""
+        for selection, caller in self._services.get(session, {}).items():
+            self._context.check_read(caller, selection.service.key)
+        for item, listened in self._items.get(session, {}).items():
+            self._context.access.check(listened.caller.principal, READ, *item.key)
+
+    def close_unfed(self) -> None:
+        """Close the connections whose service is no longer fed, so that they subscribe again."""
+        failed = [each for each in self._selected.values() if each.followed.watch.error is not None]
+        for session in [session for each in failed for session in each.sessions]:
+            session.close()
+
+
+def _check_room(
+    subscribed: Mapping[Selection, object] | Mapping[Spelled, object], new: object
+) -> None:
+    most = limits.NACOS_SUBSCRIPTIONS_MAX
+    if len(subscribed) >= most and new not in subscribed:
+        raise LimitExceededError(
+            f"a connection may have {most} subscriptions: use more clients", limit=most
+        )

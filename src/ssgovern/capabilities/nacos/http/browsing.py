@@ -1,0 +1,164 @@
+"""The HTTP handlers that search items and show their history, as scripts and tools do.
+
+They read from the primaries. Invariants: a listing has only the items that the caller may read, and
+never the content of a secret.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TypeVar
+
+from ssgovern import limits
+from ssgovern.api.foreign.http import Response
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.nacos.http.call import NacosCall
+from ssgovern.capabilities.nacos.items import APP_LABEL, KEY_LABEL, READ, TAGS_LABEL, md5_of
+from ssgovern.capabilities.nacos.names import Spelled, our_group, their_group
+from ssgovern.errors import LimitExceededError, NotFoundError
+from ssgovern.model import ServiceKey
+
+T = TypeVar("T")
+
+_TIMEOUT_S = limits.HTTP_FORWARD_MS / 1000.0
+
+
+def matches(pattern: str, name: str) -> bool:
+    """Whether a name matches a pattern in which `*` stands for any text."""
+    first, *rest = pattern.split("*")
+    if not rest or not name.startswith(first):
+        return name == pattern
+    at = len(first)
+    for piece in rest[:-1]:
+        at = name.find(piece, at)
+        if at < 0:
+            return False
+        at += len(piece)
+    return name[at:].endswith(rest[-1])
+
+
+def _described(item: Spelled, version: ConfigVersion) -> dict[str, object]:
+    content = version.content
+    return {
+        "id": str(version.version),
+        "dataId": item.key.service,
+        "group": item.group,
+        "tenant": item.namespace,
+        "content": (content or b"").decode(errors="replace"),
+        "md5": "" if content is None else md5_of(content),
+        "type": version.type,
+        "appName": version.labels.get(APP_LABEL, ""),
+        "encryptedDataKey": version.labels.get(KEY_LABEL, ""),
+    }
+
+
+def _page_of(call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Sequence[T]]:
+    size = min(call.fields.whole("pageSize", 0) or 100, limits.NACOS_PAGE_MAX)
+    number = call.fields.whole("pageNo", 0) or 1
+    head: dict[str, object] = {
+        "totalCount": len(rows),
+        "pageNumber": number,
+        "pagesAvailable": -(-len(rows) // size),
+    }
+    return head, rows[(number - 1) * size : number * size]
+
+
+# --- items --------------------------------------------------------------------------------
+
+
+async def _listed(call: NacosCall) -> list[tuple[Spelled, ConfigVersion]]:
+    """Return the readable items that match the request's dataId, group and appName."""
+    namespace, fields = call.namespace, call.fields
+    reach = call.parts.context.access.reach(call.caller.principal, READ)
+    pattern, groups = fields.text("dataId") or "*", fields.text("group") or "*"
+    configuration = await call.parts.items.configuration(namespace)
+    named = [our_group(groups)]
+    if "*" in groups:
+        existing = await configuration.groups(timeout=_TIMEOUT_S)
+        named = [each for each in existing if matches(groups, their_group(each))]
+    found = []
+    for group in named:
+        prefix = pattern.partition("*")[0]
+        for each in await configuration.items(prefix, group=group, timeout=_TIMEOUT_S):
+            key = ServiceKey(namespace, group, each.name)
+            is_of_app = fields.text("appName") in ("", each.version.labels.get(APP_LABEL))
+            if is_of_app and matches(pattern, each.name) and (reach is None or reach.matches(key)):
+                item = Spelled(key, call.written_namespace, their_group(group))
+                found.append((item, each.version))
+    return found
+
+
+async def search(call: NacosCall) -> Response:
+    """Return a page of matching items with their contents."""
+    head, page = _page_of(call, await _listed(call))
+    most = limits.NACOS_PAGE_BYTES_MAX
+    if sum(version.size_bytes for _, version in page) > most:
+        raise LimitExceededError(f"the page exceeds {most} bytes: lower pageSize", limit=most)
+    rows = []
+    for item, listed in page:
+        read = call.parts.items.read
+        version = listed if listed.secret else await read(call.caller, item.key, listed.version)
+        rows.append(_described(item, version))
+    return call.json({**head, "pageItems": rows})
+
+
+async def names(call: NacosCall) -> Response:
+    """Return a namespace's items without their contents."""
+    return call.json([_described(*each) for each in await _listed(call)])
+
+
+async def details(call: NacosCall) -> Response:
+    """Return an item's present version with its attributes."""
+    item = call.item()
+    version = await call.parts.items.read(call.caller, item.key)
+    more = {
+        "desc": version.description,
+        "configTags": version.labels.get(TAGS_LABEL, ""),
+        "createUser": version.author,
+        "modifyTime": version.published_at_ms,
+    }
+    return call.json(_described(item, version) | more)
+
+
+async def beta(call: NacosCall) -> Response:
+    """Return an item's version on trial."""
+    item = call.item()
+    version = await call.parts.items.trial(call.caller, item.key)
+    answer: dict[str, object] = {"code": 200, "message": "query beta ok"}
+    if version is not None and version.audience is not None:
+        answer["data"] = {**_described(item, version), "betaIps": ",".join(version.audience.names)}
+    return call.json(answer)
+
+
+# --- history ------------------------------------------------------------------------------
+
+
+def _entry(item: Spelled, version: ConfigVersion) -> dict[str, object]:
+    time = version.published_at.isoformat(timespec="milliseconds")
+    return _described(item, version) | {
+        "lastId": -1,
+        "srcIp": "",
+        "srcUser": version.author,
+        "opType": "D" if version.deleted else "I" if version.version == 1 else "U",
+        "publishType": "formal" if version.audience is None else "gray",
+        "createdTime": time,
+        "lastModifiedTime": time,
+    }
+
+
+async def history(call: NacosCall) -> Response:
+    """Return the version `nid` with its content, or else a page of versions, newest first."""
+    item, items = call.item(), call.parts.items
+    if number := call.fields.whole("nid", 0):
+        return call.json(_entry(item, await items.read(call.caller, item.key, number)))
+    head, page = _page_of(call, await items.history(call.caller, item.key))
+    return call.json({**head, "pageItems": [_entry(item, each) for each in page]})
+
+
+async def previous(call: NacosCall) -> Response:
+    """Return the version that was published to all clients before the newest such version."""
+    item, items = call.item(), call.parts.items
+    versions = [each for each in await items.history(call.caller, item.key) if not each.audience]
+    if len(versions) < 2:
+        raise NotFoundError(f"{item.key.service} has no earlier version", name=item.key.service)
+    return call.json(_entry(item, await items.read(call.caller, item.key, versions[1].version)))

@@ -1,0 +1,68 @@
+"""An authenticated HTTP request, and the response formats of the three API versions."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, TypeAlias
+
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.http import JSON, Request, Response, json_bytes, text_response
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.capabilities.nacos.shared import NacosParts
+
+NO_RESOURCE, NO_INSTANCE, NO_SERVICE = 20004, 21003, 21008
+"""Error codes of versions 2 and 3."""
+
+
+class NacosCall(NamedTuple):
+    """One request."""
+
+    parts: NacosParts
+    request: Request
+    caller: Caller
+    fields: Fields
+    """The parameters of the query and the form."""
+    version: int
+
+    @property
+    def written_namespace(self) -> str:
+        """The namespace as the client wrote it."""
+        return self.fields.text("namespaceId", "tenant")
+
+    @property
+    def namespace(self) -> str:
+        """Our name of the namespace."""
+        return self.parts.names.namespace(self.written_namespace)
+
+    def service(self) -> Spelled:
+        """Return the service that the request names. Raises InvalidArgumentError."""
+        group, name = self.fields.text("groupName"), self.fields.required("serviceName")
+        return self.parts.names.service(self.written_namespace, group, name)
+
+    def item(self) -> Spelled:
+        """Return the item that the request names. Raises InvalidArgumentError."""
+        group, name = self.fields.required("group", "groupName"), self.fields.required("dataId")
+        return self.parts.names.item(self.written_namespace, group, name)
+
+    def encoded(self, body: bytes) -> Response:
+        """Return JSON, inside the envelope of versions 2 and 3."""
+        if self.version > 1:
+            body = b'{"code":0,"message":"success","data":%b}' % body
+        return Response(200, body, JSON)
+
+    def json(self, value: object) -> Response:
+        """Like `encoded`, for a value."""
+        return self.encoded(json_bytes(value))
+
+    def ok(self) -> Response:
+        """Return the response to a change of a service."""
+        return text_response("ok") if self.version == 1 else self.json("ok")
+
+
+NacosHandler: TypeAlias = Callable[[NacosCall], Awaitable[Response]]
+
+
+def coded(status: int, code: int, message: str, detail: str) -> Response:
+    """Return an error of versions 2 and 3."""
+    return Response(status, json_bytes({"code": code, "message": message, "data": detail}), JSON)

@@ -1,0 +1,151 @@
+"""The HTTP handlers that read, publish and listen to configuration items."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from functools import partial
+from urllib.parse import quote
+
+from ssgovern import limits
+from ssgovern.api.foreign.http import TEXT, Response, text_response
+from ssgovern.capabilities.nacos.copies import ItemCopy, identity_of
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.http import browsing
+from ssgovern.capabilities.nacos.http.call import NO_RESOURCE, NacosCall, coded
+from ssgovern.capabilities.nacos.items import KEY_LABEL, READ, md5_of, read_publication
+from ssgovern.capabilities.nacos.listening import changed_items, open_readable
+from ssgovern.capabilities.nacos.names import NacosNames, Spelled
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
+from ssgovern.model import ServiceKey
+
+_WORD, _LINE = "\x02", "\x01"
+_EARLY_MS = 500
+"""A long poll ends this much before the client's timeout."""
+_NO_CACHE = {"cache-control": "no-cache,no-store"}
+
+
+async def read(call: NacosCall) -> Response:
+    """Return the version of an item that the client uses. Parameters select other reads."""
+    fields = call.fields
+    if call.version == 1 and fields.has("search"):
+        return await browsing.search(call)
+    if call.version == 1 and fields.text("show") == "all":
+        return await browsing.details(call)
+    if call.version == 1 and fields.flag("beta", default=False):
+        return await browsing.beta(call)
+    identity = identity_of(call.caller.address)
+    try:
+        version, content = await call.parts.copies.read(call.caller, call.item().key, identity)
+    except NotFoundError as error:
+        if call.version < 3:
+            raise
+        return coded(200, NO_RESOURCE, "resource not found", error.message)
+    data_key, is_beta = version.labels.get(KEY_LABEL, ""), version.audience is not None
+    if call.version == 1:
+        headers = {"content-md5": md5_of(content), "config-type": version.type, **_NO_CACHE}
+        headers["last-modified"] = version.published_at.strftime("%a, %d %b %Y %H:%M:%S GMT")
+        if data_key:
+            headers["encrypted-data-key"] = quote(data_key, safe="+/=")
+        if is_beta:
+            headers["isbeta"] = "true"
+        return Response(200, content, TEXT, headers)
+    text = content.decode(errors="replace")
+    if call.version == 2:
+        return call.json(text)
+    return call.json(
+        {
+            "content": text,
+            "md5": md5_of(content),
+            "contentType": version.type,
+            "lastModified": version.published_at_ms,
+            "encryptedDataKey": data_key,
+            "beta": is_beta,
+        }
+    )
+
+
+async def publish(call: NacosCall) -> Response:
+    """Publish a version."""
+    key, headers = call.item().key, call.request.headers
+    in_headers = {name: headers.get(name.lower()) for name in ("casMd5", "betaIps")}
+    wanted = read_publication(Fields({**in_headers, **call.fields.values}))
+    return await _changed(call, key, await call.parts.items.publish(call.caller, key, wanted))
+
+
+async def delete(call: NacosCall) -> Response:
+    """Delete an item or, with `beta=true`, end its trial."""
+    key, items = call.item().key, call.parts.items
+    if call.fields.has("tag"):
+        raise InvalidArgumentError("releases by tag are not supported", field="tag")
+    if not call.fields.flag("beta", default=False):
+        return await _changed(call, key, await items.delete(call.caller, key))
+    await call.parts.copies.note_write(key, await items.abandon_trial(call.caller, key))
+    return call._replace(version=1).json({"code": 200, "message": "stop beta ok", "data": True})
+
+
+async def _changed(call: NacosCall, key: ServiceKey, revision: int) -> Response:
+    await call.parts.copies.note_write(key, revision)
+    return call.json(value=True)
+
+
+# --- long polling -------------------------------------------------------------------------
+
+
+def read_listened(names: NacosNames, text: str) -> dict[Spelled, str]:
+    """Return the MD5 of each item in `Listening-Configs`. Raises InvalidArgumentError."""
+    most = limits.NACOS_SUBSCRIPTIONS_MAX
+    if text.count(_LINE) > most:
+        raise LimitExceededError(f"listen to at most {most} items in one request", limit=most)
+    known = {}
+    for line in filter(None, text.split(_LINE)):
+        words = line.split(_WORD, 4)
+        if len(words) not in (3, 4):
+            raise InvalidArgumentError(
+                "each entry needs a dataId, a group, an MD5 and optionally a tenant",
+                field="Listening-Configs",
+            )
+        name, group, md5, *tenant = words
+        known[names.item("".join(tenant), group, name)] = md5
+    return known
+
+
+async def listen(call: NacosCall) -> Response:
+    """Return the items whose MD5 differs from the client's, waiting for a change if asked to."""
+    parts, caller, headers = call.parts, call.caller, Fields(call.request.headers)
+    known = read_listened(parts.names, call.fields.required("Listening-Configs"))
+    wait_ms = min(headers.whole("long-pulling-timeout", 0), 2 * limits.HTTP_WAIT_MS) - _EARLY_MS
+    if headers.flag("long-pulling-timeout-no-hangup", default=False):
+        wait_ms = 0
+    until_s = asyncio.get_running_loop().time() + wait_ms / 1000.0
+    compare = partial(changed_items, parts.copies, caller, identity_of(caller.address), known)
+    woken = asyncio.Event()
+    opened: dict[Spelled, ItemCopy] = {}
+
+    def add(item: Spelled, copy: ItemCopy) -> None:
+        opened[item] = copy
+        copy.listeners[woken.set] = None
+
+    def check() -> None:
+        for item in opened:
+            parts.context.access.check(caller.principal, READ, *item.key)
+
+    try:
+        await open_readable(parts.copies, caller, known, add)
+        changed = await compare(opened)
+        if not changed and wait_ms > 0:
+            async with call.request.waiting(wait_ms, check):
+                with suppress(TimeoutError):
+                    async with asyncio.timeout_at(until_s):
+                        while not changed:
+                            await woken.wait()
+                            woken.clear()
+                            changed = await compare(opened)
+    finally:
+        for copy in opened.values():
+            copy.listeners.pop(woken.set, None)
+    lines = (
+        _WORD.join(filter(None, (each.key.service, each.group, each.namespace))) + _LINE
+        for each in changed
+    )
+    return text_response(quote("".join(lines), safe=""))._replace(headers=_NO_CACHE)

@@ -1,0 +1,174 @@
+"""The table of HTTP routes, log-in, and the errors of each API version.
+
+Invariant: only the log-in and the health routes work without credentials.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from http import HTTPStatus
+
+from ssgovern import limits
+from ssgovern.api.foreign.http import (
+    JSON,
+    Dialect,
+    Request,
+    Response,
+    Router,
+    json_bytes,
+    parse_pairs,
+    text_response,
+)
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.http import browsing, configs, services
+from ssgovern.capabilities.nacos.http.call import (
+    NO_INSTANCE,
+    NO_RESOURCE,
+    NO_SERVICE,
+    NacosCall,
+    NacosHandler,
+    coded,
+)
+from ssgovern.capabilities.nacos.shared import NacosParts
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+
+_TICKET_S = 18_000
+_OPEN_TICKET_S = 60
+"""While access control is off, so that clients log in again soon after it is switched on."""
+
+_NAMING: tuple[tuple[str, str, NacosHandler], ...] = (
+    ("POST", "instance", services.register),
+    ("DELETE", "instance", services.deregister),
+    ("PUT PATCH", "instance", services.update),
+    ("GET", "instance", services.instance),
+    ("PUT", "instance/beat", services.beat),
+    ("GET", "instance/list", services.instances),
+    ("PUT DELETE", "instance/metadata/batch", services.change_metadata),
+    ("PUT", "health/instance", services.set_health),
+    ("GET", "service/list", services.services),
+    ("GET", "service", services.service),
+    ("POST PUT", "service", services.declare_service),
+    ("DELETE", "service", services.delete_service),
+)
+_ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
+    *((methods, f"v{n}/ns/{path}", handle) for methods, path, handle in _NAMING for n in (1, 2)),
+    ("GET", "v1/ns/catalog/instances", services.all_instances),
+    ("GET", "v1/cs/configs", configs.read),
+    ("POST", "v1/cs/configs", configs.publish),
+    ("DELETE", "v1/cs/configs", configs.delete),
+    ("POST", "v1/cs/configs/listener", configs.listen),
+    ("GET", "v1/cs/history", browsing.history),
+    ("GET", "v1/cs/history/previous", browsing.previous),
+    ("GET", "v1/cs/history/configs", browsing.names),
+    ("GET", "v2/cs/config", configs.read),
+    ("POST", "v2/cs/config", configs.publish),
+    ("DELETE", "v2/cs/config", configs.delete),
+    ("GET", "v2/cs/history", browsing.history),
+    ("GET", "v2/cs/history/list", browsing.history),
+    ("GET", "v2/cs/history/previous", browsing.previous),
+    ("GET", "v2/cs/history/configs", browsing.names),
+    ("POST", "v3/client/ns/instance", services.register),
+    ("DELETE", "v3/client/ns/instance", services.deregister),
+    ("GET", "v3/client/ns/instance/list", services.instances),
+    ("GET", "v3/client/cs/config", configs.read),
+    ("POST", "v3/admin/cs/config", configs.publish),
+    ("DELETE", "v3/admin/cs/config", configs.delete),
+    ("PUT", "v3/admin/ns/instance", services.update),
+)
+_LOG_IN = ("v1/auth/login", "v1/auth/users/login", "v3/auth/user/login")
+_CODES = {
+    HTTPStatus.BAD_REQUEST: (20002, "parameter validate error"),
+    HTTPStatus.FORBIDDEN: (10001, "access denied"),
+    HTTPStatus.NOT_FOUND: (NO_RESOURCE, "resource not found"),
+    HTTPStatus.CONFLICT: (20005, "resource conflict"),
+}
+
+
+def dialect_of(parts: NacosParts) -> Dialect:
+    """Return the routes of one port."""
+    router = Router()
+    for methods, path, handle in _ROUTES:
+        router.add(methods, f"/nacos/{path}", partial(_authenticated, parts, handle, int(path[1])))
+    for path in _LOG_IN:
+        router.add("POST", f"/nacos/{path}", partial(_log_in, parts))
+    router.add("GET", "/nacos/v1/ns/operator/metrics", partial(_status, parts))
+    router.add("GET", "/nacos/v1/console/health/liveness", _liveness)
+    router.add("GET", "/nacos/v1/console/health/readiness", partial(_readiness, parts))
+    return Dialect(router, _rejection, _body_bytes_max)
+
+
+def _body_bytes_max(method: str, path: str) -> int:
+    is_long = method == "POST" and "/cs/config" in path
+    return limits.HTTP_CONFIG_BODY_BYTES_MAX if is_long else limits.HTTP_BODY_BYTES_MAX
+
+
+def _fields_of(request: Request) -> Fields:
+    """Merge the query and the form. The media type is ignored, because clients send any."""
+    if not request.body:
+        return Fields(request.query)
+    if request.headers.get("content-type", "").startswith("multipart/"):
+        raise InvalidArgumentError("send the form URL-encoded, not as multipart", field="body")
+    return Fields(dict(reversed(parse_pairs(request.body))) | request.query)
+
+
+async def _authenticated(
+    parts: NacosParts, handle: NacosHandler, version: int, request: Request
+) -> Response:
+    fields, headers, callers = _fields_of(request), request.headers, parts.context.callers
+    if token := fields.text("accessToken") or headers.get("accesstoken", ""):
+        caller = callers.by_token(token, request.address)
+    elif password := fields.text("password"):
+        caller = await callers.by_password(fields.text("username"), password, request.address)
+    else:
+        caller = await callers.by_header(headers.get("authorization", ""), request.address)
+    return await handle(NacosCall(parts, request, caller, fields, version))
+
+
+async def _log_in(parts: NacosParts, request: Request) -> Response:
+    fields, context = _fields_of(request), parts.context
+    user, password = fields.text("username"), fields.text("password")
+    ttl_s = _TICKET_S if context.access.enforced else _OPEN_TICKET_S
+    ticket = await context.callers.log_in(user, password, request.address, ttl_s * 1000)
+    principal = context.callers.by_token(ticket, request.address).principal
+    answer = {
+        "accessToken": ticket,
+        "tokenTtl": ttl_s,
+        "globalAdmin": principal is None or "admin" in principal.everywhere,
+        "username": user,
+    }
+    return Response(200, json_bytes(answer), JSON, {"cache-control": "no-store"})
+
+
+async def _status(parts: NacosParts, _request: Request) -> Response:
+    status = "DOWN" if parts.context.backend.not_ready() else "UP"
+    return Response(200, json_bytes({"status": status}), JSON)
+
+
+async def _liveness(_request: Request) -> Response:
+    return text_response("OK")
+
+
+async def _readiness(parts: NacosParts, _request: Request) -> Response:
+    reason = parts.context.backend.not_ready()
+    return text_response(reason or "OK", 503 if reason else 200)
+
+
+def _rejection(request: Request, status: int, error: SsGovernError | None) -> Response:
+    if status == HTTPStatus.UNAUTHORIZED:
+        # Clients log in again after 403.
+        status = HTTPStatus.FORBIDDEN
+    elif status == HTTPStatus.MISDIRECTED_REQUEST or status > HTTPStatus.SERVICE_UNAVAILABLE:
+        # Clients try their next server only after 500, 502 and 503.
+        status = HTTPStatus.SERVICE_UNAVAILABLE
+    detail = "ss-govern does not serve this route" if error is None else error.message
+    if "/v2/" not in request.raw_path and "/v3/" not in request.raw_path:
+        return text_response(detail, status)
+    code, message = _CODES.get(HTTPStatus(status), (30000, "server error"))
+    fields = {} if error is None else error.fields
+    if "missing" in fields:
+        code, message = 10000, "parameter missing"
+    elif code == NO_RESOURCE and "instance_id" in fields:
+        code, message = NO_INSTANCE, "instance not found"
+    elif code == NO_RESOURCE and "service" in fields:
+        code, message = NO_SERVICE, "service not exist"
+    return coded(status, code, message, detail)

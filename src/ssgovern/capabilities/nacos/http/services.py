@@ -1,0 +1,183 @@
+"""The HTTP handlers for instances and services."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from ssgovern import limits
+from ssgovern.api.foreign.http import Response
+from ssgovern.capabilities.nacos import document
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.http.call import NO_INSTANCE, NacosCall, coded
+from ssgovern.capabilities.nacos.names import PUBLIC
+from ssgovern.capabilities.nacos.naming import no_instance, requested_change, selection_of
+from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.wire.pb import model_pb2, native_pb2
+
+_BEAT_OK, _BEAT_UNKNOWN = 10200, 20404
+
+
+async def register(call: NacosCall) -> Response:
+    """Register an instance. In version 3, this route also receives beats."""
+    fields, key, naming = call.fields, call.service().key, call.parts.naming
+    if not fields.flag("heartBeat", default=False):
+        is_ephemeral = fields.flag("ephemeral", default=True)
+        await naming.register(call.caller, key, fields, is_ephemeral=is_ephemeral)
+    elif not await naming.beat(
+        call.caller, key, fields, document.beating_of(fields.pairs("metadata"))
+    ):
+        return coded(200, NO_INSTANCE, "instance not found", "register the instance again")
+    return call.ok()
+
+
+async def deregister(call: NacosCall) -> Response:
+    """Remove an instance."""
+    await call.parts.naming.deregister(call.caller, call.service().key, call.fields)
+    return call.ok()
+
+
+async def beat(call: NacosCall) -> Response:
+    """Renew an instance. A beat that describes its instance also registers it."""
+    key, naming = call.service().key, call.parts.naming
+    described = call.fields.inner("beat")
+    fields = Fields({**call.fields.values, **described.values})
+    beating = document.beating_of(fields.pairs("metadata"))
+    # A persistent instance needs no beats, and must not become ephemeral through one.
+    is_known = not fields.flag("ephemeral", default=True)
+    is_known = is_known or await naming.beat(call.caller, key, fields, beating)
+    if not is_known and described.values:
+        await naming.register(call.caller, key, fields, is_ephemeral=True)
+        is_known = True
+    answer = {
+        "clientBeatInterval": beating.interval_ms,
+        "code": _BEAT_OK if is_known else _BEAT_UNKNOWN,
+        # A light beat has no metadata, and so would lose times that are not the usual ones.
+        "lightBeatEnabled": beating == document.Beating(),
+    }
+    return call._replace(version=1).json(answer)
+
+
+async def update(call: NacosCall) -> Response:
+    """Enable or disable an instance, or change its weight or metadata."""
+    address, change_of = document.address_in(call.fields), partial(requested_change, call.fields)
+    await call.parts.naming.change(call.caller, call.service().key, address, change_of)
+    return call.ok()
+
+
+async def set_health(call: NacosCall) -> Response:
+    """Set the health of an instance."""
+    call.fields.required("healthy")
+    is_healthy = call.fields.flag("healthy", default=True)
+    status = model_pb2.STATUS_UP if is_healthy else model_pb2.STATUS_DOWN
+    change = native_pb2.InstanceChange(status=status)
+    address = document.address_in(call.fields)
+    await call.parts.naming.change(call.caller, call.service().key, address, lambda _: change)
+    return call.ok()
+
+
+async def change_metadata(call: NacosCall) -> Response:
+    """Set or, with DELETE, remove metadata of the listed instances; by default of all."""
+    key, parts = call.service().key, call.parts
+    pairs = call.fields.pairs("metadata")
+    listed = call.fields.each("instances", limits.NACOS_BATCH_MAX)
+    addresses = dict.fromkeys(map(document.address_in, listed))
+    change = native_pb2.InstanceChange(metadata_set=pairs)
+    if call.request.method == "DELETE":
+        change = native_pb2.InstanceChange(metadata_remove=list(pairs))
+    parts.context.access.check(call.caller.principal, "write", *key)
+    updated = []
+    for each in (await parts.context.catalogue.service(key)).messages():
+        if not addresses or (each.host, each.port) in addresses:
+            await parts.naming.change_one(call.caller, key, each, lambda _: change)
+            kind = "ephemeral" if document.is_ephemeral(each) else "persist"
+            updated.append(f"{each.host}:{each.port}:unknown:{document.cluster_of(each)}:{kind}")
+    return call.json({"updated": updated})
+
+
+async def instance(call: NacosCall) -> Response:
+    """Return one instance, even if it is disabled."""
+    service, address = call.service(), document.address_in(call.fields)
+    found = await call.parts.naming.instances_at(call.caller, "read", service.key, address)
+    if not found:
+        raise no_instance(service.key, address)
+    return call.json({**document.write_instance(service, found[0]), "service": service.grouped})
+
+
+async def instances(call: NacosCall) -> Response:
+    """Return the enabled instances of a service."""
+    fields, naming = call.fields, call.parts.naming
+    selection = selection_of(
+        call.service(),
+        fields.text("clusters", "clusterName"),
+        healthy_only=fields.flag("healthyOnly", default=False),
+    )
+    if call.version == 3:
+        copy = await naming.copy_of(call.caller, selection.service.key)
+        return call.encoded(selection.hosts(copy))
+    return call.encoded(await naming.service_info(call.caller, selection, is_http=True))
+
+
+async def all_instances(call: NacosCall) -> Response:
+    """Return a page of a service's instances, with the disabled ones."""
+    service, cluster = call.service(), call.fields.text("clusterName")
+    size = call.fields.whole("pageSize", 20)
+    start = max(call.fields.whole("pageNo", 1) - 1, 0) * size
+    found = (await call.parts.naming.copy_of(call.caller, service.key)).messages()
+    found = [each for each in found if cluster in ("", document.cluster_of(each))]
+    page = [document.write_instance(service, each) for each in found[start : start + size]]
+    return call.json({"count": len(found), "list": page})
+
+
+async def services(call: NacosCall) -> Response:
+    """Return a page of the names of a group's services."""
+    count, names = await call.parts.naming.services(call.caller, call.namespace, call.fields)
+    return call.json({"count": count, "doms" if call.version == 1 else "services": names})
+
+
+async def service(call: NacosCall) -> Response:
+    """Describe a service that has instances."""
+    named = call.service()
+    found = (await call.parts.naming.copy_of(call.caller, named.key)).messages()
+    if not found:
+        raise NotFoundError(f"service {named.grouped} has no instances", service=named.key.service)
+    clusters = {
+        name: {"name": name, "clusterName": name, "healthChecker": {"type": "NONE"}, "metadata": {}}
+        for name in sorted(map(document.cluster_of, found))
+    }
+    namespace = call.written_namespace or PUBLIC
+    described: dict[str, object] = {
+        "groupName": named.group,
+        "protectThreshold": 0.0,
+        "metadata": {},
+        "selector": {"type": "none"},
+    }
+    if call.version == 1:
+        described |= {"namespaceId": namespace, "name": named.key.service}
+        return call.json({**described, "clusters": list(clusters.values())})
+    described |= {"namespace": namespace, "serviceName": named.key.service}
+    is_ephemeral = all(map(document.is_ephemeral, found))
+    return call.json({**described, "clusterMap": clusters, "ephemeral": is_ephemeral})
+
+
+async def declare_service(call: NacosCall) -> Response:
+    """Accept a service without settings: here, a service exists through its instances."""
+    fields = call.fields
+    call.parts.context.access.check(call.caller.principal, "register", *call.service().key)
+    selects = fields.inner("selector").text("type") not in ("", "none")
+    if fields.number("protectThreshold", 0.0) or fields.pairs("metadata") or selects:
+        raise InvalidArgumentError(
+            "ss-govern keeps no protectThreshold, metadata or selector for a service: omit them",
+            field="protectThreshold",
+        )
+    return call.ok()
+
+
+async def delete_service(call: NacosCall) -> Response:
+    """Confirm that a service has no instances, and so does not exist."""
+    named, context = call.service(), call.parts.context
+    context.access.check(call.caller.principal, "register", *named.key)
+    if not (await context.catalogue.service(named.key)).is_empty:
+        raise InvalidArgumentError(
+            f"service {named.grouped} is not empty: deregister its instances", field="serviceName"
+        )
+    return call.ok()

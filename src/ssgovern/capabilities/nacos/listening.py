@@ -1,0 +1,55 @@
+"""Compares the items that a client listens to with the node's copies, for both ports.
+
+Invariant: an item that the client may not read never counts as changed, so it does not keep the
+client from following its other items.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.capabilities.configuration.sdk.audience import AudienceIdentity
+from ssgovern.capabilities.nacos.copies import ItemCopies, ItemCopy
+from ssgovern.capabilities.nacos.names import Spelled
+from ssgovern.errors import PermissionDeniedError
+
+
+async def open_readable(
+    copies: ItemCopies,
+    caller: Caller,
+    known: Mapping[Spelled, str],
+    listen: Callable[[Spelled, ItemCopy], None],
+) -> dict[Spelled, ItemCopy]:
+    """Call `listen` for each readable item. Raises PermissionDeniedError if there is none."""
+    found: dict[Spelled, ItemCopy] = {}
+    denied = None
+    for item in known:
+        try:
+            found[item] = await copies.open(caller, item.key)
+        except PermissionDeniedError as error:
+            denied = error
+        else:
+            listen(item, found[item])
+    if denied is not None and not found:
+        raise denied
+    return found
+
+
+async def changed_items(
+    copies: ItemCopies,
+    caller: Caller,
+    identity: AudienceIdentity,
+    known: Mapping[Spelled, str],
+    opened: Mapping[Spelled, ItemCopy],
+) -> list[Spelled]:
+    """Return the opened items whose MD5 differs from the one that the client knows."""
+    changed = []
+    for item, copy in opened.items():
+        try:
+            if await copies.md5(caller, copy, identity) != known[item]:
+                changed.append(item)
+        except PermissionDeniedError:
+            # The item is secret. The client gets this error when it reads the item.
+            continue
+    return changed

@@ -1,0 +1,59 @@
+"""Maps Nacos's names of namespaces, groups, services and items to ours. Pure.
+
+Invariant: a client gets its own spelling back, because that is the key of its cache.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
+
+PUBLIC = "public"
+NACOS_GROUP = "DEFAULT_GROUP"
+
+
+class Spelled(NamedTuple):
+    """A service or an item: our key, and the namespace and group as the client wrote them."""
+
+    key: ServiceKey
+    namespace: str
+    group: str
+
+    @property
+    def grouped(self) -> str:
+        """`GROUP@@SERVICE`."""
+        return f"{self.group}@@{self.key.service}"
+
+
+class NacosNames(NamedTuple):
+    """The mapping of one port. Methods that return a name raise InvalidArgumentError."""
+
+    public: str
+    """Our namespace for Nacos's `public`."""
+
+    def namespace(self, written: str) -> str:
+        """Return our name of a namespace."""
+        return self.public if written in ("", PUBLIC) else written
+
+    def item(self, namespace: str, group: str, name: str) -> Spelled:
+        """Return the name of a configuration item."""
+        key = valid_key(self.namespace(namespace), our_group(group), name)
+        return Spelled(key, namespace, group or NACOS_GROUP)
+
+    def service(self, namespace: str, group: str, name: str) -> Spelled:
+        """Return the name of a service. A group inside `name` wins over the parameter."""
+        inner_group, joint, service = name.partition("@@")
+        if joint:
+            group, name = inner_group, service
+        return self.item(namespace, group, name)
+
+
+def our_group(written: str) -> str:
+    """Return our name of a group."""
+    return DEFAULT_GROUP if written in ("", NACOS_GROUP) else written
+
+
+def their_group(group: str) -> str:
+    """Return Nacos's name of one of our groups."""
+    return NACOS_GROUP if group == DEFAULT_GROUP else group

@@ -1,0 +1,205 @@
+"""Reads and changes services for both ports. Instances of connections are in `grpc.holdings`.
+
+Invariant: Nacos names an instance by its address, so requests reach the instances of every
+protocol, whatever their ids.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.catalogue import ServiceCopy
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.http import json_bytes
+from ssgovern.api.foreign.keeper import LeaseName, Lifetime
+from ssgovern.capabilities.nacos import document
+from ssgovern.capabilities.nacos.fields import Fields
+from ssgovern.capabilities.nacos.names import Spelled, our_group
+from ssgovern.client.operating.listing import list_services
+from ssgovern.errors import NotFoundError
+from ssgovern.model import ServiceKey, check_name
+from ssgovern.model.instance import instance_id
+from ssgovern.wire.pb import model_pb2, native_pb2
+
+_POLL_MS = 1_000
+"""How often HTTP clients reread a list. They get no UDP pushes."""
+_RESYNC_MS = 10_000
+
+ChangeOf = Callable[[model_pb2.Instance], native_pb2.InstanceChange]
+
+
+class Selection(NamedTuple):
+    """The part of a service's list that a client asks for."""
+
+    service: Spelled
+    clusters: str = ""
+    """Separated by commas; empty: all."""
+    healthy_only: bool = False
+
+    def hosts(self, copy: ServiceCopy) -> bytes:
+        """Return the selected instances as a JSON array, encoded once per change."""
+        variant = document.PROTOCOL, self.service.group, self.clusters, self.healthy_only
+        found: bytes | None = copy.rendered.get(variant)
+        if found is None:
+            clusters = self.clusters.split(",")
+            found = json_bytes(
+                [
+                    document.write_instance(self.service, each)
+                    for each in copy.messages()
+                    if document.is_enabled(each)
+                    and (not self.clusters or document.cluster_of(each) in clusters)
+                    and (not self.healthy_only or document.is_healthy(each))
+                ]
+            )
+            if len(copy.rendered) < limits.NACOS_RENDERINGS_MAX:
+                copy.rendered[variant] = found
+        return found
+
+    def service_info(self, copy: ServiceCopy, changed_at: int, *, is_http: bool = False) -> bytes:
+        """Return Nacos's ServiceInfo. `changed_at` is a number of the `ChangeClock`."""
+        service = self.service
+        head = {
+            "name": service.grouped if is_http else service.key.service,
+            "groupName": service.group,
+            "clusters": self.clusters,
+            "cacheMillis": _POLL_MS if is_http else _RESYNC_MS,
+            "lastRefTime": changed_at,
+            "checksum": "",
+            "allIPs": False,
+            "reachProtectionThreshold": False,
+            "valid": True,
+        }
+        return b'%b,"hosts":%b}' % (json_bytes(head)[:-1], self.hosts(copy))
+
+
+def selection_of(service: Spelled, clusters: str, *, healthy_only: bool = False) -> Selection:
+    """Return a selection. Raises InvalidArgumentError for an overlong list of clusters."""
+    if clusters:
+        check_name("clusters", clusters)
+    return Selection(service, clusters, healthy_only)
+
+
+class Naming:
+    """The registry as Nacos clients use it. Methods check rights and raise `SsGovernError`s."""
+
+    def __init__(self, context: ProtocolContext) -> None:
+        self._context = context
+        self._keeper = context.keeper
+
+    # --- reading ---------------------------------------------------------------------------
+
+    async def copy_of(self, caller: Caller, key: ServiceKey) -> ServiceCopy:
+        """Return a service's list, valid until the caller's next await."""
+        self._context.check_read(caller, key)
+        return await self._context.catalogue.service(key)
+
+    async def service_info(self, caller: Caller, selection: Selection, *, is_http: bool) -> bytes:
+        """Return the current ServiceInfo of a selection."""
+        copy = await self.copy_of(caller, selection.service.key)
+        return selection.service_info(copy, self._context.catalogue.clock.now(), is_http=is_http)
+
+    async def services(
+        self, caller: Caller, namespace: str, fields: Fields
+    ) -> tuple[int, list[str]]:
+        """Return the number of a group's readable services, and the requested page of names."""
+        reach = self._context.access.reach(caller.principal, "read")
+        group = our_group(fields.text("groupName"))
+        size = fields.whole("pageSize", 20)
+        # Dubbo asks for page 0.
+        start = max(fields.whole("pageNo", 1) - 1, 0) * size
+        check_name("namespace", namespace)
+        check_name("group", group)
+        session = await self._context.backend.gateway.session()
+        found = await list_services(session, namespace, group, "", limits.HTTP_FORWARD_MS / 1000.0)
+        names = [each.key.service for each in found if reach is None or reach.matches(each.key)]
+        return len(names), names[start : start + size]
+
+    async def instances_at(
+        self, caller: Caller, action: str, key: ServiceKey, address: tuple[str, int]
+    ) -> list[model_pb2.Instance]:
+        """Return a service's instances at an address, if the caller has the right `action`."""
+        self._context.access.check(caller.principal, action, *key)
+        copy = await self._context.catalogue.service(key)
+        return [each for each in copy.messages() if document.is_at(each, *address)]
+
+    # --- as the owner ----------------------------------------------------------------------
+
+    async def register(
+        self, caller: Caller, key: ServiceKey, fields: Fields, *, is_ephemeral: bool
+    ) -> None:
+        """Register an instance that sends beats, or a persistent one."""
+        instance = document.read_instance(fields)
+        lifetime = Lifetime()
+        if is_ephemeral:
+            lifetime = document.beating_of(instance.metadata).lifetime
+            if instance.status == model_pb2.STATUS_DOWN:
+                # The beats decide its health, and a beat cannot change the status.
+                instance.status = model_pb2.STATUS_UP
+        await self._keeper.register(caller, key, instance, lifetime)
+
+    async def beat(
+        self, caller: Caller, key: ServiceKey, fields: Fields, beating: document.Beating
+    ) -> bool:
+        """Renew an instance; return False if it must be registered again."""
+        name = LeaseName(key, instance_id(*document.address_in(fields)))
+        return await self._keeper.renew(caller, name, revive_ms=min(beating.lifetime))
+
+    async def deregister(self, caller: Caller, key: ServiceKey, fields: Fields) -> None:
+        """Remove the instance at an address, if there is one."""
+        address = document.address_in(fields)
+        if not await self._keeper.deregister(caller, LeaseName(key, instance_id(*address))):
+            for each in await self.instances_at(caller, "register", key, address):
+                await self._keeper.deregister(caller, LeaseName(key, each.id))
+
+    # --- as an operator --------------------------------------------------------------------
+
+    async def change(
+        self, caller: Caller, key: ServiceKey, address: tuple[str, int], change_of: ChangeOf
+    ) -> None:
+        """Change the instances at an address. Raises NotFoundError if there is none."""
+        found = await self.instances_at(caller, "write", key, address)
+        if not found:
+            raise no_instance(key, address)
+        for each in found:
+            await self.change_one(caller, key, each, change_of)
+
+    async def change_one(
+        self, caller: Caller, key: ServiceKey, instance: model_pb2.Instance, change_of: ChangeOf
+    ) -> None:
+        """Change an instance, unless the change is empty."""
+        change = change_of(instance)
+        if change.ByteSize():
+            await self._keeper.update(caller, key, instance.id, change)
+
+
+def no_instance(key: ServiceKey, address: tuple[str, int]) -> NotFoundError:
+    """Return the error for an address without an instance."""
+    name = instance_id(*address)
+    return NotFoundError(f"{key.service} has no instance at {name}", instance_id=name)
+
+
+def requested_change(fields: Fields, instance: model_pb2.Instance) -> native_pb2.InstanceChange:
+    """Return the change that an update asks for.
+
+    Clients send the whole instance to change one field. Unchanged fields are left out, because an
+    operator's values would hide those of later registrations.
+    """
+    change = native_pb2.InstanceChange()
+    if fields.has("enabled") or fields.has("enable"):
+        change.out_of_service = not document.is_enabled_in(fields)
+        is_of_nacos = instance.foreign.protocol == document.PROTOCOL
+        was_disabled = is_of_nacos and instance.status == model_pb2.STATUS_STOPPING
+        if was_disabled and not change.out_of_service:
+            change.status = model_pb2.STATUS_UP
+    if fields.has("weight") and (weight := document.our_weight(fields)) != instance.weight:
+        change.weight = weight
+    if fields.has("metadata"):
+        wanted, present = fields.pairs("metadata"), instance.metadata
+        change.metadata_set.update(
+            {key: value for key, value in wanted.items() if present.get(key) != value}
+        )
+        change.metadata_remove.extend(sorted(key for key in present if key not in wanted))
+    return change

@@ -1,0 +1,30 @@
+"""Assembles the Nacos ports."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.capabilities.nacos.copies import ItemCopies
+from ssgovern.capabilities.nacos.grpc.server import GrpcPort
+from ssgovern.capabilities.nacos.http.routes import dialect_of
+from ssgovern.capabilities.nacos.items import NacosItems
+from ssgovern.capabilities.nacos.names import NacosNames
+from ssgovern.capabilities.nacos.naming import Naming
+from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET, NacosSettings
+from ssgovern.capabilities.nacos.shared import NacosParts
+
+
+@asynccontextmanager
+async def serve(context: ProtocolContext, settings: NacosSettings) -> AsyncIterator[None]:
+    """Serve Nacos clients during the block."""
+    items = NacosItems(context)
+    copies = ItemCopies(context, items)
+    parts = NacosParts(context, NacosNames(settings.namespace), Naming(context), items, copies)
+    context.start(copies.run(), "nacos items")
+    async with (
+        context.serving_http(settings.host, settings.port, dialect_of(parts)),
+        GrpcPort(parts).serving(settings.host, settings.port + GRPC_PORT_OFFSET),
+    ):
+        yield

@@ -1,0 +1,21 @@
+"""The parts that the HTTP port and the gRPC port share."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.capabilities.nacos.copies import ItemCopies
+from ssgovern.capabilities.nacos.items import NacosItems
+from ssgovern.capabilities.nacos.names import NacosNames
+from ssgovern.capabilities.nacos.naming import Naming
+
+
+class NacosParts(NamedTuple):
+    """One node's Nacos server without its ports."""
+
+    context: ProtocolContext
+    names: NacosNames
+    naming: Naming
+    items: NacosItems
+    copies: ItemCopies
