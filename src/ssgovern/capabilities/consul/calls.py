@@ -1,0 +1,182 @@
+"""An authenticated Consul request, its common parameters, and the wait of a blocking query."""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import Awaitable, Callable, Mapping
+from typing import Any, NamedTuple, TypeAlias
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.catalogue import ChangeClock
+from ssgovern.api.foreign.http import (
+    JSON,
+    RejectedError,
+    Request,
+    Response,
+    json_bytes,
+    text_response,
+)
+from ssgovern.capabilities.consul.fields import parse_duration_ms, parse_unsigned
+from ssgovern.capabilities.consul.filters import Predicate, compile_filter
+from ssgovern.errors import InvalidArgumentError
+
+TRUE, FALSE = Response(200, b"true", JSON), Response(200, b"false", JSON)
+_TRUTH = dict.fromkeys(("", "1", "t", "true"), True) | dict.fromkeys(("0", "f", "false"), False)
+_NOT_OF_THE_QUERY = frozenset(("index", "wait", "token", "stale", "consistent", "cached", "dc"))
+_DIGESTS = 1024
+
+
+def json_response(value: object, status: int = 200) -> Response:
+    """Return a JSON response without an index."""
+    return Response(status, json_bytes(value), JSON)
+
+
+def rejected(status: int, text: str) -> RejectedError:
+    """Return an error in Consul's own words and status."""
+    return RejectedError(text_response(text, status))
+
+
+def indexed(response: Response, index: int, *, is_current: bool = True) -> Response:
+    """Add the headers of a read. `is_current` is false while the copy is cut off."""
+    headers = {
+        "x-consul-index": str(index),
+        "x-consul-knownleader": "true" if is_current else "false",
+        "x-consul-lastcontact": "0",
+    }
+    return Response(response.status, response.body, response.media_type, headers)
+
+
+def cached(rendered: dict[object, Any], variant: object, render: Callable[[], bytes]) -> bytes:
+    """Return an encoded response, rendering it only for the first request of its kind."""
+    found: bytes | None = rendered.get(variant)
+    if found is None:
+        found = render()
+        if len(rendered) >= limits.CONSUL_RENDERED_MAX:
+            del rendered[next(iter(rendered))]
+        rendered[variant] = found
+    return found
+
+
+class ConsulCall(NamedTuple):
+    """An authenticated request. Methods raise InvalidArgumentError."""
+
+    request: Request
+    caller: Caller
+
+    def flag(self, name: str) -> bool:
+        """Return a parameter that is true if it has no value."""
+        value = _TRUTH.get(self.request.query.get(name, "0").lower())
+        if value is None:
+            raise InvalidArgumentError(f"Invalid value for ?{name}", field=name)
+        return value
+
+    def number(self, name: str) -> int | None:
+        """Return an unsigned parameter, or None if it is absent."""
+        text = self.request.query.get(name)
+        value = None if text is None else parse_unsigned(text)
+        if text is not None and value is None:
+            raise InvalidArgumentError(f"Invalid {name}", field=name)
+        return value
+
+    def every(self, name: str) -> list[str]:
+        """Return the values of a repeatable parameter, without empty ones."""
+        return [value for each, value in self.request.pairs if each == name and value]
+
+    def filter(self, sample: Mapping[str, object]) -> Predicate | None:
+        """Return the request's filter for documents like `sample`, if it has one."""
+        texts = [each for each in self.every("filter") if each.strip()]
+        if not texts:
+            return None
+        whole = texts[0] if len(texts) == 1 else " and ".join(f"({each})" for each in texts)
+        return compile_filter(whole, sample)
+
+    def node_filter(self) -> Callable[[Mapping[str, Any]], bool] | None:
+        """Return the test of a node for the parameters `node-meta`, if there are any."""
+        wanted = [each.partition(":")[::2] for each in self.every("node-meta")]
+        if not wanted:
+            return None
+        return lambda node: all(node["Meta"].get(name) == value for name, value in wanted)
+
+    def variant(self) -> tuple[object, ...]:
+        """Return a value that is equal for requests with equal responses, given equal rights."""
+        pairs = (each for each in self.request.pairs if each[0] not in _NOT_OF_THE_QUERY)
+        return (self.request.raw_path, *pairs)
+
+
+ConsulHandler: TypeAlias = Callable[[ConsulCall], Awaitable[Response]]
+ConsulRoute: TypeAlias = tuple[str, str, ConsulHandler]
+"""Methods, the path after `/v1/`, and the handler."""
+
+
+class BlockingQuery:
+    """The index and the deadline of one read. It does not block if `index` is 0."""
+
+    __slots__ = ("_check", "_loop", "_request", "_until_s", "index", "is_over")
+
+    def __init__(self, call: ConsulCall, check: Callable[[], None], jitter: float) -> None:
+        """Call `check`, which raises if the caller may not read; it runs again if rights change.
+
+        `jitter`, from 0 to 1, extends the wait by up to a sixteenth, to spread clients out.
+        """
+        query = call.request.query
+        self.index = (call.number("index") or 0) if query.get("index") else 0
+        wait_ms = parse_duration_ms(query.get("wait") or "0")
+        if wait_ms is None:
+            raise InvalidArgumentError("Invalid wait time", field="wait")
+        if "stale" in query and "consistent" in query:
+            raise InvalidArgumentError(
+                "Cannot specify ?stale with ?consistent, conflicting semantics.", field="stale"
+            )
+        check()
+        wait_ms = min(wait_ms or limits.CONSUL_WAIT_MS_DEFAULT, limits.CONSUL_WAIT_MS_MAX)
+        self._request, self._check = call.request, check
+        self._loop = asyncio.get_running_loop()
+        self._until_s = self._loop.time() + wait_ms * (1 + jitter / 16) / 1000.0
+        self.is_over = not self.index
+        """Whether the response is due, changed or not."""
+
+    def shorten(self, wait_ms: int) -> None:
+        """Wait at most this much longer."""
+        self._until_s = min(self._until_s, self._loop.time() + wait_ms / 1000.0)
+
+    async def wait(self, change: Callable[[], Awaitable[object]]) -> None:
+        """Wait for a change, or set `is_over` at the deadline. Raises as `Request.waiting`."""
+        left_ms = max(0, int((self._until_s - self._loop.time()) * 1000))
+        async with self._request.waiting(left_ms, self._check):
+            try:
+                async with asyncio.timeout_at(self._until_s):
+                    await change()
+            except TimeoutError:
+                self.is_over = True
+
+
+class SpanningIndex:
+    """The index of a list that spans shards: a `ChangeClock` number and a digest of the response.
+
+    The digest reveals a change that the client's previous node had not received when it answered,
+    which the numbers alone would hide until the next change.
+    """
+
+    __slots__ = ("_clock", "_digest", "_known", "since")
+
+    def __init__(self, clock: ChangeClock, known: int) -> None:
+        """`known` is the client's index."""
+        number, self._digest = divmod(known, _DIGESTS)
+        self._clock, self._known = clock, known
+        self.since = number if clock.observe(number) else 0
+        """The clock number of the client's list; 0 if its index cannot be one of ours."""
+
+    def is_known(self, body: bytes) -> bool:
+        """Whether the client probably has this response."""
+        return self.since > 0 and zlib.crc32(body) % _DIGESTS == self._digest
+
+    def mark(self) -> int:
+        """Return the clock number for a response that is read from now on."""
+        now = self._clock.now()
+        return now if now > self.since else self._clock.tick()
+
+    def of(self, body: bytes, mark: int) -> int:
+        """Return the index of a new response."""
+        return mark * _DIGESTS + zlib.crc32(body) % _DIGESTS

@@ -1,0 +1,129 @@
+"""The routes that read `catalog` and `health`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+
+from ssgovern.api.foreign.http import Response, json_bytes
+from ssgovern.capabilities.consul.calls import ConsulCall, ConsulRoute
+from ssgovern.capabilities.consul.definitions import PASSING
+from ssgovern.capabilities.consul.entries import SAMPLE, ConsulEntry, Json, node_check
+from ssgovern.capabilities.consul.reads import ServiceReads
+
+_HEALTH = SAMPLE.of_health() | {"Checks": SAMPLE.checks}
+_CATALOG, _SERVICE, _CHECK = SAMPLE.of_catalog(), SAMPLE.of_node(), SAMPLE.checks[0]
+
+
+class CatalogRoutes:
+    """Each handler validates the query, then passes on the function that renders the response."""
+
+    def __init__(self, reads: ServiceReads) -> None:
+        self._reads = reads
+
+    def routes(self) -> list[ConsulRoute]:
+        """Return the routes."""
+        return [
+            ("GET", "catalog/services", self._services),
+            ("GET", "catalog/service/{name...}", self._service),
+            ("GET", "catalog/nodes", self._nodes),
+            ("GET", "catalog/node/{node}", self._node),
+            ("GET", "catalog/node-services/{node}", self._node_services),
+            ("GET", "health/service/{name...}", self._health),
+            ("GET", "health/checks/{name...}", self._service_checks),
+            ("GET", "health/state/{state}", self._checks_in_state),
+            ("GET", "health/node/{node}", self._node_checks),
+        ]
+
+    async def _health(self, call: ConsulCall) -> Response:
+        select = _selection(call, _HEALTH, ConsulEntry.of_health)
+        only_passing = call.flag("passing")
+
+        def render(entries: Iterable[ConsulEntry]) -> bytes:
+            found = (each for each in select(entries) if not only_passing or each.status == PASSING)
+            return b"[%b]" % b",".join(each.of_health_encoded for each in found)
+
+        return await self._reads.one(call, render)
+
+    async def _service(self, call: ConsulCall) -> Response:
+        select = _selection(call, _CATALOG, ConsulEntry.of_catalog)
+        return await self._reads.one(
+            call, lambda entries: json_bytes([each.of_catalog() for each in select(entries)])
+        )
+
+    async def _services(self, call: ConsulCall) -> Response:
+        select = _selection(call, _CATALOG, ConsulEntry.of_catalog)
+
+        def render(entries: Iterable[ConsulEntry]) -> bytes:
+            tags: dict[str, set[str]] = {}
+            for each in select(entries):
+                tags.setdefault(each.name, set()).update(each.tags)
+            return json_bytes({name: sorted(each) for name, each in tags.items()})
+
+        return await self._reads.all(call, render, on_registration=True)
+
+    async def _nodes(self, call: ConsulCall) -> Response:
+        select = _selection(call, SAMPLE.node, lambda entry: entry.node)
+
+        def render(entries: Iterable[ConsulEntry]) -> bytes:
+            by_node = {each.extras.node: each for each in select(entries)}
+            return json_bytes([by_node[name].node for name in sorted(by_node)])
+
+        return await self._reads.all(call, render)
+
+    async def _node(self, call: ConsulCall) -> Response:
+        return await self._of_node(call, lambda found: {each["ID"]: each for each in found})
+
+    async def _node_services(self, call: ConsulCall) -> Response:
+        return await self._of_node(call, list)
+
+    async def _of_node(
+        self, call: ConsulCall, collect: Callable[[Iterable[Json]], object]
+    ) -> Response:
+        select = _selection(call, _SERVICE, ConsulEntry.of_node)
+
+        def render(entries: Iterable[ConsulEntry]) -> bytes:
+            found = list(entries)
+            services = collect(each.of_node() for each in select(found))
+            return json_bytes({"Node": found[0].node, "Services": services} if found else None)
+
+        return await self._reads.all(call, render, node=call.request.path["node"])
+
+    async def _service_checks(self, call: ConsulCall) -> Response:
+        return await self._reads.one(call, _checks(call, "any", with_nodes=False))
+
+    async def _checks_in_state(self, call: ConsulCall) -> Response:
+        render = _checks(call, call.request.path["state"], with_nodes=True)
+        return await self._reads.all(call, render)
+
+    async def _node_checks(self, call: ConsulCall) -> Response:
+        render = _checks(call, "any", with_nodes=True)
+        return await self._reads.all(call, render, node=call.request.path["node"])
+
+
+def _selection(
+    call: ConsulCall, sample: Json, document_of: Callable[[ConsulEntry], Json]
+) -> Callable[[Iterable[ConsulEntry]], Iterator[ConsulEntry]]:
+    """Return the function that applies `tag`, `node-meta` and `filter`."""
+    tags, fits_node, fits = call.every("tag"), call.node_filter(), call.filter(sample)
+    return lambda entries: (
+        each
+        for each in entries
+        if (not tags or each.has_tags(tags))
+        and (fits_node is None or fits_node(each.node))
+        and (fits is None or fits(document_of(each)))
+    )
+
+
+def _checks(
+    call: ConsulCall, state: str, *, with_nodes: bool
+) -> Callable[[Iterable[ConsulEntry]], bytes]:
+    fits_node, fits = call.node_filter(), call.filter(_CHECK)
+
+    def render(entries: Iterable[ConsulEntry]) -> bytes:
+        found = [each for each in entries if fits_node is None or fits_node(each.node)]
+        nodes = sorted({each.extras.node for each in found}) if with_nodes else []
+        checks = [*map(node_check, nodes), *(check for each in found for check in each.checks)]
+        in_state = (each for each in checks if state in ("any", each["Status"]))
+        return json_bytes([each for each in in_state if fits is None or fits(each)])
+
+    return render

@@ -1,0 +1,350 @@
+"""Turns Consul's service and check definitions into an instance. Pure.
+
+Invariant: a field that would change behaviour is either honoured or rejected, never dropped.
+Whatever our model lacks goes into the foreign document (`ConsulExtras`).
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.api.foreign.http import json_bytes
+from ssgovern.capabilities.consul import names
+from ssgovern.capabilities.consul.fields import BodyFields, field_names, undecodable
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.wire.pb import model_pb2
+
+TAGS = "tags"
+"""The metadata key of the tags, joined by commas."""
+PASSING, WARNING, CRITICAL = "passing", "warning", "critical"
+STATES = {
+    PASSING: model_pb2.CHECK_STATE_PASSING,
+    WARNING: model_pb2.CHECK_STATE_WARNING,
+    CRITICAL: model_pb2.CHECK_STATE_CRITICAL,
+}
+WEIGHT_UNIT = 100.0
+"""Our weight for Consul's weight 1."""
+
+SERVICE_FIELDS = field_names(
+    "Kind ID Name Tags Address TaggedAddresses Meta Port SocketPath Check Checks Weights Token "
+    "EnableTagOverride Proxy Connect Namespace Partition Locality"
+)
+_UNSUPPORTED_CHECK_FIELDS = field_names(
+    "Args ScriptArgs Script Shell DockerContainerID OSService H2PING UDP AliasNode AliasService "
+    "TLSServerName"
+)
+CHECK_FIELDS = _UNSUPPORTED_CHECK_FIELDS | field_names(
+    "ID CheckID Name Notes Status ServiceID Token Namespace Partition TTL HTTP TCP GRPC Interval "
+    "Timeout Method Header Body DisableRedirects TCPUseTLS GRPCUseTLS H2PingUseTLS TLSSkipVerify "
+    "SuccessBeforePassing FailuresBeforeWarning FailuresBeforeCritical OutputMaxSize "
+    "DeregisterCriticalServiceAfter"
+)
+_PROBES = {
+    "http": model_pb2.CHECK_KIND_HTTP,
+    "tcp": model_pb2.CHECK_KIND_TCP,
+    "grpc": model_pb2.CHECK_KIND_GRPC,
+}
+_LOCAL_TARGET = re.compile(r"(https?://|)(?:localhost|127\.0\.0\.1|\[::1\]|)(?=[:/]|$)", re.I)
+_REMOVE_AFTER_MS_MIN = 60_000
+"""Consul raises a shorter time to this."""
+_NUMBER_MAX = 65_535
+
+
+class AgentNode(NamedTuple):
+    """A Consul node: a virtual agent, or a node that was registered in the catalog."""
+
+    name: str
+    address: str
+
+
+class CheckNotes(NamedTuple):
+    """The fields of a check that only Consul has. An empty name stands for the default."""
+
+    name: str = ""
+    notes: str = ""
+    status: str = ""
+    """Set for a check of the catalog, which nothing runs: its client writes status and output."""
+    output: str = ""
+
+
+@dataclass(slots=True)
+class ConsulExtras:
+    """The foreign document. Fields that are empty follow from the instance."""
+
+    id: str = ""
+    node: str = ""
+    node_address: str = ""
+    node_meta: dict[str, str] = field(default_factory=dict)
+    tags: list[str] = field(default_factory=list)
+    """The exact list, if splitting the metadata at commas would not give it."""
+    meta_tags: str = ""
+    """The client's own `Meta.tags`."""
+    lacks_address: bool = False
+    lacks_port: bool = False
+    passing: int = 0
+    warning: int = 0
+    tag_override: bool = False
+    tagged_addresses: dict[str, dict[str, object]] = field(default_factory=dict)
+    checks: dict[str, CheckNotes] = field(default_factory=dict)
+    private_checks: list[str] = field(default_factory=list)
+    """Checks with headers or a body. No reader gets those, so only the client can repeat them."""
+
+    def encode(self) -> bytes:
+        """Encode the fields that are set."""
+        values = ((name, getattr(self, name)) for name in self.__slots__)
+        return json_bytes({name: value for name, value in values if value})
+
+    @classmethod
+    def decode(cls, document: bytes) -> ConsulExtras | None:
+        """Return None for an invalid document, which any native client could have written."""
+        try:
+            sent = BodyFields.parse(document)
+            found = cls(
+                sent.get("id", str),
+                sent.get("node", str),
+                sent.get("nodeaddress", str),
+                sent.pairs("nodemeta"),
+                sent.texts("tags"),
+                sent.get("metatags", str),
+                sent.get("lacksaddress", bool),
+                sent.get("lacksport", bool),
+                sent.number("passing", _NUMBER_MAX),
+                sent.number("warning", _NUMBER_MAX),
+                sent.get("tagoverride", bool),
+                _tagged_addresses(sent),
+                {name: _notes(each) for name, each in sent.get("checks", dict).items()},
+                sent.texts("privatechecks"),
+            )
+        except InvalidArgumentError:
+            return None
+        return found if found.id and found.node else None
+
+
+def _notes(value: object) -> CheckNotes:
+    texts = BodyFields({"check": value}).texts("check")
+    if len(texts) != len(CheckNotes._fields) or texts[2] not in ("", *STATES):
+        raise undecodable("not the notes of a check")
+    return CheckNotes(*texts)
+
+
+def _tagged_addresses(sent: BodyFields) -> dict[str, dict[str, object]]:
+    found = ((name, BodyFields(each)) for name, each in sent.get("taggedaddresses", dict).items())
+    return {
+        name: {"Address": each.get("address", str), "Port": each.number("port", _NUMBER_MAX)}
+        for name, each in found
+    }
+
+
+def weight_of(passing: int) -> float:
+    """Return our weight for Consul's."""
+    return min(passing * WEIGHT_UNIT, limits.WEIGHT_MAX)
+
+
+class Definition(NamedTuple):
+    """A service of a node, on its way to being registered."""
+
+    service: str
+    instance: model_pb2.Instance
+    extras: ConsulExtras
+
+    def add_check(self, sent: BodyFields, check_id: str) -> None:
+        """Add a check that we run, or replace the one with this id."""
+        check = _check(sent, check_id, self.extras.node_address)
+        self.remove_check(check_id)
+        if len(self.instance.checks) >= limits.CHECKS_PER_INSTANCE_MAX:
+            raise _invalid_check(f"a service has at most {limits.CHECKS_PER_INSTANCE_MAX} checks")
+        self.instance.checks.append(check)
+        if check.headers or check.body:
+            self.extras.private_checks.append(check_id)
+        notes = CheckNotes(sent.get("name", str), sent.get("notes", str))
+        if any(notes):
+            self.extras.checks[check_id] = notes
+        if after_ms := sent.duration_ms("deregistercriticalserviceafter"):
+            after_ms = max(after_ms, _REMOVE_AFTER_MS_MIN)
+            self.instance.remove_after_ms = min(self.instance.remove_after_ms or after_ms, after_ms)
+
+    def add_written_check(self, sent: BodyFields) -> None:
+        """Add a check of the catalog, or replace the one with its id."""
+        name = sent.get("name", str)
+        check_id = sent.get("checkid", str) or name
+        if not check_id:
+            raise InvalidArgumentError("Missing check ID", field="CheckID")
+        self.remove_check(check_id)
+        self.extras.checks[check_id] = CheckNotes(
+            name,
+            sent.get("notes", str),
+            checked_status(sent.get("status", str) or CRITICAL),
+            sent.get("output", str),
+        )
+
+    def remove_check(self, check_id: str) -> None:
+        """Remove a check, if it exists."""
+        checks = self.instance.checks
+        for at in [at for at, each in enumerate(checks) if each.id == check_id]:
+            del checks[at]
+        self.extras.checks.pop(check_id, None)
+        if check_id in self.extras.private_checks:
+            self.extras.private_checks.remove(check_id)
+
+    def keep_checks(self, old: model_pb2.Instance, old_extras: ConsulExtras) -> None:
+        """Take over an earlier registration's checks, unless they are replaced or private."""
+        own = {each.id for each in self.instance.checks} | self.extras.checks.keys()
+        own.update(old_extras.private_checks)
+        kept = [each for each in old.checks if each.id not in own]
+        self.instance.checks.extend(kept)
+        self.extras.checks.update(each for each in old_extras.checks.items() if each[0] not in own)
+        if kept and not self.instance.remove_after_ms:
+            self.instance.remove_after_ms = old.remove_after_ms
+
+    def finished(self) -> model_pb2.Instance:
+        """Return the instance with its foreign document."""
+        instance = self.instance
+        instance.foreign.document = self.extras.encode()
+        is_down = any(each.status == CRITICAL for each in self.extras.checks.values())
+        instance.status = model_pb2.STATUS_DOWN if is_down else model_pb2.STATUS_UP
+        return instance
+
+
+def checked_status(status: str) -> str:
+    """Return a check status. Raises InvalidArgumentError."""
+    if status not in STATES:
+        raise InvalidArgumentError(f"Invalid check status: '{status[:80]}'", field="Status")
+    return status
+
+
+def read_agent_service(body: bytes, node: AgentNode) -> Definition:
+    """Read the body of `agent/service/register`. Raises InvalidArgumentError."""
+    sent = BodyFields.parse(body, SERVICE_FIELDS)
+    found = read_service(sent, sent.get("name", str), node)
+    checks = list(checks_in(sent, CHECK_FIELDS))
+    for number, check in enumerate(checks, 1):
+        default_id = f"service:{found.extras.id}" + (f":{number}" if len(checks) > 1 else "")
+        found.add_check(check, check.get("checkid", str) or default_id)
+    return found
+
+
+def checks_in(sent: BodyFields, known: frozenset[str] | None) -> Iterable[BodyFields]:
+    """Return the checks in `Check` and `Checks`, without empty ones."""
+    listed = (sent.values.get("check"), *sent.get("checks", list))
+    found = (BodyFields(each, known) for each in listed if each is not None)
+    return (each for each in found if any(each.values.values()))
+
+
+def read_service(sent: BodyFields, name: str, node: AgentNode) -> Definition:
+    """Read a service without its checks. Raises InvalidArgumentError."""
+    if not name:
+        raise InvalidArgumentError("Missing service name", field="Name")
+    _reject_mesh(sent)
+    address, port = sent.get("address", str), sent.number("port", _NUMBER_MAX)
+    if address in ("0.0.0.0", "::", "[::]"):
+        raise InvalidArgumentError("Invalid service address", field="Address")
+    weights, meta, tags = sent.inner("weights"), sent.pairs("meta"), sent.texts("tags")
+    passing = weights.number("passing", _NUMBER_MAX) or 1
+    joined = ",".join(tags)
+    extras = ConsulExtras(
+        id=sent.get("id", str) or name,
+        node=node.name,
+        node_address=node.address,
+        tags=[] if split_tags(joined) == tags else tags,
+        meta_tags=meta.pop(TAGS, ""),
+        # The shared agent has no address that a caller could use instead.
+        lacks_address=not address and node.name != names.SHARED_NODE,
+        lacks_port=not port,
+        passing=0 if passing == 1 else passing,
+        warning=weights.number("warning", _NUMBER_MAX),
+        tag_override=sent.get("enabletagoverride", bool),
+        tagged_addresses=_tagged_addresses(sent),
+    )
+    instance = model_pb2.Instance(
+        id=names.instance_id_of(extras.id, node.name),
+        host=address or node.address,
+        # Our instances need a port; weight 0 keeps other protocols' callers away from this one.
+        port=port or 1,
+        weight=weight_of(passing) if port else 0.0,
+        zone=meta.get("zone", ""),
+        metadata=meta,
+    )
+    if joined:
+        instance.metadata[TAGS] = joined
+    return Definition(names.escaped(name), instance, extras)
+
+
+def split_tags(joined: str) -> list[str]:
+    """Return the tags in the metadata value."""
+    return [each for each in joined.split(",") if each]
+
+
+def _reject_mesh(sent: BodyFields) -> None:
+    connect, proxy = sent.inner("connect"), sent.inner("proxy")
+    is_mesh = connect.get("native", bool) or "sidecarservice" in connect.values
+    if is_mesh or sent.get("kind", str) not in ("", "typical") or any(proxy.values.values()):
+        raise InvalidArgumentError(
+            "the service mesh is not supported: remove Kind, Proxy and Connect", field="Connect"
+        )
+    if sent.get("socketpath", str):
+        raise InvalidArgumentError(
+            "SocketPath is not supported: register an address and a port", field="SocketPath"
+        )
+
+
+def _check(sent: BodyFields, check_id: str, agent_address: str) -> model_pb2.Check:
+    for name, value in sent.values.items():
+        if value and name in _UNSUPPORTED_CHECK_FIELDS:
+            raise _invalid_check(f"{name} is not supported: use a TTL, HTTP, TCP or GRPC check")
+    check = model_pb2.Check(
+        id=check_id, state=STATES[checked_status(sent.get("status", str) or CRITICAL)]
+    )
+    probes = [name for name in _PROBES if sent.get(name, str)]
+    ttl_ms, interval_ms = sent.duration_ms("ttl"), sent.duration_ms("interval")
+    if not probes:
+        if not ttl_ms:
+            raise _invalid_check("TTL must be > 0 for TTL checks")
+        check.interval_ms = _interval_ms(ttl_ms)
+        return check
+    if ttl_ms or len(probes) > 1:
+        raise _invalid_check("only one of TTL, HTTP, TCP and GRPC may be set")
+    if not interval_ms:
+        raise _invalid_check("Interval must be > 0 for HTTP, TCP and GRPC checks")
+    [probe] = probes
+    check.kind = _PROBES[probe]
+    check.target = seen_from_agent(sent.get(probe, str), agent_address)
+    check.interval_ms = _interval_ms(interval_ms)
+    check.timeout_ms = min(sent.duration_ms("timeout"), limits.CHECK_TIMEOUT_MS_MAX)
+    check.tls = sent.get(f"{probe}usetls", bool)
+    check.tls_skip_verify = sent.get("tlsskipverify", bool)
+    check.failures_before_critical = sent.number("failuresbeforecritical", _NUMBER_MAX)
+    check.passes_before_passing = sent.number("successbeforepassing", _NUMBER_MAX)
+    if probe == "http":
+        check.method, check.body = sent.get("method", str).upper(), sent.get("body", str)
+        for name, values in sent.get("header", dict).items():
+            check.headers[name] = ", ".join(BodyFields({"header": values}).texts("header"))
+    return check
+
+
+def _interval_ms(wanted_ms: int) -> int:
+    return min(max(wanted_ms, limits.CHECK_INTERVAL_MS_MIN), limits.CHECK_INTERVAL_MS_MAX)
+
+
+def _invalid_check(reason: str) -> InvalidArgumentError:
+    return InvalidArgumentError(f"Invalid check: {reason}", field="Check")
+
+
+def seen_from_agent(target: str, agent_address: str) -> str:
+    """Replace `localhost` in a check's target by the agent's address, where Consul would run it."""
+    local = _LOCAL_TARGET.match(target)
+    if local is None:
+        return target
+    try:
+        address = ipaddress.ip_address(agent_address)
+    except ValueError:
+        return target
+    if address.version == 6 and address.is_loopback:
+        # The client is on this machine, and its service may listen on IPv4 only.
+        return target
+    host = f"[{address}]" if address.version == 6 else str(address)
+    return f"{local[1]}{host}{target[local.end() :]}"

@@ -1,0 +1,130 @@
+"""This node's copy of all services, indexed by Consul node and service ID.
+
+Requests to an agent name only an ID, and any node must be able to find its service. The copy starts
+with the first request that needs it and stays until the port closes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import TypeVar
+
+from ssgovern import limits
+from ssgovern.api.foreign.catalogue import Catalogue, Followed
+from ssgovern.capabilities.consul.entries import ConsulEntry
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.wire.pb import model_pb2
+
+T = TypeVar("T")
+
+
+class NodeDirectory:
+    """The instances of the default group. Read it only after `current` or `loaded`."""
+
+    def __init__(self, catalogue: Catalogue, namespace: str, datacenter: str) -> None:
+        self._catalogue = catalogue
+        self._namespace = namespace
+        self._datacenter = datacenter
+        self._followed: Followed | None = None
+        self._entries: dict[tuple[str, str], ConsulEntry] = {}
+        """By service and instance id."""
+        self._nodes: dict[str, dict[str, dict[str, ConsulEntry]]] = {}
+        """By node, Consul's ID and service: other protocols reuse an id in several services."""
+        self.registered_at = 0
+        """The `ChangeClock` number at which an instance last came, went or got other tags."""
+        self.rendered: dict[object, bytes] = {}
+        """Encoded responses, emptied by every change."""
+
+    async def current(self) -> Followed:
+        """Wait until the copy includes this node's writes. Raises as `Catalogue.group`."""
+        followed = await self._catalogue.group(self._namespace, DEFAULT_GROUP)
+        if followed is not self._followed:
+            self._followed, self._entries, self._nodes = followed, {}, {}
+            for copy in followed.services():
+                self._on_change(copy.key, copy.messages(), [])
+            self.rendered.clear()
+            self.registered_at = followed.changed_at
+            followed.listeners[self._on_change] = None
+        return followed
+
+    async def loaded(self, service: ServiceKey) -> None:
+        """Wait for this node's writes to one service only, which is cheaper than `current`."""
+        if self._followed is None or self._catalogue.peek(service) is None:
+            await self.current()
+
+    async def awaited(self, find: Callable[[], T | None]) -> T | None:
+        """Return what `find` returns, allowing for a write through another node to arrive."""
+        followed = await self.current()
+        found = find()
+        if found is None:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limits.CONSUL_LAG_MS / 1000.0):
+                    while (found := find()) is None:
+                        await followed.changed()
+        return found
+
+    def all(self) -> list[ConsulEntry]:
+        """Return all entries, in the same order on every node."""
+        return [self._entries[name] for name in sorted(self._entries)]
+
+    def with_instance_id(self, instance_id: str) -> list[ConsulEntry]:
+        """Return the entries that have this id of ours, on any node."""
+        return [each for name, each in self._entries.items() if name[1] == instance_id]
+
+    def on_node(self, node: str) -> Iterator[ConsulEntry]:
+        """Yield a node's entries, in the order of their IDs."""
+        by_id = self._nodes.get(node, {})
+        return (each for name in sorted(by_id) for _, each in sorted(by_id[name].items()))
+
+    def named(self, node: str, service_id: str) -> list[ConsulEntry]:
+        """Return a node's entries with this ID, of any protocol."""
+        return list(self._nodes.get(node, {}).get(service_id, {}).values())
+
+    def registered(self, node: str, service_id: str) -> ConsulEntry | None:
+        """Return the entry that a Consul client registered under this ID."""
+        return next((each for each in self.named(node, service_id) if each.is_of_consul), None)
+
+    def with_check(self, node: str, check_id: str) -> ConsulEntry | None:
+        """Return the entry of a node that has this check."""
+
+        def has_it(entry: ConsulEntry) -> bool:
+            is_run = any(each.id == check_id for each in entry.instance.checks)
+            return entry.is_of_consul and (is_run or check_id in entry.extras.checks)
+
+        # Most checks are named after their service, which saves searching a shared agent.
+        likely = self.registered(node, check_id.removeprefix("service:"))
+        if likely is not None and has_it(likely):
+            return likely
+        entries = (each for named in self._nodes.get(node, {}).values() for each in named.values())
+        return next(filter(has_it, entries), None)
+
+    def _on_change(
+        self, key: ServiceKey, upserted: list[model_pb2.Instance], removed: list[model_pb2.Instance]
+    ) -> None:
+        is_listing_changed = bool(removed)
+        for instance in removed:
+            self._remove(key.service, instance.id)
+        for instance in upserted:
+            old = self._remove(key.service, instance.id)
+            entry = ConsulEntry(key.service, instance, self._datacenter)
+            self._entries[key.service, instance.id] = entry
+            by_id = self._nodes.setdefault(entry.extras.node, {})
+            by_id.setdefault(entry.extras.id, {})[key.service] = entry
+            is_listing_changed = is_listing_changed or old is None or old.tags != entry.tags
+        self.rendered.clear()
+        if is_listing_changed and self._followed is not None:
+            self.registered_at = self._followed.changed_at
+
+    def _remove(self, service: str, instance_id: str) -> ConsulEntry | None:
+        old = self._entries.pop((service, instance_id), None)
+        if old is not None:
+            by_id = self._nodes.get(old.extras.node, {})
+            named = by_id.get(old.extras.id, {})
+            named.pop(service, None)
+            if not named:
+                by_id.pop(old.extras.id, None)
+            if not by_id:
+                self._nodes.pop(old.extras.node, None)
+        return old

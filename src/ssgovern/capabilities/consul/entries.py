@@ -1,0 +1,284 @@
+"""Shows an instance of any protocol in Consul's documents. Pure.
+
+Invariant: all of an entry's checks are passing only if our own callers would use the instance.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import ipaddress
+import math
+import uuid
+from collections.abc import Iterable
+from functools import cached_property
+from typing import Any, TypeAlias
+
+from ssgovern.api.foreign.http import json_bytes
+from ssgovern.capabilities.consul import names
+from ssgovern.capabilities.consul.definitions import (
+    CRITICAL,
+    PASSING,
+    STATES,
+    TAGS,
+    WARNING,
+    WEIGHT_UNIT,
+    AgentNode,
+    CheckNotes,
+    ConsulExtras,
+    split_tags,
+    weight_of,
+)
+from ssgovern.capabilities.consul.filters import ANY_KEY
+from ssgovern.wire.pb import model_pb2
+
+Json: TypeAlias = dict[str, Any]
+
+PROTOCOL = "consul"
+REASON = "maintenance.reason"
+"""The metadata key of the reason for maintenance. Consul's own keys cannot contain a dot."""
+NODE_CHECK = "serfHealth"
+_STATUS_NAMES = {state: name for name, state in STATES.items()}
+_TYPES = {
+    model_pb2.CHECK_KIND_TTL: "ttl",
+    model_pb2.CHECK_KIND_HTTP: "http",
+    model_pb2.CHECK_KIND_TCP: "tcp",
+    model_pb2.CHECK_KIND_GRPC: "grpc",
+}
+_NO_PROXY = {"Mode": "", "MeshGateway": {}, "Expose": {}}
+
+
+def index_of(revision: int) -> int:
+    """Return the Consul index of a shard revision. Index 1 is left for "never changed"."""
+    return revision + 1
+
+
+def worst_status(checks: Iterable[Json]) -> str:
+    """Return the status of a service with these checks."""
+    found = {each["Status"] for each in checks}
+    return next((each for each in (CRITICAL, WARNING) if each in found), PASSING)
+
+
+def _family(host: str) -> str:
+    """Return the suffix of Consul's tagged addresses for a host; empty for a host name."""
+    try:
+        return f"_ipv{ipaddress.ip_address(host).version}"
+    except ValueError:
+        return ""
+
+
+def node_document(node: AgentNode, datacenter: str, meta: dict[str, str]) -> Json:
+    """Return a node."""
+    family = _family(node.address)
+    return {
+        "ID": str(uuid.UUID(bytes=hashlib.sha256(node.name.encode()).digest()[:16])),
+        "Node": node.name,
+        "Address": node.address,
+        "Datacenter": datacenter,
+        "TaggedAddresses": dict.fromkeys(
+            ("lan", f"lan{family}", "wan", f"wan{family}"), node.address
+        ),
+        "Meta": {"consul-network-segment": "", **meta},
+        "CreateIndex": 1,
+        "ModifyIndex": 1,
+    }
+
+
+def node_check(node: str) -> Json:
+    """Return the check of a node itself. It always passes, because there is no agent to fail."""
+    notes = CheckNotes("Serf Health Status", "", PASSING, "Agent alive and reachable")
+    return _check_document(node, NODE_CHECK, notes, "")
+
+
+def _check_document(node: str, check_id: str, notes: CheckNotes, type_: str) -> Json:
+    return {
+        "Node": node,
+        "CheckID": check_id,
+        "Name": notes.name,
+        "Status": notes.status,
+        "Notes": notes.notes,
+        "Output": notes.output,
+        "ServiceID": "",
+        "ServiceName": "",
+        "ServiceTags": [],
+        "Type": type_,
+        "Interval": "",
+        "Timeout": "",
+        "ExposedPort": 0,
+        "Definition": {},
+        "CreateIndex": 1,
+        "ModifyIndex": 1,
+    }
+
+
+class ConsulEntry:
+    """One version of an instance. Its documents are built on first use and must not be changed."""
+
+    def __init__(self, service: str, instance: model_pb2.Instance, datacenter: str) -> None:
+        self.service = service
+        """Our name of the service."""
+        self.instance = instance
+        self._datacenter = datacenter
+        foreign = instance.foreign
+        extras = ConsulExtras.decode(foreign.document) if foreign.protocol == PROTOCOL else None
+        if extras is not None and names.instance_id_of(extras.id, extras.node) != instance.id:
+            # A forged document must not take the place of another service's instance.
+            extras = None
+        self.is_of_consul = extras is not None
+        self.extras = extras or ConsulExtras(
+            instance.id, names.node_of(instance.host), instance.host
+        )
+
+    @property
+    def name(self) -> str:
+        """Consul's name of the service."""
+        return names.unescaped(self.service)
+
+    @cached_property
+    def tags(self) -> list[str]:
+        joined, exact = self.instance.metadata.get(TAGS, ""), self.extras.tags
+        return exact if exact and ",".join(exact) == joined else split_tags(joined)
+
+    def has_tags(self, wanted: Iterable[str]) -> bool:
+        """Whether the entry has all these tags, ignoring case as Consul does."""
+        return all(any(each.lower() == tag.lower() for each in self.tags) for tag in wanted)
+
+    @cached_property
+    def node(self) -> Json:
+        extras = self.extras
+        node = AgentNode(extras.node, extras.node_address)
+        return node_document(node, self._datacenter, extras.node_meta)
+
+    @cached_property
+    def checks(self) -> list[Json]:
+        """The service's checks, without the node's."""
+        instance, extras = self.instance, self.extras
+        found = [
+            self._check(
+                each.id,
+                extras.checks.get(each.id, CheckNotes())._replace(
+                    status=_STATUS_NAMES.get(each.state, CRITICAL), output=each.output
+                ),
+                _TYPES.get(each.kind, ""),
+            )
+            for each in instance.checks
+        ]
+        found += (self._check(name, each) for name, each in extras.checks.items() if each.status)
+        is_down = instance.unhealthy or instance.status != model_pb2.STATUS_UP
+        if (is_down and worst_status(found) != CRITICAL) or not (found or self.is_of_consul):
+            status = model_pb2.Status.Name(instance.status).removeprefix("STATUS_")
+            output = "unhealthy" if instance.unhealthy else status
+            notes = CheckNotes(status=CRITICAL if is_down else PASSING, output=output)
+            found.append(self._check(f"{'_status' if found else 'service'}:{extras.id}", notes))
+        if instance.out_of_service or not (instance.weight or extras.lacks_port):
+            reason = instance.metadata.get(REASON) or "Taken out of service"
+            notes = CheckNotes(
+                "Service Maintenance Mode",
+                reason if instance.out_of_service else "The weight is 0",
+                CRITICAL,
+            )
+            found.insert(0, self._check(f"_service_maintenance:{extras.id}", notes, "maintenance"))
+        return found
+
+    def _check(self, check_id: str, notes: CheckNotes, type_: str = "") -> Json:
+        named = notes._replace(name=notes.name or f"Service '{self.name}' check")
+        return _check_document(self.extras.node, check_id, named, type_) | {
+            "ServiceID": self.extras.id,
+            "ServiceName": self.name,
+            "ServiceTags": self.tags,
+            **self._indexes(),
+        }
+
+    def _indexes(self) -> Json:
+        index = index_of(self.instance.revision)
+        return {"CreateIndex": index, "ModifyIndex": index}
+
+    @cached_property
+    def status(self) -> str:
+        return worst_status(self.checks)
+
+    @cached_property
+    def of_agent(self) -> Json:
+        """The service as the agent lists it."""
+        instance, extras = self.instance, self.extras
+        address = "" if extras.lacks_address else instance.host
+        port = 0 if extras.lacks_port else instance.port
+        family = _family(address)
+        tagged = {f"{side}{family}": {"Address": address, "Port": port} for side in ("lan", "wan")}
+        passing = extras.passing or 1
+        if weight_of(passing) != instance.weight and not extras.lacks_port:
+            passing = max(1, math.ceil(instance.weight / WEIGHT_UNIT))
+        return {
+            "ID": extras.id,
+            "Service": self.name,
+            "Tags": self.tags,
+            "Meta": self._meta(),
+            "Port": port,
+            "Address": address,
+            "TaggedAddresses": (tagged if family else {}) | extras.tagged_addresses,
+            "Weights": {"Passing": passing, "Warning": extras.warning or 1},
+            "EnableTagOverride": extras.tag_override,
+            "Datacenter": self._datacenter,
+        }
+
+    def _meta(self) -> dict[str, str]:
+        instance = self.instance
+        fields = {"zone": instance.zone, "version": instance.version, TAGS: self.extras.meta_tags}
+        meta = {name: value for name, value in fields.items() if value}
+        meta.update(each for each in instance.metadata.items() if each[0] not in (TAGS, REASON))
+        return dict(sorted(meta.items()))
+
+    def of_node(self) -> Json:
+        """Return the service as the catalog lists it under its node."""
+        own = self.of_agent
+        order = ("ID", "Service", "Tags", "Address", "TaggedAddresses", "Meta", "Port", "Weights")
+        return {name: own[name] for name in order} | {
+            "EnableTagOverride": own["EnableTagOverride"],
+            "Proxy": _NO_PROXY,
+            "Connect": {},
+            "PeerName": "",
+            **self._indexes(),
+        }
+
+    def of_health(self) -> Json:
+        """Return an element of `health/service`."""
+        checks = [node_check(self.extras.node), *self.checks]
+        return {"Node": self.node, "Service": self.of_node(), "Checks": checks}
+
+    @cached_property
+    def of_health_encoded(self) -> bytes:
+        return json_bytes(self.of_health())
+
+    def of_catalog(self) -> Json:
+        """Return an element of `catalog/service`."""
+        node, own = self.node, self.of_agent
+        return {
+            **{name: node[name] for name in ("ID", "Node", "Address", "Datacenter")},
+            "TaggedAddresses": node["TaggedAddresses"],
+            "NodeMeta": node["Meta"],
+            "ServiceKind": "",
+            "ServiceID": own["ID"],
+            "ServiceName": own["Service"],
+            "ServiceTags": own["Tags"],
+            "ServiceAddress": own["Address"],
+            "ServiceTaggedAddresses": own["TaggedAddresses"],
+            "ServiceWeights": own["Weights"],
+            "ServiceMeta": own["Meta"],
+            "ServicePort": own["Port"],
+            "ServiceSocketPath": "",
+            "ServiceEnableTagOverride": own["EnableTagOverride"],
+            "ServiceProxy": _NO_PROXY,
+            "ServiceConnect": {},
+            **self._indexes(),
+        }
+
+
+def _sample() -> ConsulEntry:
+    instance = model_pb2.Instance(id="a", host="a", port=1, weight=1, metadata={TAGS: "a"})
+    entry = ConsulEntry("a", instance, "a")
+    entry.node.update(Meta={ANY_KEY: ""}, TaggedAddresses={ANY_KEY: ""})
+    entry.of_agent.update(Meta={ANY_KEY: ""}, TaggedAddresses={ANY_KEY: {"Address": "", "Port": 0}})
+    return entry
+
+
+SAMPLE = _sample()
+"""An entry whose documents show `compile_filter` which selectors exist."""

@@ -1,0 +1,136 @@
+"""Reads the JSON objects and durations that Consul clients send. Pure.
+
+Invariant: a value of the wrong type raises InvalidArgumentError, never another exception.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container
+from typing import TypeVar
+
+from ssgovern.api.foreign.http import parse_json
+from ssgovern.errors import InvalidArgumentError
+
+T = TypeVar("T")
+
+NS_PER_MS = 1_000_000
+_UNITS_NS = {"ns": 1, "us": 10**3, "\u00b5s": 10**3, "\u03bcs": 10**3, "ms": 10**6, "s": 10**9} | {
+    "m": 60 * 10**9,
+    "h": 3600 * 10**9,
+}
+_PART = re.compile(r"([0-9]{1,19}(?:\.[0-9]{0,19})?|\.[0-9]{1,19})(ns|[u\u00b5\u03bc]s|ms|s|m|h)")
+_DURATION_CHARS_MAX = 64
+_TYPE_NAMES = {str: "text", int: "a whole number", bool: "true or false"} | {
+    list: "a list",
+    dict: "an object",
+}
+
+
+def parse_duration_ms(text: str) -> int | None:
+    """Parse a duration in Go's notation, such as `2m30s`; return None if it is not one."""
+    if text == "0":
+        return 0
+    if not 0 < len(text) <= _DURATION_CHARS_MAX:
+        return None
+    total_ns, at = 0.0, 0
+    while at < len(text):
+        part = _PART.match(text, at)
+        if part is None:
+            return None
+        total_ns += float(part[1]) * _UNITS_NS[part[2]]
+        at = part.end()
+    return -(-round(total_ns) // NS_PER_MS)
+
+
+def parse_unsigned(text: str) -> int | None:
+    """Parse an unsigned number of 64 bits; return None if it is not one."""
+    if text.isascii() and text.isdigit() and len(text) <= 20 and int(text) < 1 << 64:
+        return int(text)
+    return None
+
+
+def undecodable(reason: str) -> InvalidArgumentError:
+    """Return the error for a body that does not have the expected form."""
+    return InvalidArgumentError(f"Request decode failed: {reason}", field="body")
+
+
+def field_names(names: str) -> frozenset[str]:
+    """Return space-separated names in the form that `BodyFields` compares."""
+    return frozenset(names.lower().split())
+
+
+class BodyFields:
+    """A JSON object whose names ignore case and underscores. A null counts as absent.
+
+    Methods take names in lower case, and return an empty value for an absent field.
+    """
+
+    __slots__ = ("values",)
+
+    def __init__(self, value: object, known: Container[str] | None = None) -> None:
+        """Without `known`, any field is accepted."""
+        if not isinstance(value, dict):
+            raise undecodable("expected an object")
+        self.values: dict[str, object] = {}
+        for name, each in value.items():
+            folded = name.lower().replace("_", "")
+            if known is not None and folded not in known:
+                raise undecodable(f'json: unknown field "{name[:80]}"')
+            if each is not None:
+                self.values[folded] = each
+
+    @classmethod
+    def parse(cls, body: bytes, known: Container[str] | None = None) -> BodyFields:
+        """Parse the body of a request."""
+        try:
+            value = parse_json(body)
+        except InvalidArgumentError as error:
+            raise undecodable(error.message) from None
+        return cls({} if value is None else value, known)
+
+    def get(self, name: str, kind: type[T]) -> T:
+        """Return a field of exactly this type."""
+        value = self.values.get(name)
+        if value is None:
+            return kind()
+        if type(value) is not kind:
+            raise undecodable(f"{name} must be {_TYPE_NAMES[kind]}")
+        return value
+
+    def number(self, name: str, most: int) -> int:
+        """Return a number from 0 to `most`."""
+        value = self.get(name, int)
+        if not 0 <= value <= most:
+            raise undecodable(f"{name} must be 0 to {most}")
+        return value
+
+    def texts(self, name: str) -> list[str]:
+        """Return a list of texts."""
+        found = self.get(name, list)
+        if not all(isinstance(each, str) for each in found):
+            raise undecodable(f"{name} must be a list of texts")
+        return found
+
+    def pairs(self, name: str) -> dict[str, str]:
+        """Return an object of texts."""
+        found = self.get(name, dict)
+        if not all(isinstance(each, str) for each in found.values()):
+            raise undecodable(f"the values of {name} must be texts")
+        return found
+
+    def inner(self, name: str, known: Container[str] | None = None) -> BodyFields:
+        """Return a nested object."""
+        return BodyFields(self.values.get(name, {}), known)
+
+    def duration_ms(self, name: str) -> int:
+        """Return a duration given as text or in nanoseconds, cut to 32 bits (49 days)."""
+        value = self.values.get(name) or 0
+        found = None
+        if isinstance(value, str):
+            found = parse_duration_ms(value)
+        elif isinstance(value, int | float) and 0 <= value < 1 << 63:
+            found = -(-int(value) // NS_PER_MS)
+        if found is None:
+            raise undecodable(f'{name} must be a duration, such as "10s"')
+        return min(found, 2**32 - 1)

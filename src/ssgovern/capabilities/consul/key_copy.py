@@ -1,0 +1,132 @@
+"""This node's copy of the items that are Consul's keys, and the queries that wait for them.
+
+The copy may lag, so it only wakes queries, saves fetching values, and serves `stale` reads. It
+starts with the first use of a key and stays until the port closes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import OrderedDict
+from contextlib import suppress
+from typing import cast
+
+from ssgovern import limits
+from ssgovern.api.foreign.catalogue import ChangeClock
+from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.consul import names
+from ssgovern.capabilities.consul.locks import SESSION
+from ssgovern.client.following.documents import ReceivedDocument
+from ssgovern.client.following.view import ServiceView
+from ssgovern.client.following.watch import Watch
+from ssgovern.client.following.watches import Watches
+from ssgovern.client.values import Change
+from ssgovern.errors import UnavailableError
+from ssgovern.model import Pattern
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+
+class KeyCopy:
+    """The present version of each key, as followers receive it: long values are left out."""
+
+    def __init__(self, gateway: Gateway, clock: ChangeClock, topics: Pattern) -> None:
+        self._gateway = gateway
+        self._clock = clock
+        self._topics = topics
+        self._watch: Watch | None = None
+        self.versions: dict[str, pb.ConfigVersion] = {}
+        self.held: dict[str, str] = {}
+        """The session of each locked key."""
+        self._changed_at: OrderedDict[str, int] = OrderedDict()
+        """The clock number of each key's last change, oldest first."""
+        self._forgotten_at = 0
+        """Changes up to this clock number may be missing from `_changed_at`."""
+        self._waiters: dict[tuple[str, bool], dict[asyncio.Future[None], None]] = {}
+        """By key, and whether it is a prefix."""
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the copy receives changes at present."""
+        return self._watch is not None and self._watch.is_current
+
+    async def load(self) -> None:
+        """Start following, and wait for the first complete copy. Raises UnavailableError."""
+        if self._watch is None or self._watch.error is not None:
+            self._open(await self._gateway.watches(ServiceView))
+        watch = self._watch
+        assert watch is not None, "it was just opened"
+        if not watch.is_loaded:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limits.FOREIGN_LOAD_MS / 1000.0):
+                    await watch.settled.wait()
+        if not watch.is_loaded:
+            raise watch.error or UnavailableError("not all keys are reachable: try again")
+
+    def _open(self, watches: Watches) -> None:
+        if self._watch is not None and self._watch.error is None:
+            return
+        self._watch = watches.open(self._topics, self)
+        self.versions, self.held = {}, {}
+        for view in self._watch.views.values():
+            self._update(view)
+        self._forgotten_at = self._clock.tick()
+
+    def has_changed(self, key: str, since: int, *, is_prefix: bool) -> bool:
+        """Whether a key, or one with this prefix, may have changed after a clock number."""
+        if since < self._forgotten_at:
+            return True
+        if not is_prefix:
+            return self._changed_at.get(key, 0) > since
+        for name, changed_at in reversed(self._changed_at.items()):
+            if changed_at <= since or name.startswith(key):
+                return changed_at > since
+        return False
+
+    async def changed(self, key: str, since: int, *, is_prefix: bool) -> None:
+        """Wait until `has_changed` holds, or the subscription ends. The caller sets the timeout."""
+        if self.has_changed(key, since, is_prefix=is_prefix):
+            return
+        waiter = asyncio.get_running_loop().create_future()
+        waiters = self._waiters.setdefault((key, is_prefix), {})
+        waiters[waiter] = None
+        try:
+            await waiter
+        finally:
+            del waiters[waiter]
+            if not waiters:
+                del self._waiters[key, is_prefix]
+
+    def on_change(self, change: Change) -> None:
+        """Record a change and wake the queries that cover it."""
+        assert self._watch is not None, "changes arrive only after the watch has opened"
+        key = self._update(self._watch.views[change.key])
+        self._changed_at[key] = self._clock.tick()
+        self._changed_at.move_to_end(key)
+        if len(self._changed_at) > limits.CONSUL_KEY_CHANGES_KEPT:
+            _, self._forgotten_at = self._changed_at.popitem(last=False)
+        if self._waiters:
+            self._wake((key, False))
+            for length in range(len(key) + 1):
+                self._wake((key[:length], True))
+
+    def on_ended(self) -> None:
+        """Wake all queries, which subscribe again."""
+        for name in self._waiters:
+            self._wake(name)
+
+    def _wake(self, name: tuple[str, bool]) -> None:
+        for waiter in self._waiters.get(name, ()):
+            if not waiter.done():
+                waiter.set_result(None)
+
+    def _update(self, view: ServiceView) -> str:
+        key = names.unescaped(view.key.service)
+        self.versions.pop(key, None)
+        self.held.pop(key, None)
+        for document in cast("tuple[ReceivedDocument, ...]", view.instances):
+            # Documents with an id are a trial or the marker of a release.
+            if not document.id:
+                version = self.versions[key] = pb.ConfigVersion.FromString(document.encoded)
+                if SESSION in version.labels:
+                    self.held[key] = version.labels[SESSION]
+        return key

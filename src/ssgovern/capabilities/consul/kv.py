@@ -1,0 +1,267 @@
+"""The routes of `kv`: rights, blocking queries and the JSON form of keys.
+
+Invariants: a caller sees only the keys it may read, and a secret value only with the right for it;
+the index of a single key is its `ModifyIndex`, which is the same on every node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from base64 import b64encode
+from collections.abc import Iterable
+from functools import partial
+from typing import NamedTuple
+
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.http import JSON, Response, json_bytes
+from ssgovern.capabilities.consul import locks
+from ssgovern.capabilities.consul.calls import (
+    FALSE,
+    TRUE,
+    BlockingQuery,
+    ConsulCall,
+    ConsulRoute,
+    SpanningIndex,
+    cached,
+    indexed,
+    rejected,
+)
+from ssgovern.capabilities.consul.locks import KeyWrite
+from ssgovern.capabilities.consul.store import KeyStore, StoredKey, UnknownSessionError
+from ssgovern.errors import InvalidArgumentError, SsGovernError, UnavailableError
+
+_READ, _READ_SECRET, _WRITE = "config-read", "config-read-secret", "config-publish"
+
+
+class _KeyQuery(NamedTuple):
+    key: str
+    is_prefix: bool
+    values: bool
+    is_stale: bool
+
+
+class _KeyListing(NamedTuple):
+    """The result of one read, shared by the requests that waited for it."""
+
+    keys: list[StoredKey]
+    rendered: dict[object, bytes]
+
+
+class KeyRoutes:
+    """Answers the requests for keys."""
+
+    def __init__(self, context: ProtocolContext, store: KeyStore) -> None:
+        self._context = context
+        self._access = context.access
+        self._store = store
+        self._joinable: dict[_KeyQuery, asyncio.Future[_KeyListing | SsGovernError]] = {}
+        """Reads that have not started yet, so their result is fresh for whoever joins."""
+
+    def routes(self) -> list[ConsulRoute]:
+        """Return the routes."""
+        return [
+            ("GET", "kv/{key...}", self._get),
+            ("PUT", "kv/{key...}", self._put),
+            ("DELETE", "kv/{key...}", self._delete),
+        ]
+
+    def _check(self, call: ConsulCall, action: str, key: str) -> None:
+        if not key:
+            raise InvalidArgumentError("Missing key name", field="key")
+        self._access.check(call.caller.principal, action, *self._store.item_of(key))
+
+    def _allows(self, call: ConsulCall, action: str, key: str) -> bool:
+        return self._access.allows(call.caller.principal, action, self._store.item_of(key))
+
+    # --- reading ---------------------------------------------------------------------------
+
+    async def _get(self, call: ConsulCall) -> Response:
+        given = call.request.query
+        wanted = _KeyQuery(
+            _key_of(call),
+            "recurse" in given or "keys" in given,
+            "keys" not in given,
+            "stale" in given,
+        )
+        check = partial(self._check, call, _READ, wanted.key)
+        if wanted.is_prefix:
+            check = partial(self._access.check_somewhere, call.caller.principal, _READ)
+        query = BlockingQuery(call, check, self._context.backend.runtime.rng.random())
+        if wanted.is_prefix:
+            return await self._get_prefix(call, wanted, query)
+        return await self._get_one(call, wanted, query)
+
+    async def _get_one(self, call: ConsulCall, wanted: _KeyQuery, query: BlockingQuery) -> Response:
+        copy = self._store.copy
+        while True:
+            if query.index or wanted.is_stale:
+                await copy.load()
+            mark = self._context.catalogue.clock.now()
+            listing = await self._read(wanted)
+            [found] = listing.keys
+            if wanted.is_stale and found.state.modify_index < query.index:
+                # The copy lags behind the client, or the client's index is not one of ours.
+                wanted = wanted._replace(is_stale=False)
+                continue
+            if query.is_over or found.state.modify_index != query.index:
+                break
+            await query.wait(partial(copy.changed, wanted.key, mark, is_prefix=False))
+        if not found.state.exists:
+            return indexed(Response(404), found.state.modify_index)
+        if found.is_secret:
+            self._check(call, _READ_SECRET, found.key)
+            self._note_secrets(call, [found])
+        if "raw" in call.request.query:
+            return indexed(Response(200, found.state.value, "text/plain"), found.state.modify_index)
+        body = cached(listing.rendered, None, partial(_encoded, listing.keys))
+        return indexed(Response(200, body, JSON), found.state.modify_index)
+
+    async def _get_prefix(
+        self, call: ConsulCall, wanted: _KeyQuery, query: BlockingQuery
+    ) -> Response:
+        copy, given = self._store.copy, call.request.query
+        separator = given.get("separator") or given.get("seperator", "")
+        index = SpanningIndex(self._context.catalogue.clock, query.index)
+        known: bytes | None = None
+        while True:
+            await copy.load()
+            mark = index.mark()
+            listing = await self._read(wanted)
+            found = self._visible(call, listing.keys, values=wanted.values)
+            render = partial(_encoded, found)
+            if not wanted.values:
+                render = partial(_encoded_names, found, wanted.key, separator)
+            is_whole = len(found) == len(listing.keys)
+            body = cached(listing.rendered, separator, render) if is_whole else render()
+            is_first = known is None and index.is_known(body)
+            if is_first and not copy.has_changed(wanted.key, index.since, is_prefix=True):
+                known = body
+            if body != known or query.is_over:
+                break
+            await query.wait(partial(copy.changed, wanted.key, mark, is_prefix=True))
+        number = query.index if body == known else index.of(body, mark)
+        if wanted.values:
+            self._note_secrets(call, found)
+        is_found = bool(found) or not (wanted.values or wanted.key)
+        response = Response(200, body, JSON) if is_found else Response(404)
+        return indexed(response, number, is_current=copy.is_current or not wanted.is_stale)
+
+    def _visible(self, call: ConsulCall, keys: list[StoredKey], *, values: bool) -> list[StoredKey]:
+        if not self._access.enforced:
+            return keys
+        return [
+            each
+            for each in keys
+            if self._allows(call, _READ, each.key)
+            and (not (values and each.is_secret) or self._allows(call, _READ_SECRET, each.key))
+        ]
+
+    def _note_secrets(self, call: ConsulCall, keys: Iterable[StoredKey]) -> None:
+        principal, address = call.caller
+        for each in keys:
+            if each.is_secret:
+                target = str(self._store.item_of(each.key))
+                self._context.audit.note(principal, address, "consul", "read-secret", target)
+
+    async def _read(self, wanted: _KeyQuery) -> _KeyListing:
+        """Read once for all requests that one change has woken."""
+        shared = self._joinable.get(wanted)
+        if shared is None:
+            shared = self._joinable[wanted] = asyncio.get_running_loop().create_future()
+            outcome: _KeyListing | SsGovernError = UnavailableError("the read failed: try again")
+            try:
+                try:
+                    await asyncio.sleep(0)
+                finally:
+                    del self._joinable[wanted]
+                outcome = _KeyListing(await self._read_now(wanted), {})
+            except SsGovernError as error:
+                outcome = error
+            finally:
+                shared.set_result(outcome)
+        else:
+            outcome = await asyncio.shield(shared)
+        if isinstance(outcome, SsGovernError):
+            raise outcome
+        return outcome
+
+    async def _read_now(self, wanted: _KeyQuery) -> list[StoredKey]:
+        store, key = self._store, wanted.key
+        if not wanted.is_prefix:
+            return [await (store.read_copied(key) if wanted.is_stale else store.read(key))]
+        if wanted.is_stale:
+            return await store.read_stale(key)
+        return await store.read_prefix(key, values=wanted.values)
+
+    # --- writing ---------------------------------------------------------------------------
+
+    async def _put(self, call: ConsulCall) -> Response:
+        key, given = _key_of(call), call.request.query
+        self._check(call, _WRITE, key)
+        _check_exclusive(call, "cas", "acquire", "release")
+        for name in ("acquire", "release"):
+            if given.get(name) == "":
+                raise InvalidArgumentError(f"Missing session for {name}", field=name)
+        write = KeyWrite(
+            call.request.body,
+            call.number("flags") or 0,
+            call.number("cas"),
+            release=given.get("release", ""),
+        )
+        try:
+            is_done = await self._store.write(call.caller, key, write, given.get("acquire", ""))
+        except UnknownSessionError:
+            raise rejected(500, f'invalid session "{given["acquire"]}"') from None
+        return TRUE if is_done else FALSE
+
+    async def _delete(self, call: ConsulCall) -> Response:
+        key = _key_of(call)
+        _check_exclusive(call, "recurse", "cas")
+        if "recurse" not in call.request.query:
+            self._check(call, _WRITE, key)
+            write = KeyWrite(None, cas=call.number("cas"))
+            return TRUE if await self._store.write(call.caller, key, write) else FALSE
+        self._access.check_somewhere(call.caller.principal, _WRITE)
+        keys = [each.key for each in await self._store.read_prefix(key, values=False)]
+        if not all(self._allows(call, _WRITE, each) for each in keys):
+            raise rejected(403, f"Permission denied: not all keys under {key!r} may be deleted")
+        for each in keys:
+            # Each deletion extends the request's deadline, because there may be very many.
+            async with call.request.waiting(0, lambda: None):
+                await self._store.write(call.caller, each, KeyWrite(None))
+        return TRUE
+
+
+def _key_of(call: ConsulCall) -> str:
+    return call.request.path["key"].lstrip("/")
+
+
+def _check_exclusive(call: ConsulCall, *parameters: str) -> None:
+    given = [each for each in parameters if each in call.request.query]
+    if len(given) > 1:
+        raise InvalidArgumentError(f"Conflicting flags: {', '.join(given)}", field=given[1])
+
+
+def _encoded(keys: Iterable[StoredKey]) -> bytes:
+    return json_bytes(
+        [
+            {
+                "LockIndex": state.number(locks.LOCK_INDEX),
+                "Key": key,
+                "Flags": state.number(locks.FLAGS),
+                "Value": b64encode(state.value).decode() or None,
+                **({"Session": state.session} if state.session else {}),
+                "CreateIndex": state.create_index,
+                "ModifyIndex": state.modify_index,
+            }
+            for key, state, *_ in keys
+        ]
+    )
+
+
+def _encoded_names(keys: Iterable[StoredKey], prefix: str, separator: str) -> bytes:
+    def shortened(key: str) -> str:
+        at = key.find(separator, len(prefix)) if separator else -1
+        return key if at < 0 else key[: at + len(separator)]
+
+    return json_bytes(list(dict.fromkeys(shortened(each.key) for each in keys)))

@@ -1,0 +1,149 @@
+"""The rules for writing a Consul key: flags, check-and-set and locks. Pure.
+
+A key is a configuration item, and its lock is in that item's labels. Every decision is made for one
+version and written on condition that the item still has it.
+
+Invariants: a key has at most one holder; only a session that has ended loses its lock without
+releasing it; the lock delay survives later writes and the deletion of the key.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from ssgovern.capabilities.consul.entries import index_of
+from ssgovern.capabilities.consul.fields import parse_unsigned
+
+SESSION = "consul.session"
+FLAGS = "consul.flags"
+LOCK_INDEX = "consul.lock-index"
+CREATE_INDEX = "consul.create-index"
+_DELAY = "consul.lock-delay-ms"
+_BEHAVIOR = "consul.behavior"
+_DELAYED_UNTIL = "consul.delayed-until-ms"
+_DELAYED_COMMENT = "; no lock until "
+"""A deletion has no labels, so it keeps the lock delay in its comment."""
+RELEASE, DELETE = "release", "delete"
+
+
+class LockHolder(NamedTuple):
+    """A session, with the settings that a lock needs after the session has ended."""
+
+    id: str
+    lock_delay_ms: int
+    behavior: str
+
+
+class KeyState(NamedTuple):
+    """A key as one version of its item shows it. The default is a key that never existed."""
+
+    exists: bool = False
+    revision: int = 0
+    value: bytes = b""
+    labels: Mapping[str, str] = {}
+    comment: str = ""
+
+    def number(self, label: str) -> int:
+        """Return the number in a label; 0 if there is none, since anybody can write labels."""
+        return parse_unsigned(self.labels.get(label, "")) or 0
+
+    @property
+    def modify_index(self) -> int:
+        return index_of(self.revision)
+
+    @property
+    def create_index(self) -> int:
+        return self.number(CREATE_INDEX) or self.modify_index
+
+    @property
+    def session(self) -> str:
+        return self.labels.get(SESSION, "")
+
+    @property
+    def delayed_until_ms(self) -> int:
+        """The wall time until which no session may acquire the key."""
+        if self.exists:
+            return self.number(_DELAYED_UNTIL)
+        return parse_unsigned(self.comment.partition(_DELAYED_COMMENT)[2]) or 0
+
+
+class KeyChange(NamedTuple):
+    """The next version of a key. A value of None deletes it."""
+
+    value: bytes | None
+    labels: Mapping[str, str] = {}
+    comment: str = ""
+
+
+class KeyWrite(NamedTuple):
+    """A client's PUT, or its DELETE if the value is None."""
+
+    value: bytes | None
+    flags: int = 0
+    cas: int | None = None
+    acquire: LockHolder | None = None
+    release: str = ""
+
+
+def decide_write(state: KeyState, write: KeyWrite, now_ms: int) -> KeyChange | bool:
+    """Return the version to write, or the answer if there is nothing to write."""
+    if write.value is None and not state.exists:
+        return True
+    if write.cas is not None and write.cas != (state.modify_index if state.exists else 0):
+        return False
+    delayed_until_ms = state.delayed_until_ms if state.delayed_until_ms > now_ms else 0
+    if write.value is None:
+        return _deletion("deleted by a Consul client", delayed_until_ms)
+    labels = dict(state.labels)
+    _set_number(labels, FLAGS, write.flags)
+    _set_number(labels, _DELAYED_UNTIL, delayed_until_ms)
+    comment = ""
+    if (holder := write.acquire) is not None and state.session != holder.id:
+        if state.session or delayed_until_ms:
+            return False
+        labels |= {SESSION: holder.id, _BEHAVIOR: holder.behavior}
+        _set_number(labels, _DELAY, holder.lock_delay_ms)
+        _set_number(labels, LOCK_INDEX, state.number(LOCK_INDEX) + 1)
+        comment = f"acquired by session {holder.id}"
+    if write.release:
+        if state.session != write.release:
+            return False
+        _unlock(labels)
+        comment = f"released by session {write.release}"
+    if state.exists and (write.value, labels) == (state.value, dict(state.labels)):
+        return True
+    if state.exists:
+        _set_number(labels, CREATE_INDEX, state.create_index)
+    return KeyChange(write.value, labels, comment)
+
+
+def decide_session_end(state: KeyState, now_ms: int) -> KeyChange:
+    """Return the version that frees a key whose holder has ended."""
+    delay_ms = state.number(_DELAY)
+    until_ms = now_ms + delay_ms if delay_ms else 0
+    comment = "the session that held it has ended"
+    if state.labels.get(_BEHAVIOR) == DELETE:
+        return _deletion(comment, until_ms)
+    labels = dict(state.labels)
+    _unlock(labels)
+    _set_number(labels, _DELAYED_UNTIL, until_ms)
+    _set_number(labels, CREATE_INDEX, state.create_index)
+    return KeyChange(state.value, labels, comment)
+
+
+def _deletion(comment: str, delayed_until_ms: int) -> KeyChange:
+    delay = f"{_DELAYED_COMMENT}{delayed_until_ms}" if delayed_until_ms else ""
+    return KeyChange(None, comment=comment + delay)
+
+
+def _unlock(labels: dict[str, str]) -> None:
+    for name in (SESSION, _DELAY, _BEHAVIOR):
+        labels.pop(name, None)
+
+
+def _set_number(labels: dict[str, str], name: str, number: int) -> None:
+    if number:
+        labels[name] = str(number)
+    else:
+        labels.pop(name, None)

@@ -1,0 +1,102 @@
+"""Assembles the Consul port: its routes, credentials and the form of its errors."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+
+from ssgovern import limits
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.http import Dialect, Request, Response, Router, text_response
+from ssgovern.capabilities.consul.agent import AgentRoutes
+from ssgovern.capabilities.consul.calls import ConsulCall, ConsulHandler, rejected
+from ssgovern.capabilities.consul.catalog import CatalogRoutes
+from ssgovern.capabilities.consul.directory import NodeDirectory
+from ssgovern.capabilities.consul.kv import KeyRoutes
+from ssgovern.capabilities.consul.reads import ServiceReads
+from ssgovern.capabilities.consul.sessions import ConsulSessions, SessionRoutes
+from ssgovern.capabilities.consul.settings import ConsulSettings
+from ssgovern.capabilities.consul.status import StatusRoutes
+from ssgovern.capabilities.consul.store import KeyStore
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+
+_UNSUPPORTED = (
+    *("acl", "config", "connect", "coordinate", "event", "operator", "peering", "peerings"),
+    *("query", "snapshot", "txn", "agent/connect", "health/connect", "catalog/connect"),
+)
+
+
+@asynccontextmanager
+async def serve(context: ProtocolContext, settings: ConsulSettings) -> AsyncIterator[None]:
+    """Serve Consul clients during the block."""
+    directory = NodeDirectory(context.catalogue, settings.namespace, settings.datacenter)
+    reads = ServiceReads(context, settings, directory)
+    sessions = ConsulSessions(context, settings.namespace)
+    store = KeyStore(context, settings, sessions)
+    status = StatusRoutes(context, settings)
+    router = Router()
+    # As in Consul, these need no token: load balancers and health indicators call them.
+    router.add("GET", "v1/status/leader", status.leader)
+    router.add("GET", "v1/status/peers", status.peers)
+    for methods, path, handle in (
+        *status.routes(),
+        *AgentRoutes(context, settings, directory, reads).routes(),
+        *CatalogRoutes(reads).routes(),
+        *KeyRoutes(context, store).routes(),
+        *SessionRoutes(context, settings, sessions).routes(),
+    ):
+        router.add(methods, f"v1/{path}", partial(_authenticated, context, settings, handle))
+    for part in _UNSUPPORTED:
+        router.add("GET PUT POST DELETE", f"v1/{part}/{{rest...}}", partial(_unsupported, part))
+    context.start(store.free_abandoned(), "consul-locks")
+    dialect = Dialect(router, partial(_rejection, router), _body_bytes_max)
+    async with context.serving_http(settings.host, settings.port, dialect):
+        yield
+
+
+async def _authenticated(
+    context: ProtocolContext, settings: ConsulSettings, handle: ConsulHandler, request: Request
+) -> Response:
+    query, headers = request.query, request.headers
+    if token := query.get("token") or headers.get("x-consul-token"):
+        caller = context.callers.by_token(token, request.address)
+    else:
+        caller = await context.callers.by_header(headers.get("authorization", ""), request.address)
+    if query.get("dc", "") not in ("", settings.datacenter):
+        raise rejected(500, "No path to datacenter")
+    namespace = query.get("ns") or headers.get("x-consul-namespace", "")
+    if namespace not in ("", "default", settings.namespace):
+        raise InvalidArgumentError(f"this port serves only the namespace {settings.namespace!r}")
+    if query.get("peer") or query.get("partition", "") not in ("", "default"):
+        raise InvalidArgumentError("peers and partitions are not supported")
+    return await handle(ConsulCall(request, caller))
+
+
+async def _unsupported(part: str, _request: Request) -> Response:
+    if part == "acl":
+        # Clients take exactly this answer to mean that they need not look their token up.
+        return text_response("ACL support disabled", 401)
+    return text_response(f"/v1/{part} is not supported by ss-govern", 501)
+
+
+def _rejection(
+    router: Router, request: Request, status: int, error: SsGovernError | None
+) -> Response:
+    if error is None and status == 405:
+        allowed = ",".join(("OPTIONS", *router.find(request.raw_path)))
+        if request.method == "OPTIONS":
+            return Response(headers={"allow": allowed})
+        response = text_response(f"method {request.method} not allowed", status)
+        return response._replace(headers={"allow": allowed})
+    if error is None:
+        return text_response("Invalid URL path: not a recognized HTTP API endpoint", status)
+    if status in (401, 403):
+        return text_response(f"Permission denied: {error.message}", 403)
+    # Consul reports every failure of the cluster as 500, which is what its clients retry.
+    return text_response(error.message, 500 if status > 500 or status == 421 else status)
+
+
+def _body_bytes_max(_method: str, path: str) -> int:
+    is_value = path.lstrip("/").startswith("v1/kv/")
+    return limits.CONFIG_CONTENT_BYTES_MAX if is_value else limits.HTTP_BODY_BYTES_MAX

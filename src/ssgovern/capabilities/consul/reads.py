@@ -1,0 +1,153 @@
+"""Answers blocking queries of services from this node's copies.
+
+Invariants: a response is encoded once for all its waiters; the index of a service is the same on
+every node; an index never decreases, unless the client's cannot have come from this cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable
+from functools import lru_cache
+from typing import cast
+
+from ssgovern import limits
+from ssgovern.api.foreign.catalogue import Followed
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.http import JSON, Response
+from ssgovern.capabilities.consul import names
+from ssgovern.capabilities.consul.calls import (
+    BlockingQuery,
+    ConsulCall,
+    SpanningIndex,
+    cached,
+    indexed,
+)
+from ssgovern.capabilities.consul.directory import NodeDirectory
+from ssgovern.capabilities.consul.entries import ConsulEntry, index_of
+from ssgovern.capabilities.consul.settings import ConsulSettings
+from ssgovern.client.following.documents import ReceivedDocument
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.wire.pb import model_pb2
+
+Render = Callable[[Iterable[ConsulEntry]], bytes]
+
+
+class ServiceReads:
+    """Reads one service or all of them for a caller."""
+
+    def __init__(
+        self, context: ProtocolContext, settings: ConsulSettings, directory: NodeDirectory
+    ) -> None:
+        self._context = context
+        self._directory = directory
+        self._namespace = settings.namespace
+        self._random = context.backend.runtime.rng.random
+
+        @lru_cache(maxsize=limits.CONSUL_ENTRIES_CACHED)
+        def entry_of(service: str, encoded: bytes) -> ConsulEntry:
+            instance = model_pb2.Instance.FromString(encoded)
+            return ConsulEntry(service, instance, settings.datacenter)
+
+        self._entry_of = entry_of
+
+    def key(self, service: str) -> ServiceKey:
+        """Return the key of a service, given our name for it."""
+        return ServiceKey(self._namespace, DEFAULT_GROUP, service)
+
+    def readable(self, call: ConsulCall, entries: Iterable[ConsulEntry]) -> list[ConsulEntry]:
+        """Return the entries that the caller may read. Raises if it may read no service at all."""
+        reach = self._context.access.reach(call.caller.principal, "read")
+        return [each for each in entries if reach is None or reach.matches(self.key(each.service))]
+
+    async def one(self, call: ConsulCall, render: Render) -> Response:
+        """Answer a query of the service in the path."""
+        key = self.key(names.escaped(call.request.path["name"]))
+        context, variant = self._context, call.variant()
+        query = BlockingQuery(call, lambda: context.check_read(call.caller, key), self._random())
+
+        def render_copy() -> bytes:
+            documents = cast("Iterable[ReceivedDocument]", copy.instances)
+            return render(self._entry_of(key.service, each.encoded) for each in documents)
+
+        followed = await context.catalogue.follow(key)
+        known: bytes | None = None
+        while True:
+            copy = followed.copy_of(key)
+            body = cached(copy.rendered, variant, render_copy)
+            index = index_of(copy.revision)
+            if copy.is_empty:
+                # Nodes differ in the revision of an empty service.
+                index = max(index, query.index)
+            if known is None and index == query.index:
+                known = body
+            if query.is_over or (index > query.index and body != known):
+                return self._response(followed, body, index)
+            if index < query.index:
+                # Either this copy lags, or the index is of another cluster and must be replaced.
+                query.shorten(limits.CONSUL_LAG_MS)
+            await query.wait(followed.changed)
+            if followed.watch.error is not None:
+                followed = await context.catalogue.follow(key)
+
+    async def all(
+        self,
+        call: ConsulCall,
+        render: Render,
+        *,
+        node: str | None = None,
+        on_registration: bool = False,
+    ) -> Response:
+        """Answer a query of all services, or of those on one node.
+
+        With `on_registration`, the query also ends when an instance comes or goes and the response
+        stays the same, because gateways reload their routes on that signal.
+        """
+        access, principal, directory = self._context.access, call.caller.principal, self._directory
+        query = BlockingQuery(
+            call, lambda: access.check_somewhere(principal, "read"), self._random()
+        )
+        index = SpanningIndex(self._context.catalogue.clock, query.index)
+
+        def render_all() -> bytes:
+            entries = directory.all() if node is None else directory.on_node(node)
+            return render(self.readable(call, entries))
+
+        known: bytes | None = None
+        while True:
+            followed = await directory.current()
+            reach = access.reach(principal, "read")
+            variant = call.variant(), None if reach is None else tuple(reach.patterns)
+            body = cached(directory.rendered, variant, render_all)
+            is_first = known is None
+            if is_first and index.is_known(body):
+                known = body
+            changed_at = followed.changed_at if is_first else 0
+            if on_registration:
+                changed_at = directory.registered_at
+            is_new = body != known or changed_at > index.since
+            if is_new or query.is_over:
+                number = index.of(body, index.mark()) if is_new else query.index
+                return self._response(followed, body, number)
+            await query.wait(_next_change(followed, pause=not is_first))
+
+    def _response(self, followed: Followed, body: bytes, index: int) -> Response:
+        # A subscription is also stale for a moment when it starts or moves.
+        since_ms = followed.watch.stale_since_ms
+        stale_ms = 0 if since_ms is None else self._context.backend.runtime.wall_ms() - since_ms
+        is_current = stale_ms < limits.FOREIGN_LOAD_MS
+        return indexed(Response(200, body, JSON), index, is_current=is_current)
+
+
+def _next_change(followed: Followed, *, pause: bool) -> Callable[[], Awaitable[None]]:
+    """Return a wait for a change after the present one."""
+    seen = followed.changed_at
+
+    async def changed() -> None:
+        if pause:
+            # Rendering all services for every change of a busy namespace would occupy the node.
+            await asyncio.sleep(limits.CONSUL_PAUSE_MS / 1000.0)
+        if followed.changed_at == seen:
+            await followed.changed()
+
+    return changed

@@ -1,0 +1,252 @@
+"""Consul sessions, stored as instances with a lease in the group `consul-sessions`.
+
+Expiry and failover are therefore those of any lease. Invariants: an id is random and registered
+once, so a session that has ended never returns; only the shard's primary says that it has ended.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import uuid
+from collections.abc import Iterator
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.catalogue import Followed
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.api.foreign.http import JSON, Response, json_bytes
+from ssgovern.api.foreign.keeper import LeaseName, Lifetime
+from ssgovern.api.http.endpoints.leases import registrar_of
+from ssgovern.capabilities.consul.agent import agent_of
+from ssgovern.capabilities.consul.calls import (
+    TRUE,
+    BlockingQuery,
+    ConsulCall,
+    ConsulRoute,
+    SpanningIndex,
+    indexed,
+    json_response,
+    rejected,
+)
+from ssgovern.capabilities.consul.entries import NODE_CHECK, Json, index_of
+from ssgovern.capabilities.consul.fields import NS_PER_MS, BodyFields, parse_duration_ms
+from ssgovern.capabilities.consul.locks import DELETE, RELEASE, LockHolder
+from ssgovern.capabilities.consul.settings import ConsulSettings
+from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.model import ServiceKey
+from ssgovern.service.access import INTERNAL, Principal
+from ssgovern.wire.pb import model_pb2
+
+GROUP = "consul-sessions"
+_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
+_TTL_MS_MAX = 86_400_000
+_LOCK_DELAY_MS_DEFAULT, _LOCK_DELAY_MS_MAX = 15_000, 60_000
+
+
+def _lifetime(ttl: str) -> Lifetime:
+    # Consul waits twice the TTL, and clients such as Patroni halve theirs to allow for that.
+    silent_ms = 2 * (parse_duration_ms(ttl) or 0)
+    return Lifetime(min(silent_ms, limits.LEASE_TTL_MS_MAX), silent_ms)
+
+
+def holder_of(session: model_pb2.Instance) -> LockHolder:
+    """Return a session's settings for locks."""
+    delay_ms = parse_duration_ms(session.metadata.get("lock_delay", "")) or 0
+    behavior = DELETE if session.metadata.get("behavior") == DELETE else RELEASE
+    return LockHolder(session.id, min(delay_ms, _LOCK_DELAY_MS_MAX), behavior)
+
+
+class ConsulSessions:
+    """Creates, finds and ends sessions with the node's rights. Callers check the client's."""
+
+    def __init__(self, context: ProtocolContext, namespace: str) -> None:
+        self._context = context
+        self._namespace = namespace
+        self._registrar = registrar_of(context.backend)
+        principal = Principal("consul", INTERNAL)
+        principal.everywhere = ("register", "write")
+        self._self = Caller(principal, "")
+        self.ended = asyncio.Event()
+        """Set when the copy loses a session. The user clears it."""
+
+    def _key(self, session_id: str) -> ServiceKey:
+        # Sixteen services spread the sessions over shards and keep each list short.
+        return ServiceKey(self._namespace, GROUP, f"sessions-{session_id[:1]}")
+
+    async def copy(self) -> Followed:
+        """Return this node's copy of all sessions, which may lag. Raises as `Catalogue.group`."""
+        followed = await self._context.catalogue.group(self._namespace, GROUP)
+        followed.listeners[self._on_change] = None
+        return followed
+
+    def _on_change(self, _key: ServiceKey, _upserted: object, removed: object) -> None:
+        if removed:
+            self.ended.set()
+
+    async def find(self, session_id: str) -> model_pb2.Instance | None:
+        """Read a session from its primary; return None if it has ended or never existed."""
+        if not _ID.fullmatch(session_id):
+            return None
+        return await self._registrar.find(self._key(session_id), session_id)
+
+    async def has_ended(self, session_id: str) -> bool:
+        """Whether a session has certainly ended. A lagging copy only delays the answer True."""
+        followed = await self.copy()
+        if followed.watch.is_current and followed.copy_of(self._key(session_id)).find(session_id):
+            return False
+        return await self.find(session_id) is None
+
+    async def create(self, address: str, metadata: dict[str, str]) -> str:
+        """Create a session and return its id."""
+        session_id = str(uuid.UUID(bytes=self._context.backend.runtime.random_bytes(16)))
+        instance = model_pb2.Instance(id=session_id, host=address, port=1, metadata=metadata)
+        lifetime = _lifetime(metadata["ttl"])
+        await self._context.keeper.register(self._self, self._key(session_id), instance, lifetime)
+        return session_id
+
+    async def renew(self, session_id: str) -> model_pb2.Instance | None:
+        """Renew a session and return it; return None if it has ended."""
+        found = await self.find(session_id)
+        if found is None or not found.metadata.get("ttl"):
+            return found
+        lifetime = _lifetime(found.metadata["ttl"])
+        # A session whose TTL exceeds the longest lease outlives its lease, and gets a new one.
+        revive_ms = lifetime.unhealthy_after_ms if found.persistent else 0
+        name = LeaseName(self._key(session_id), session_id)
+        if await self._context.keeper.renew(self._self, name, revive_ms=revive_ms):
+            return found
+        return None
+
+    async def destroy(self, session_id: str) -> None:
+        """End a session, if it exists."""
+        if _ID.fullmatch(session_id):
+            name = LeaseName(self._key(session_id), session_id)
+            await self._context.keeper.deregister(self._self, name)
+
+
+class SessionRoutes:
+    """The routes of `session`. Sessions exist for locks, so they need the rights for keys."""
+
+    def __init__(
+        self, context: ProtocolContext, settings: ConsulSettings, sessions: ConsulSessions
+    ) -> None:
+        self._context = context
+        self._settings = settings
+        self._sessions = sessions
+
+    def routes(self) -> list[ConsulRoute]:
+        """Return the routes."""
+        return [
+            ("PUT", "session/create", self._create),
+            ("PUT", "session/renew/{id}", self._renew),
+            ("PUT", "session/destroy/{id}", self._destroy),
+            ("GET", "session/info/{id}", self._read),
+            ("GET", "session/node/{node}", self._read),
+            ("GET", "session/list", self._read),
+        ]
+
+    def _check_write(self, call: ConsulCall) -> None:
+        principal, access = call.caller.principal, self._context.access
+        access.check_somewhere(principal, "config-publish")
+
+    async def _create(self, call: ConsulCall) -> Response:
+        self._check_write(call)
+        sent = BodyFields.parse(call.request.body.strip() or b"{}")
+        checks = {*sent.texts("checks"), *sent.texts("nodechecks")}
+        if not checks <= {NODE_CHECK} or sent.get("servicechecks", list):
+            raise InvalidArgumentError(
+                "sessions cannot depend on health checks: use a TTL", field="Checks"
+            )
+        behavior = sent.get("behavior", str) or RELEASE
+        if behavior not in (RELEASE, DELETE):
+            raise rejected(500, f"Invalid Behavior setting '{behavior[:80]}'")
+        metadata = {
+            "name": sent.get("name", str),
+            "node": sent.get("node", str) or agent_of(call, self._settings).name,
+            "ttl": self._checked_ttl(sent.get("ttl", str)),
+            "behavior": behavior,
+            "lock_delay": f"{_lock_delay_ms(sent)}ms",
+        }
+        return json_response({"ID": await self._sessions.create(call.caller.address, metadata)})
+
+    def _checked_ttl(self, ttl: str) -> str:
+        ttl_ms, least_ms = parse_duration_ms(ttl or "0"), self._settings.session_ttl_ms_min
+        if ttl_ms is None:
+            raise rejected(500, f"Session TTL '{ttl[:80]}' invalid: not a duration")
+        if ttl_ms and not least_ms <= ttl_ms <= _TTL_MS_MAX:
+            raise rejected(
+                500,
+                f"Invalid Session TTL '{ttl_ms * NS_PER_MS}', must be between "
+                f"[{least_ms / 1000:g}s=24h0m0s]",
+            )
+        return ttl if ttl_ms else ""
+
+    async def _renew(self, call: ConsulCall) -> Response:
+        self._check_write(call)
+        session_id = call.request.path["id"]
+        found = await self._sessions.renew(session_id)
+        if found is None:
+            raise NotFoundError(f"Session id '{session_id}' not found")
+        return json_response([_document(found)])
+
+    async def _destroy(self, call: ConsulCall) -> Response:
+        self._check_write(call)
+        await self._sessions.destroy(call.request.path["id"])
+        return TRUE
+
+    async def _read(self, call: ConsulCall) -> Response:
+        context, path = self._context, call.request.path
+        query = BlockingQuery(
+            call,
+            lambda: context.access.check_somewhere(call.caller.principal, "config-read"),
+            context.backend.runtime.rng.random(),
+        )
+        index = SpanningIndex(context.catalogue.clock, query.index)
+        known: bytes | None = None
+        while True:
+            followed = await self._sessions.copy()
+            seen, mark = followed.changed_at, index.mark()
+            if "id" in path:
+                found = list(filter(None, [await self._sessions.find(path["id"])]))
+            else:
+                found = sorted(_on_node(followed, path.get("node")), key=lambda each: each.id)
+            body = json_bytes(list(map(_document, found)))
+            if known is None and index.is_known(body) and seen <= index.since:
+                known = body
+            if body != known or query.is_over:
+                number = query.index if body == known else index.of(body, mark)
+                return indexed(Response(200, body, JSON), number)
+            if followed.changed_at == seen:
+                await query.wait(followed.changed)
+
+
+def _on_node(followed: Followed, node: str | None) -> Iterator[model_pb2.Instance]:
+    found = (each for copy in followed.services() for each in copy.messages())
+    return (each for each in found if node in (None, each.metadata.get("node")))
+
+
+def _lock_delay_ms(sent: BodyFields) -> int:
+    value = sent.values.get("lockdelay")
+    if value is None:
+        return _LOCK_DELAY_MS_DEFAULT
+    # Consul reads a small number as seconds, and a large one as nanoseconds.
+    is_seconds = isinstance(value, int) and 0 <= value < 1000
+    delay_ms = sent.get("lockdelay", int) * 1000 if is_seconds else sent.duration_ms("lockdelay")
+    return min(delay_ms, _LOCK_DELAY_MS_MAX)
+
+
+def _document(session: model_pb2.Instance) -> Json:
+    holder, metadata = holder_of(session), session.metadata
+    return {
+        "ID": session.id,
+        "Name": metadata.get("name", ""),
+        "Node": metadata.get("node", ""),
+        "LockDelay": holder.lock_delay_ms * NS_PER_MS,
+        "Behavior": holder.behavior,
+        "TTL": metadata.get("ttl", ""),
+        "NodeChecks": [],
+        "ServiceChecks": None,
+        "CreateIndex": index_of(session.revision),
+        "ModifyIndex": index_of(session.revision),
+    }

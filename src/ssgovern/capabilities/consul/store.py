@@ -1,0 +1,293 @@
+"""Reads and writes Consul's keys as items of the configuration centre.
+
+It sends the centre's own requests with the node's rights, so callers check the client's. The SDK
+cannot be used for writes: they must name the client as their author, and must not be retried.
+
+Invariants: reads come from the primaries and never show the lock of a session that is known to have
+ended; every write is conditional on the version it was decided for; a write whose outcome is
+unknown raises, and is never reported as refused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import NamedTuple
+from weakref import WeakValueDictionary
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Caller
+from ssgovern.api.foreign.context import ProtocolContext
+from ssgovern.capabilities.configuration.sdk.content import type_of
+from ssgovern.capabilities.consul import locks, names
+from ssgovern.capabilities.consul.key_copy import KeyCopy
+from ssgovern.capabilities.consul.locks import KeyChange, KeyState, KeyWrite
+from ssgovern.capabilities.consul.sessions import ConsulSessions, holder_of
+from ssgovern.capabilities.consul.settings import ConsulSettings
+from ssgovern.errors import (
+    LimitExceededError,
+    NotFoundError,
+    OverloadedError,
+    PermissionDeniedError,
+    RevisionConflictError,
+    SsGovernError,
+)
+from ssgovern.model import Pattern, ServiceKey, valid_key
+from ssgovern.model.topics import topic_of
+from ssgovern.wire.capability import request_to
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+_logger = logging.getLogger("ssgovern.consul")
+
+_CONFIG = "config"
+_NOBODY = Caller(None, "")
+_SEMAPHORE = "/.lock"
+"""The end of the key in which Consul's semaphores list their holders."""
+
+
+class StoredKey(NamedTuple):
+    """A key, with the parts of its item that a write must preserve."""
+
+    key: str
+    state: KeyState
+    is_secret: bool = False
+    newest: int = 0
+    """The version that a write is conditional on."""
+    type: str = ""
+    description: str = ""
+
+
+class UnknownSessionError(Exception):
+    """The session that should acquire a key does not exist."""
+
+
+class KeyStore:
+    """The keys of one group. Methods raise `SsGovernError`s."""
+
+    def __init__(
+        self, context: ProtocolContext, settings: ConsulSettings, sessions: ConsulSessions
+    ) -> None:
+        self._context = context
+        self._gateway = context.backend.gateway
+        self._sessions = sessions
+        self._namespace, self._group = settings.namespace, settings.kv_group
+        topics = Pattern(*topic_of(_CONFIG, ServiceKey(self._namespace, self._group, "")))
+        self.copy = KeyCopy(self._gateway, context.catalogue.clock, topics)
+        self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        """Queues this node's writers of a key, which would otherwise keep overtaking each other."""
+
+    def item_of(self, key: str) -> ServiceKey:
+        """Return a key's item. Raises InvalidArgumentError if no item can have its name."""
+        return valid_key(self._namespace, self._group, names.escaped(key))
+
+    # --- reading ---------------------------------------------------------------------------
+
+    async def read(self, key: str) -> StoredKey:
+        """Read a key, first freeing it if its holder has ended."""
+        for _ in range(limits.CONSUL_ATTEMPTS_MAX):
+            found = await self._fetch(key)
+            if not await self._is_abandoned(key, found.state.session):
+                return found
+            change = locks.decide_session_end(found.state, self._context.backend.runtime.wall_ms())
+            await self._publish(_NOBODY, found, change)
+        raise _too_busy(key)
+
+    async def _is_abandoned(self, key: str, session: str) -> bool:
+        if not session or self._is_protected(key):
+            return False
+        return await self._sessions.has_ended(session)
+
+    def _is_protected(self, key: str) -> bool:
+        return self._context.access.is_granted("config-approve", self.item_of(key))
+
+    async def _fetch(self, key: str, number: int = 0) -> StoredKey:
+        item = self.item_of(key)
+        request = pb.ReadConfigRequest(item=key_to_wire(item), version=number)
+        try:
+            response = await self._gateway.call(
+                MessageType.CAPABILITY,
+                request_to(_CONFIG, "read", request),
+                pb.ReadConfigResponse,
+                repeatable=True,
+                key=topic_of(_CONFIG, item),
+            )
+        except NotFoundError as error:
+            deletion = int(error.fields.get("newest", 0))
+            if not deletion:
+                return StoredKey(key, KeyState())
+            # The deletion has the key's index and lock delay; start over if it was trimmed.
+            return await self._fetch(key, 0 if number else deletion)
+        [version] = response.versions
+        if version.key_id:
+            self._context.backend.services[_CONFIG].keys.open(topic_of(_CONFIG, item), version)
+        return _stored(key, version, 0 if version.deleted else response.trial or version.version)
+
+    async def read_prefix(self, prefix: str, *, values: bool) -> list[StoredKey]:
+        """Read the keys with a prefix, sorted. Without `values`, only their names are valid."""
+        found = await self._collect(prefix, values=values)
+        if not (values and any(each.key.endswith(_SEMAPHORE) for each in found)):
+            return found
+        # Shards are read at different moments. A semaphore would evict a holder whose own key is
+        # missing from the list, so it needs a list that was true at one moment.
+        for _ in range(limits.CONSUL_ATTEMPTS_MAX):
+            before, found = found, await self._collect(prefix, values=values)
+            if found == before:
+                return found
+        raise _too_busy(prefix)
+
+    async def _collect(self, prefix: str, *, values: bool) -> list[StoredKey]:
+        registry = await self._gateway.registry(self._namespace)
+        items = await registry.configuration.items(
+            names.escaped(prefix), group=self._group, timeout=limits.HTTP_FORWARD_MS / 1000.0
+        )
+        listed = {names.unescaped(each.name): each.version for each in items}
+        keys = sorted(key for key in listed if key.startswith(prefix))
+        if values:
+            _check_size(prefix, sum(listed[key].size_bytes for key in keys))
+        found = [
+            await self._listed(key, listed[key].revision, listed[key].labels, values=values)
+            for key in keys
+        ]
+        return [each for each in found if each.state.exists]
+
+    async def _listed(
+        self, key: str, revision: int, labels: Mapping[str, str], *, values: bool
+    ) -> StoredKey:
+        if await self._is_abandoned(key, labels.get(locks.SESSION, "")):
+            return await self.read(key)
+        if not values:
+            return StoredKey(key, KeyState(exists=True))
+        pushed = self.copy.versions.get(key)
+        if pushed is None or pushed.revision != revision or pushed.content_elsewhere:
+            return await self.read(key)
+        return _stored(key, pushed, pushed.version)
+
+    async def read_stale(self, prefix: str) -> list[StoredKey]:
+        """Read the keys with a prefix from the copy; only long and secret values need a primary."""
+        pushed = {key: each for key, each in self.copy.versions.items() if key.startswith(prefix)}
+        _check_size(prefix, sum(each.size_bytes for each in pushed.values()))
+        found = [await self.read_copied(key) for key in sorted(pushed)]
+        return [each for each in found if each.state.exists]
+
+    async def read_copied(self, key: str) -> StoredKey:
+        """Read a key from the copy if its value is there, else from its primary."""
+        pushed = self.copy.versions.get(key)
+        if pushed is None or pushed.content_elsewhere:
+            return await self.read(key)
+        return _stored(key, pushed, pushed.version)
+
+    # --- writing ---------------------------------------------------------------------------
+
+    async def write(self, caller: Caller, key: str, write: KeyWrite, acquirer: str = "") -> bool:
+        """Write a key; return False if a condition fails. Also raises UnknownSessionError."""
+        if acquirer:
+            if self._is_protected(key):
+                raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
+            # The copy tells `free_abandoned` about the lock.
+            await self.copy.load()
+        queue = self._writing.setdefault(key, asyncio.Lock())
+        async with queue:
+            for _ in range(limits.CONSUL_ATTEMPTS_MAX):
+                found = await self.read(key)
+                if acquirer:
+                    # After the key, so that the session is alive at a moment when the key is free.
+                    session = await self._sessions.find(acquirer)
+                    if session is None:
+                        raise UnknownSessionError
+                    write = write._replace(acquire=holder_of(session))
+                now_ms = self._context.backend.runtime.wall_ms()
+                change = locks.decide_write(found.state, write, now_ms)
+                if isinstance(change, bool):
+                    return change
+                if await self._publish(caller, found, change):
+                    return True
+        raise _too_busy(key)
+
+    async def _publish(self, caller: Caller, found: StoredKey, change: KeyChange) -> bool:
+        """Publish a version; return False if another writer came first."""
+        item = self.item_of(found.key)
+        topic = topic_of(_CONFIG, item)
+        request = pb.PublishConfigRequest(item=key_to_wire(item), if_version=found.newest)
+        version = request.version
+        version.author = "" if caller.principal is None else caller.principal.name
+        version.comment = change.comment
+        if change.value is None:
+            version.deleted = True
+        else:
+            version.type = found.type or type_of(item.service)
+            version.content, version.description = change.value, found.description
+            version.labels.update(change.labels)
+            if found.is_secret:
+                self._context.backend.services[_CONFIG].keys.seal(topic, version)
+        try:
+            response = await self._gateway.call(
+                MessageType.CAPABILITY,
+                request_to(_CONFIG, "publish", request),
+                pb.PublishConfigResponse,
+                repeatable=False,
+                key=topic,
+            )
+        except RevisionConflictError:
+            return False
+        if response.version.version and response.unchanged:
+            # The centre skips the condition if another writer has just written the same.
+            return False
+        action = "delete" if version.deleted else "publish"
+        self._context.audit.note(
+            caller.principal,
+            caller.address,
+            self._context.name,
+            action if response.version.version else "propose",
+            str(item),
+            changes=[(each.name, each.before, each.after) for each in response.changes],
+        )
+        if not response.version.version:
+            raise PermissionDeniedError(
+                f"{found.key} is not changed yet: somebody else has to approve proposal "
+                f"{response.version.proposal}",
+                action="config-approve",
+            )
+        return True
+
+    async def free_abandoned(self) -> None:
+        """Free the keys of ended sessions, until cancelled. Nodes that race here agree."""
+        ended = self._sessions.ended
+        while True:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limits.CONSUL_SWEEP_MS / 1000.0):
+                    await ended.wait()
+            ended.clear()
+            for key, session in list(self.copy.held.items()):
+                try:
+                    if await self._is_abandoned(key, session):
+                        await self.read(key)
+                except SsGovernError as error:
+                    _logger.debug("%s: cannot check its lock now, will retry: %s", key, error)
+
+
+def _stored(key: str, version: pb.ConfigVersion, newest: int) -> StoredKey:
+    state = KeyState(
+        not version.deleted,
+        version.revision,
+        version.content,
+        dict(version.labels),
+        version.comment,
+    )
+    return StoredKey(key, state, version.secret, newest, version.type, version.description)
+
+
+def _check_size(prefix: str, size_bytes: int) -> None:
+    if size_bytes > limits.CONSUL_LISTING_BYTES_MAX:
+        raise LimitExceededError(
+            f"the values under {prefix!r} have {size_bytes} bytes: at most "
+            f"{limits.CONSUL_LISTING_BYTES_MAX} are sent at once; use a longer prefix",
+            limit=limits.CONSUL_LISTING_BYTES_MAX,
+        )
+
+
+def _too_busy(key: str) -> OverloadedError:
+    return OverloadedError(f"{key!r} keeps changing: try again")
