@@ -13,6 +13,7 @@ from nodes import serving
 from processes import free_port
 
 import ssgovern
+from ssgovern.client.operating.access import AccessAdministration
 from ssgovern.node.config.load import load_config
 from ssgovern.node.node import Node
 from ssgovern.runtime.real import RealRuntime
@@ -55,6 +56,9 @@ def with_protocols(
             clients = {name: _client(port) for name, port in ports.items()}
             try:
                 async with ssgovern.connect(f"127.0.0.1:{stage.ready.port}", token=token) as sdk:
+                    if token and not stage.node.access.state:
+                        # A single node accepts users and roles once it stores an admin of its own.
+                        await AccessAdministration(sdk).create_token(roles=["admin"])
                     await body(Served(stage.node, sdk, ports, clients))
             finally:
                 for client in clients.values():

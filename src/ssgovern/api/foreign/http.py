@@ -65,8 +65,10 @@ def json_bytes(value: object) -> bytes:
 def parse_json(text: bytes | str) -> object:
     """Parse JSON from a client. Raises InvalidArgumentError, also for text that is not Unicode."""
     try:
+        if isinstance(text, bytes):
+            text = text.decode(json.detect_encoding(text))
         value = json.loads(text, parse_constant=_reject_constant)
-        if (b"\\u" if isinstance(text, bytes) else "\\u") in text:  # type: ignore[operator]
+        if "\\u" in text:
             # An escaped lone surrogate would fail later, wherever the text is encoded.
             json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError) as error:

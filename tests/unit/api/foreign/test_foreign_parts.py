@@ -1,0 +1,142 @@
+"""Routing, credentials and the copy of services that the foreign protocols share."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from foreign import GUARDED, Served, with_protocols
+from hypothesis import given
+from hypothesis import strategies as st
+
+from ssgovern import limits
+from ssgovern.api.foreign.callers import Callers
+from ssgovern.api.foreign.catalogue import Catalogue, ChangeClock
+from ssgovern.api.foreign.http import Router, parse_json, parse_pairs
+from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.errors import (
+    ConfigError,
+    InvalidArgumentError,
+    OverloadedError,
+    TooManyAttemptsError,
+    UnauthenticatedError,
+)
+from ssgovern.model import ServiceKey
+from ssgovern.runtime.real import RealRuntime
+
+
+@pytest.mark.parametrize(
+    ("path", "found"),
+    [
+        ("/apps/delta", {"GET": ("delta", {}), "POST": ("app", {"app": "delta"})}),
+        ("//apps/a%2Fb%253A/", dict.fromkeys(("GET", "POST"), ("app", {"app": "a/b%3A"}))),
+        ("/kv/a//b%2Fc/", {"PUT": ("kv", {"key": "a//b/c/"})}),
+        ("/kv", {"PUT": ("kv", {"key": ""})}),
+        ("/apps/a/b", {}),
+    ],
+)
+def test_routes(path: str, found: dict) -> None:
+    """Fixed segments win, segments are decoded once, and the rest of a path keeps its slashes."""
+    router = Router()
+    router.add("GET", "/apps/delta", "delta")
+    router.add("GET POST", "/apps/{app}", "app")
+    router.add("PUT", "/kv/{key...}", "kv")
+    assert router.find(path) == found
+
+
+@given(
+    st.binary()
+    | st.sampled_from(
+        [b'"\\ud800"', b'"\xed\xa0\x80"', b"NaN", b"[" * 100_000, b"a=%ff", b"1" * 5000]
+    )
+)
+def test_parsed_input_can_always_be_encoded(body: bytes) -> None:
+    """JSON and forms are rejected, or hold only text that UTF-8 can express."""
+    for parse in (parse_json, parse_pairs):
+        with suppress(InvalidArgumentError):
+            assert json.dumps(parse(body), ensure_ascii=False).encode()
+
+
+def test_the_change_clock_never_goes_back() -> None:
+    """Numbers rise past the wall clock, earlier numbers and plausible numbers of other nodes."""
+    wall = [1_000]
+    clock = ChangeClock(lambda: wall[0])
+    assert [clock.now(), clock.tick(), clock.tick(), clock.now()] == [1_000, 1_001, 1_002, 1_002]
+    wall[0] = 500
+    assert (clock.observe(2_000), clock.tick()) == (True, 2_001)
+    assert (clock.observe(10**12), clock.now()) == (False, 2_001)
+
+
+def test_tickets_and_passwords(tmp_path: Path) -> None:
+    """A ticket is valid at any node until it expires or the password changes; guessing is slow."""
+
+    async def body(served: Served) -> None:
+        node, access = served.node, AccessAdministration(served.registry)
+        here, there = (
+            Callers("test", node.access, node.access_commands.passwords, RealRuntime(), "")
+            for _ in range(2)
+        )
+        await access.set_user("a.n", create=True, password="long enough", roles=["reader"])
+        ticket = await here.log_in("a.n", "long enough", "::1", 60_000)
+        assert there.by_token(ticket, "::1").principal.name == "a.n"
+        expired = await here.log_in("a.n", "long enough", "::1", -1)
+        claim = "sst.bm9ib2R5.9999999999999"
+        unsigned = f"{claim}.{here._signature(claim, 'nobody')}"
+        for wrong in ("", expired, unsigned, ticket[:-1], "sst.", "sst.é.1.2"):
+            with pytest.raises(UnauthenticatedError):
+                there.by_token(wrong, "::1")
+        await access.set_user("a.n", password="another password")
+        with pytest.raises(UnauthenticatedError):
+            there.by_token(ticket, "::1")
+        guesses = [here.by_password("a.n", "long enough", "::1") for _ in range(6)]
+        failures = await asyncio.gather(*guesses, return_exceptions=True)
+        assert [type(each) for each in failures] == [
+            *[UnauthenticatedError] * 5,
+            TooManyAttemptsError,
+        ]
+
+    with_protocols(tmp_path, "", body, GUARDED)
+
+
+def test_the_copy_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """At the limit, the least recently read service is dropped, but never one in use."""
+    monkeypatch.setattr(limits, "FOREIGN_FOLLOWED_MAX", 2)
+
+    async def body(served: Served) -> None:
+        catalogue = Catalogue(served.node.gateway, RealRuntime().wall_ms)
+        a, b, c, d = (ServiceKey("default", "default", name) for name in "abcd")
+        for key in (a, b, a, c):
+            await catalogue.service(key)
+        assert [catalogue.peek(key) is not None for key in (a, b, c)] == [True, False, True]
+        for key in (a, c):
+            (await catalogue.follow(key)).listeners[print] = None
+        with pytest.raises(OverloadedError):
+            await catalogue.service(d)
+
+    with_protocols(tmp_path, "", body)
+
+
+def test_web_pages_are_turned_away(tmp_path: Path) -> None:
+    """A page can neither post across origins nor read through a name that it points here."""
+
+    async def body(served: Served) -> None:
+        for headers, status in (
+            ({"origin": "http://page.example"}, 403),
+            ({"sec-fetch-site": "cross-site"}, 403),
+            ({"accept-language": "en", "host": "page.example:8761"}, 403),
+            ({"accept-language": "en", "sec-fetch-site": "none"}, 200),
+            ({"host": "registry.example:8761"}, 200),
+        ):
+            response = await served.http["eureka"].get("/eureka/apps", headers=headers)
+            assert response.status_code == status, headers
+
+    with_protocols(tmp_path, "eureka", body)
+
+
+def test_a_port_beyond_loopback_needs_access_control(tmp_path: Path) -> None:
+    """A node without an admin refuses to start before it opens such a port."""
+    with pytest.raises(ConfigError, match="no admin is set up"):
+        with_protocols(tmp_path, "eureka", None, {"eureka.host": "0.0.0.0"})
