@@ -69,6 +69,7 @@ class NacosHoldings:
         self._naming = parts.naming
         self._keeper = parts.context.keeper
         self._access = parts.context.access
+        self._backend = parts.context.backend
         self._loop = asyncio.get_running_loop()
         self._holders: dict[NacosSession, _Holder] = {}
         self._leaving: dict[NacosSession, float] = {}
@@ -103,8 +104,12 @@ class NacosHoldings:
             if len(new) > 1:
                 # Dubbo repeats its whole batch for each instance that it adds.
                 new = [each for each in new if published.instances.get(each.id) != _encoded(each)]
-            await _for_all(new, partial(self._add, session, holder, key))
-            await _for_all(gone, partial(self._remove, session, holder, key))
+            try:
+                await _for_all(new, partial(self._add, session, holder, key))
+                await _for_all(gone, partial(self._remove, session, holder, key))
+            except SsGovernError:
+                self._on_failed(session)
+                raise
 
     async def deregister(
         self, session: NacosSession, caller: Caller, key: ServiceKey, instance: Fields
@@ -155,6 +160,11 @@ class NacosHoldings:
             grace_s = PYTHON_GRACE_S if session.is_python else GRACE_S
             self._leaving[session] = self._loop.time() + grace_s
 
+    def _on_failed(self, session: NacosSession) -> None:
+        """Make a client move on if this node is cut off: the client would never notice that."""
+        if self._backend.not_ready():
+            session.close()
+
     def check_rights(self, session: NacosSession) -> None:
         """Raise if a connection has lost the right to one of its instances."""
         holder = self._holders.get(session)
@@ -200,9 +210,14 @@ class NacosHoldings:
                     await asyncio.sleep(0)
 
     async def _renew(self, held: list[tuple[NacosSession, _Published, LeaseName]]) -> None:
-        # A renewal that failed is repeated in the next round.
         outcomes = await self._keeper.renew_held([name for _, _, name in held])
-        ended = [each for each, outcome in zip(held, outcomes, strict=True) if outcome == 0]
+        ended = []
+        for each, outcome in zip(held, outcomes, strict=True):
+            if isinstance(outcome, SsGovernError):
+                # If the connection stays, the next round repeats the renewal.
+                self._on_failed(each[0])
+            elif not outcome:
+                ended.append(each)
         try:
             await _for_all(ended, lambda each: self._restore(*each))
         except SsGovernError as error:

@@ -50,7 +50,7 @@ _NAMING: tuple[tuple[str, str, NacosHandler], ...] = (
     ("POST PUT", "service", services.declare_service),
     ("DELETE", "service", services.delete_service),
 )
-_ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
+ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
     *((methods, f"v{n}/ns/{path}", handle) for methods, path, handle in _NAMING for n in (1, 2)),
     ("GET", "v1/ns/catalog/instances", services.all_instances),
     ("GET", "v1/cs/configs", configs.read),
@@ -87,7 +87,7 @@ _CODES = {
 def dialect_of(parts: NacosParts) -> Dialect:
     """Return the routes of one port."""
     router = Router()
-    for methods, path, handle in _ROUTES:
+    for methods, path, handle in ROUTES:
         router.add(methods, f"/nacos/{path}", partial(_authenticated, parts, handle, int(path[1])))
     for path in _LOG_IN:
         router.add("POST", f"/nacos/{path}", partial(_log_in, parts))

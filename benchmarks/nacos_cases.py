@@ -1,0 +1,145 @@
+"""Nacos cases: registrations over gRPC.
+
+The client sends pre-encoded HTTP/2 frames and reads only frame headers and result codes, so the
+figures measure the node and not a gRPC library. Every registration adds an instance.
+"""
+
+import asyncio
+import json
+import socket
+import sys
+import time
+from contextlib import suppress
+
+from benchmarks.bench import OURS, Bench, Case
+from benchmarks.contender import HOST, free_port, running
+from benchmarks.cpu import process_cpu_s
+from benchmarks.load import LoadError
+from benchmarks.ours import OurServer
+from benchmarks.report import Figure, Result
+from ssgovern.capabilities.nacos.grpc import http2
+from ssgovern.capabilities.nacos.grpc.hpack import literal
+from ssgovern.capabilities.nacos.grpc.payload import write_payload
+from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
+
+_CONNECTIONS = 64
+_SERVICES = 160
+_WANTED = 3_000
+_HEAD_BYTES = 9
+
+
+def _call(stream: int, path: bytes, type_: str, body: object, flags: int) -> bytes:
+    headers = {
+        b":method": b"POST",
+        b":scheme": b"http",
+        b":authority": HOST.encode(),
+        b":path": path,
+        b"content-type": b"application/grpc",
+        b"te": b"trailers",
+        b"user-agent": b"grpc-java-netty/1.64.2",
+    }
+    block = b"".join(literal(*each) for each in headers.items())
+    message = write_payload(type_, json.dumps(body).encode())
+    head = http2.frame(http2.HEADERS, http2.END_HEADERS, stream, block)
+    return head + http2.frame(http2.DATA, flags, stream, message)
+
+
+def _greeting() -> bytes:
+    setup = {"clientVersion": "Nacos-Java-Client:v2.5.1", "labels": {"module": "naming"}}
+    return (
+        http2.PREFACE
+        + http2.frame(http2.SETTINGS, 0, 0, b"")
+        + http2.frame(http2.WINDOW, 0, 0, (1 << 30).to_bytes(4))
+        + _call(1, b"/BiRequestStream/requestBiStream", "ConnectionSetupRequest", setup, 0)
+    )
+
+
+def _registration(client: int, service: int) -> bytes:
+    instance = {
+        "ip": f"10.1.0.{client + 1}",
+        "port": 8080,
+        "weight": 1.0,
+        "healthy": True,
+        "enabled": True,
+        "ephemeral": True,
+        "clusterName": "DEFAULT",
+        "metadata": {"preserved.register.source": "SPRING_CLOUD", "version": "1.4.2"},
+    }
+    body = {
+        "namespace": "public",
+        "groupName": "DEFAULT_GROUP",
+        "serviceName": f"orders-{service}",
+        "type": "registerInstance",
+        "instance": instance,
+    }
+    return _call(3 + 2 * service, b"/Request/request", "InstanceRequest", body, http2.END_STREAM)
+
+
+async def _register(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, requests: list[bytes]
+) -> None:
+    for request in requests:
+        writer.write(request)
+        while True:
+            head = await reader.readexactly(_HEAD_BYTES)
+            payload = await reader.readexactly(int.from_bytes(head[:3]))
+            if head[3] == http2.DATA and b'"resultCode":200' not in payload:
+                raise LoadError(f"a Nacos registration failed: {payload!r}")
+            if head[3] == http2.HEADERS and head[4] & http2.END_STREAM:
+                break
+
+
+def _port_pair() -> int:
+    while True:
+        port = free_port()
+        with socket.socket() as probe, suppress(OSError, OverflowError):
+            probe.bind((HOST, port + GRPC_PORT_OFFSET))
+            return port
+
+
+async def _round(bench: Bench, number: int, requests: list[list[bytes]]) -> tuple[float, float]:
+    """Return the registrations per second of the clock and of the node's CPU time."""
+    place = bench.place(f"nacos-{number}")
+    port, nacos_port = free_port(), _port_pair()
+    argv = [sys.executable, "-m", "ssgovern.cli.main", "server", "--listen-port", str(port)]
+    argv += ["--data-dir", str(place.directory / "data"), "--http-port", str(free_port())]
+    async with running([*argv, "--nacos-port", str(nacos_port)], place) as process:
+        server = OurServer(process, port)
+        await process.until_serving(server.open)
+        streams: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
+
+        async def connect() -> None:
+            streams.append(await asyncio.open_connection(HOST, nacos_port + GRPC_PORT_OFFSET))
+            streams[-1][1].write(_greeting())
+
+        await process.until_serving(connect)
+        while len(streams) < len(requests):
+            await connect()
+        cpu_s, begun_s = process_cpu_s(server.pid), time.perf_counter()
+        async with asyncio.TaskGroup() as tasks:
+            for stream, each in zip(streams, requests, strict=True):
+                tasks.create_task(_register(*stream, each))
+        spent_s, used_s = time.perf_counter() - begun_s, process_cpu_s(server.pid) - cpu_s
+        for _, writer in streams:
+            writer.close()
+    count = sum(map(len, requests))
+    return count / spent_s, count / used_s
+
+
+async def nacos(bench: Bench) -> list[Result]:
+    """64 connections to a fresh node, each registering one instance at a time."""
+    services = range(_SERVICES // 8 if bench.quick else _SERVICES)
+    requests = [[_registration(n, service) for service in services] for n in range(_CONNECTIONS)]
+    rounds = [await _round(bench, number, requests) for number in range(bench.rounds)]
+    what = f"Nacos gRPC registrations, {_CONNECTIONS} connections"
+    results = []
+    for column, title in enumerate((what, f"{what}, for each second of the node's core")):
+        rates = sorted(each[column] for each in rounds)
+        rate = rates[len(rates) // 2]
+        figure = Figure(rate, "/s", rates[0], rates[-1])
+        wanted = f"≥ {_WANTED:,} /s"
+        results.append(Result(title, {OURS: figure}, wanted=wanted, met=rate >= _WANTED))
+    return results
+
+
+CASES = [Case("nacos", nacos)]

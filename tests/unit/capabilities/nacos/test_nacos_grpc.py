@@ -1,0 +1,334 @@
+"""The Nacos gRPC port, judged by grpcio's client."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from pathlib import Path
+from typing import Any
+
+import grpc
+import pytest
+from certificates import Papers, node_certificate
+from foreign import GUARDED, Served
+from nacos_clients import (
+    PYTHON,
+    connected,
+    hosts,
+    nacos_port,
+    payload,
+    until_ports,
+    with_nacos,
+)
+from nodes import serving
+
+from ssgovern import limits
+from ssgovern.capabilities.nacos.grpc import holdings
+from ssgovern.client.operating.access import AccessAdministration
+from ssgovern.node.config.load import load_config
+from ssgovern.runtime.real import RealRuntime
+
+
+@pytest.fixture(autouse=True)
+def _short_times(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "NACOS_MERGE_MS", 5)
+    monkeypatch.setattr(limits, "NACOS_RENEW_MS", 50)
+    monkeypatch.setattr(holdings, "GRACE_S", 0.1)
+
+
+def md5(text: str) -> str:
+    return hashlib.md5(text.encode(), usedforsecurity=False).hexdigest()
+
+
+def test_a_connection_is_set_up_before_it_is_served(tmp_path: Path) -> None:
+    """Only a client with an ability table gets an acknowledgement; errors have Nacos's codes."""
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"], None) as client:
+            assert (await client.ask("HealthCheckRequest"))["errorCode"] == 301
+            await client.set_up(abilityTable={})
+            ack = await client.pushed(acknowledge=False)
+            assert ack["@type"] == "SetupAckRequest"
+            assert ack["abilityTable"]["supportPersistentInstanceByGrpc"] is True
+            assert (await client.ask("LockOperationRequest"))["errorCode"] == 302
+            assert (await client.send(b"\xff\xff"))["errorCode"] == 502
+            assert (await client.ok("HealthCheckRequest", requestId="7"))["requestId"] == "7"
+            other: Any = client.channel.unary_unary("/Other/method")
+            with pytest.raises(grpc.aio.AioRpcError, match="UNIMPLEMENTED"):
+                await other(b"")
+        async with connected(served.ports["nacos"]) as client:
+            await client.ok("SubscribeServiceRequest", serviceName="none", subscribe=True)
+            assert (await client.pushed())["@type"] == "NotifySubscriberRequest"
+
+    with_nacos(tmp_path, body)
+
+
+def test_subscribers_see_the_instances_of_every_protocol(tmp_path: Path) -> None:
+    """Pushes carry the client's own spelling and a rising lastRefTime."""
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"]) as client:
+            names = {"namespace": "public", "groupName": "DEFAULT_GROUP", "serviceName": "orders"}
+            first = await client.ok("SubscribeServiceRequest", subscribe=True, **names)
+            await client.register("orders", 1001, weight=2.5, clusterName="z1", metadata={"a": "b"})
+            second = await client.until_pushed([1001])
+            [ours] = await served.registry.get("orders")
+            assert (ours.weight, ours.zone, dict(ours.metadata)) == (250.0, "z1", {"a": "b"})
+            await served.registry.register("orders", host="127.0.0.3", port=1002)
+            third = await client.until_pushed([1001, 1002])
+            assert (third["name"], third["groupName"]) == ("orders", "DEFAULT_GROUP")
+            times = [each["lastRefTime"] for each in (first["serviceInfo"], second, third)]
+            assert times[0] < times[1] < times[2]
+            query = await client.ok("ServiceQueryRequest", cluster="DEFAULT", **names)
+            assert [each["weight"] for each in query["serviceInfo"]["hosts"]] == [1.0]
+            listed = await client.ok("ServiceListRequest", pageNo=0, pageSize=2**31 - 1)
+            assert (listed["count"], listed["serviceNames"]) == (1, ["orders"])
+            await client.deregister("orders", 1001)
+            await client.until_pushed([1002])
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_push_is_repeated_until_acknowledged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An unacknowledged push comes again, and subscribers share one encoding of a change."""
+    monkeypatch.setattr(limits, "NACOS_ACKNOWLEDGE_MS", 100)
+
+    async def body(served: Served) -> None:
+        port = served.ports["nacos"]
+        async with connected(port) as one, connected(port) as two:
+            for each in (one, two):
+                await each.ok("SubscribeServiceRequest", serviceName="s", subscribe=True)
+            assert await one.pushed(acknowledge=False) == await one.pushed()
+            await two.pushed()
+            await one.register("s", 1001)
+            assert await one.until_pushed([1001]) == await two.until_pushed([1001])
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_batch_replaces_the_connections_instances(tmp_path: Path) -> None:
+    """Dubbo's long names, shared ports and port 0 work, and a large list arrives whole."""
+
+    async def body(served: Served) -> None:
+        http, name = served.http["nacos"], f"providers:{'org.example.' * 30}Hello:1.0:g"
+        async with connected(served.ports["nacos"]) as client:
+
+            async def batch(*ports: int) -> list[int]:
+                metadata = {"methods": "m" * 4000}
+                listed = [{"ip": "127.0.0.2", "port": each, "metadata": metadata} for each in ports]
+                await client.ok("BatchInstanceRequest", serviceName=name, instances=listed)
+                await until_ports(http, name, sorted(ports))
+                query = await client.ok("ServiceQueryRequest", serviceName=name)
+                return sorted(each["port"] for each in query["serviceInfo"]["hosts"])
+
+            assert await batch(0, 1001, 1001) == [0, 1001, 1001]
+            assert sum(each.available for each in await served.registry.get(name)) == 2
+            assert await batch(*range(1001, 1401)) == list(range(1001, 1401))
+            assert await batch() == []
+
+    with_nacos(tmp_path, body)
+
+
+def test_instances_end_with_their_connection(tmp_path: Path) -> None:
+    """After the grace, only persistent instances stay; Python's longer grace ends on its return."""
+
+    async def body(served: Served) -> None:
+        http, port = served.http["nacos"], served.ports["nacos"]
+        async with connected(port, PYTHON) as python, connected(port, PYTHON) as other:
+            await python.register("s", 1001)
+            await other.register("s", 1004)
+        async with connected(port) as java:
+            await java.register("s", 1002)
+            await java.ok(
+                "PersistentInstanceRequest",
+                serviceName="s",
+                type="registerInstance",
+                instance={"ip": "127.0.0.2", "port": 1003},
+            )
+        await until_ports(http, "s", [1001, 1003, 1004])
+        async with connected(port, PYTHON) as python, connected(port, PYTHON) as other:
+            await python.register("s", 1001)
+            await python.deregister("s", 1001)
+            # This client stops before it has registered again.
+            await other.deregister("s", 1004)
+            assert [each.port for each in await served.registry.get("s")] == [1003]
+
+    with_nacos(tmp_path, body)
+
+
+def test_an_open_connection_keeps_its_instance(tmp_path: Path) -> None:
+    """A predecessor at the same address does not remove it, and it returns after a removal."""
+
+    async def body(served: Served) -> None:
+        http, port = served.http["nacos"], served.ports["nacos"]
+        async with connected(port) as old, connected(port) as new:
+            await old.register("s", 1001, metadata={"v": "1"})
+            await new.register("s", 1001, metadata={"v": "2"})
+            await old.deregister("s", 1001)
+            await old.deregister("s", 1001)
+            assert [each["metadata"] for each in await hosts(http, "s")] == [{"v": "2"}]
+            target = {"serviceName": "s", "ip": "127.0.0.2", "port": "1001"}
+            assert (await http.delete("/nacos/v1/ns/instance", params=target)).text == "ok"
+            await until_ports(http, "s", [1001])
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_stopping_node_removes_nothing(tmp_path: Path) -> None:
+    """The stream ends with an error, and the instance is still there after the restart."""
+    port = nacos_port()
+    flags = {"data_dir": str(tmp_path / "data"), "listen.port": "0", "nacos.port": str(port)}
+
+    async def first() -> None:
+        async with connected(port, None) as client:
+            async with serving(load_config(None, {}, flags), RealRuntime()):
+                await client.set_up()
+                await client.register("s", 1001)
+            with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                await client.pushed()
+
+    async def second(served: Served) -> None:
+        assert [each["port"] for each in await hosts(served.http["nacos"], "s")] == [1001]
+
+    asyncio.run(first())
+    with_nacos(tmp_path, second)
+
+
+def test_a_silent_client_is_probed_and_closed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A client that ignores the probe loses its connection and its instances."""
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"]) as client:
+            await client.register("s", 1001)
+            monkeypatch.setattr(limits, "NACOS_IDLE_MS", 50)
+            assert (await client.pushed(acknowledge=False))["@type"] == "ClientDetectionRequest"
+            with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                await client.pushed()
+            await until_ports(served.http["nacos"], "s", [])
+
+    monkeypatch.setattr(limits, "NACOS_ACKNOWLEDGE_MS", 100)
+    with_nacos(tmp_path, body)
+
+
+def test_configuration_is_the_centres(tmp_path: Path) -> None:
+    """Listeners hear of native publishes under their own tenant, and casMd5 guards a publish."""
+
+    async def body(served: Served) -> None:
+        item = {"dataId": "a.yaml", "group": "DEFAULT_GROUP", "tenant": "public"}
+        centre = served.registry.configuration
+        async with connected(served.ports["nacos"]) as client:
+            assert (await client.ask("ConfigQueryRequest", **item))["errorCode"] == 300
+            known = [{**item, "md5": ""}]
+            listened = await client.ok("ConfigBatchListenRequest", configListenContexts=known)
+            assert listened["changedConfigs"] == []
+            await centre.publish("a.yaml", "a: 1")
+            assert item.items() <= (await client.pushed()).items()
+            listened = await client.ok("ConfigBatchListenRequest", configListenContexts=known)
+            assert listened["changedConfigs"] == [item]
+            read = await client.ok("ConfigQueryRequest", **item)
+            assert (read["content"], read["md5"]) == ("a: 1", md5("a: 1"))
+            assert "tag" not in read
+
+            stale = await client.ask("ConfigPublishRequest", content="a: 3", casMd5="0", **item)
+            assert stale["errorCode"] == 409
+            more = {"casMd5": read["md5"], "additionMap": {"type": "text", "tag": ""}}
+            await client.ok("ConfigPublishRequest", content="a: 2", **more, **item)
+            ours = await centre.get("a.yaml")
+            assert (ours.version, ours.text, ours.type) == (2, "a: 2", "yaml")
+            await client.ok("ConfigRemoveRequest", **item)
+            assert (await client.ask("ConfigQueryRequest", **item))["errorCode"] == 300
+
+            long = {"dataId": "long", "group": "dubbo"}
+            content = "é" * (limits.CONFIG_CONTENT_BYTES_MAX // 2)
+            await client.ok("ConfigPublishRequest", content=content, casMd5="0", **long)
+            assert (await client.ok("ConfigQueryRequest", **long))["content"] == content
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_beta_reaches_only_its_addresses(tmp_path: Path) -> None:
+    """`betaIps` starts a trial of the centre, whose promotion reaches every client."""
+
+    async def body(served: Served) -> None:
+        item, port = {"dataId": "a", "group": "DEFAULT_GROUP"}, served.ports["nacos"]
+        async with connected(port, client_ip="127.0.0.5") as chosen, connected(port) as other:
+            await other.ok("ConfigPublishRequest", content="old", **item)
+            beta = {"betaIps": "127.0.0.5,127.0.0.6"}
+            await other.ok("ConfigPublishRequest", content="new", additionMap=beta, **item)
+            assert (await chosen.ok("ConfigQueryRequest", **item))["content"] == "new"
+            assert (await other.ok("ConfigQueryRequest", **item))["content"] == "old"
+            known = [{**item, "md5": md5("old")}]
+            await other.ok("ConfigBatchListenRequest", configListenContexts=known)
+            await served.registry.configuration.promote("a")
+            assert "tenant" not in await other.pushed()
+            assert (await other.ok("ConfigQueryRequest", **item))["content"] == "new"
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_lost_right_ends_the_connection(tmp_path: Path) -> None:
+    """Every request needs its right, and a subscriber that loses one gets no more pushes."""
+
+    async def body(served: Served) -> None:
+        access, port = AccessAdministration(served.registry), served.ports["nacos"]
+        await access.set_role("app", [("default", "orders", ["read"])])
+        token = (await access.create_token(roles=["app"])).token
+        async with connected(port) as client:
+            orders: dict[str, Any] = {"serviceName": "orders", "subscribe": True}
+            assert (await client.ask("SubscribeServiceRequest", **orders))["errorCode"] == 403
+            client.token = token
+            for type_ in ("InstanceRequest", "PersistentInstanceRequest", "BatchInstanceRequest"):
+                instance = {"ip": "127.0.0.2", "port": 1001}
+                sent = {"type": "registerInstance", "instance": instance, "instances": [instance]}
+                assert (await client.ask(type_, **sent, **orders))["errorCode"] == 403
+            for kind in ("Query", "Publish", "Remove", "BatchListen"):
+                item = {"dataId": "orders", "group": "DEFAULT_GROUP", "content": "x"}
+                denied = await client.ask(
+                    f"Config{kind}Request", configListenContexts=[item], **item
+                )
+                assert denied["errorCode"] == 403
+            await client.ok("SubscribeServiceRequest", **orders)
+            await client.pushed()
+            await access.set_role("app", [("default", "other", ["read"])])
+            with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                await client.pushed()
+
+    with_nacos(tmp_path, body, GUARDED)
+
+
+def test_the_port_uses_the_nodes_certificate(tmp_path: Path) -> None:
+    """A gRPC client connects over mutual TLS, also after the certificate was replaced."""
+    papers, port = Papers(tmp_path / "papers"), nacos_port()
+    flags = {
+        "data_dir": str(tmp_path / "data"),
+        "listen.port": "0",
+        "nacos.port": str(port),
+        "tls.cert": str(papers.cert),
+        "tls.key": str(papers.key),
+        "tls.ca": str(papers.ca),
+        "tls.client_auth": "required",
+    }
+    own = papers.client_key.read_bytes(), papers.client_cert.read_bytes()
+    trusting = grpc.ssl_channel_credentials(papers.ca.read_bytes())
+    mutual = grpc.ssl_channel_credentials(papers.ca.read_bytes(), *own)
+    renewed = node_certificate("other CA")
+    other = Papers(tmp_path / "other", "other CA")
+
+    async def main() -> None:
+        async with serving(load_config(None, {}, flags), RealRuntime()):
+            async with connected(port, credentials=mutual) as client:
+                await client.register("s", 1001)
+            async with connected(port, None, credentials=trusting) as client:
+                call: Any = client.channel.unary_unary("/Request/request")
+                with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                    await call(payload("ServerCheckRequest", {}))
+            papers.replace(renewed)
+            later = grpc.ssl_channel_credentials(other.ca.read_bytes(), *own)
+            async with connected(port, credentials=later) as client:
+                await client.ok("HealthCheckRequest")
+
+    asyncio.run(main())
