@@ -81,7 +81,8 @@ class Bridge:
         """Remove the copies from the targets. The sources need not answer."""
         for each in self._directions:
             listed = await each.target.read(self._wanted)
-            await self._apply(each, each.mirror.plan([], listed, asyncio.get_running_loop().time()))
+            changes = each.mirror.plan([], listed, asyncio.get_running_loop().time())
+            await self._apply(each, changes, "as requested")
 
     async def renew(self, direction: BridgeDirection) -> None:
         """Renew the copies in one registry."""
@@ -126,7 +127,9 @@ class Bridge:
 
         return dict(zip(self._sides, await for_each(self._sides, read), strict=True))
 
-    async def _apply(self, direction: BridgeDirection, changes: Sequence[CopyChange]) -> None:
+    async def _apply(
+        self, direction: BridgeDirection, changes: Sequence[CopyChange], why_removed: str = ""
+    ) -> None:
         _, target, mirror = direction
 
         async def apply_one(change: CopyChange) -> None:
@@ -143,7 +146,7 @@ class Bridge:
                 return
             mirror.on_applied(change, asyncio.get_running_loop().time())
             self._progress.solved(subject)
-            self._progress.instance(target.title, change)
+            self._progress.instance(target.title, change, why_removed)
 
         try:
             await for_each(changes, apply_one)

@@ -15,6 +15,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 
+_TEXT = "text"
 _ADOPTED = "ssg-adopted"
 """A label that makes an adopted version differ from its predecessor, so that it is published."""
 
@@ -117,7 +118,7 @@ class ItemCopier:
     async def _publish(
         self, old: OldItem, ours: ConfigVersion | None, step: ItemStep
     ) -> ConfigVersion:
-        labels = {} if ours is None else dict(ours.labels)
+        labels = {**(ours.labels if ours else {}), **old.labels}
         kind = old.type
         if ours is not None and step is ItemStep.ADOPT:
             labels[_ADOPTED], kind = str(ours.version), ours.type
@@ -136,6 +137,9 @@ class ItemCopier:
 
         try:
             return await publish_as(kind)
-        except InvalidArgumentError:
-            # The old registry accepts any content, and its clients must find it unchanged.
-            return await publish_as("text")
+        except InvalidArgumentError as error:
+            is_parsed_here = ours is not None and ours.type != _TEXT
+            if is_parsed_here or not error.message.startswith("not valid"):
+                raise
+            # The old registry accepts any syntax, and its clients must find the item.
+            return await publish_as(_TEXT)

@@ -6,6 +6,7 @@ Invariant: a version that the bridge did not publish is never replaced by other 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 
@@ -21,6 +22,7 @@ class OldItem:
     content: bytes = field(repr=False)
     type: str | None = None
     """None: the type follows from the name."""
+    labels: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def checksum(self) -> str:

@@ -30,7 +30,7 @@ class BridgeProgress:
         """The number of problems that have not ended."""
         return len(self._problems)
 
-    def instance(self, target: str, change: CopyChange) -> None:
+    def instance(self, target: str, change: CopyChange, why_removed: str = "") -> None:
         """Print a change to a copy."""
         copy = change.copy
         if isinstance(change, PutCopy):
@@ -39,7 +39,8 @@ class BridgeProgress:
                 detail += "; a copy follows its original, so make changes there"
         else:
             action = "remove"
-            detail = f"the instance is in {target} itself" if change.has_moved else "gone"
+            moved = f"the instance is in {target} itself"
+            detail = why_removed or (moved if change.has_moved else "its original is gone")
         fields = {"service": copy.service, "address": copy.instance.address}
         self._change(action, target, fields, detail)
 

@@ -14,6 +14,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
+from ssgovern.capabilities.consul.names import escaped
 from ssgovern.capabilities.migrate.copies import MARKS, Listing, metadata_for_export
 from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.mirror import TargetTraits
@@ -34,11 +35,12 @@ from ssgovern.capabilities.migrate.sides.side import (
     for_each,
     lost_among,
 )
-from ssgovern.model import DEFAULT_GROUP, Instance, Status
+from ssgovern.model import Instance, Status
 
 _ITSELF = "consul"
 """The service under which Consul lists its own servers."""
 _MAINTENANCE = ("_service_maintenance:", "_node_maintenance")
+_FLAGS_LABEL = "consul.flags"
 _NOT_IN_KEY = re.compile(r"[^A-Za-z0-9_-]")
 _META_PAIRS_MAX, _META_VALUE_BYTES_MAX = 64, 512
 _PLAIN_PREFIX = re.compile(r"[^*?\[]*")
@@ -51,8 +53,11 @@ class ConsulSide:
     # An agent passes its changes to the catalogue in the background.
     traits = TargetTraits(lag_s=5.0)
 
-    def __init__(self, http: OldRegistryHttp, credentials: str, ttl_s: float) -> None:
+    def __init__(
+        self, http: OldRegistryHttp, credentials: str, ttl_s: float, kv_group: str
+    ) -> None:
         self._http = http
+        self._kv_group = kv_group
         self._ttl_s = math.ceil(ttl_s)
         self._headers: dict[str, str] = {}
         if credentials:
@@ -74,7 +79,7 @@ class ConsulSide:
     async def put(self, copy: Listing, previous: Listing | None) -> bool:
         """Register a copy, and switch its maintenance mode."""
         if copy.service == _ITSELF:
-            raise OldRegistryError("Consul reserves this name; leave it out with --service")
+            raise OldRegistryError("Consul reserves this name; leave it out with --skip")
         body = json.dumps(consul_definition(copy, self._ttl_s)).encode()
         query = {"replace-existing-checks": "true"}
         self._http.checked(await self._send("PUT", "/v1/agent/service/register", query, body))
@@ -104,7 +109,7 @@ class ConsulSide:
             prefix = _PLAIN_PREFIX.findall(pattern)[0]
             answer = await self._send("GET", f"/v1/kv/{quote(prefix)}", {"recurse": "true"})
             if answer.status != 404:
-                found |= read_consul_keys(self._http.json_of(answer))
+                found |= read_consul_keys(self._http.json_of(answer), self._kv_group)
         return [item for key, item in found.items() if wanted(key)]
 
     async def _pass(self, copy: Listing) -> bool:
@@ -113,7 +118,7 @@ class ConsulSide:
         )
 
     def _check_unless_gone(self, answer: OldAnswer) -> bool:
-        # Before version 1.11 or so, an unknown id is a server error.
+        # Older versions answer an unknown id with a server error.
         is_old_miss = answer.status == 500 and (b"Unknown" in answer.body or b"TTL" in answer.body)
         if answer.status == 404 or is_old_miss:
             return False
@@ -140,7 +145,7 @@ def read_consul(service: str, entries: object, own_node: str) -> list[Listing]:
     return found
 
 
-def read_consul_keys(entries: object) -> dict[str, OldItem]:
+def read_consul_keys(entries: object, group: str) -> dict[str, OldItem]:
     """Return the items by their keys in Consul, without folders and held locks."""
     found = {}
     for entry in objects_in(entries, "keys"):
@@ -150,7 +155,8 @@ def read_consul_keys(entries: object) -> dict[str, OldItem]:
         except ValueError:
             raise unexpected("value") from None
         if not entry.get("Session") and (content or not key.endswith("/")):
-            found[key] = OldItem(DEFAULT_GROUP, key, content)
+            labels = {_FLAGS_LABEL: text_in(entry["Flags"])} if entry.get("Flags") else {}
+            found[key] = OldItem(group, escaped(key), content, labels=labels)
     return found
 
 

@@ -128,10 +128,9 @@ class OldRegistryHttp:
         if 200 <= answer.status < 300:
             return answer
         text = answer.body[: 64 * _EXCERPT_CHARS].decode(errors="replace")
-        for secret in filter(None, self.secrets.values()):
-            for spelling in (secret, quote_plus(secret), quote(secret), json.dumps(secret)[1:-1]):
-                text = text.replace(spelling, "***")
-        excerpt = "" if text.lstrip().startswith("<") else " ".join(text.split())[:_EXCERPT_CHARS]
+        # Masking a secret would reveal one that is a common word, so the whole text is dropped.
+        is_shown = not text.lstrip().startswith("<") and not self._has_secret(text)
+        excerpt = " ".join(text.split())[:_EXCERPT_CHARS] if is_shown else ""
         message = f"{self._title} answered {answer.status} to {answer.request}"
         message += f" ({excerpt})" if excerpt else ""
         if answer.status in (401, 403):
@@ -150,6 +149,13 @@ class OldRegistryHttp:
             raise OldRegistryError(
                 f"the answer to {answer.request} is not JSON; check that this is {self._title}"
             ) from None
+
+    def _has_secret(self, text: str) -> bool:
+        return any(
+            spelling in text
+            for secret in filter(None, self.secrets.values())
+            for spelling in (secret, quote_plus(secret), quote(secret), json.dumps(secret)[1:-1])
+        )
 
     async def _exchange(
         self,

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
+from ssgovern import limits
 from ssgovern.capabilities.migrate.copies import Listing, metadata_for_export
 from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.mirror import TargetTraits
@@ -27,10 +28,15 @@ from ssgovern.capabilities.migrate.sides.shapes import (
     unexpected,
     weight_in,
 )
-from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each, lost_among
-from ssgovern.model import DEFAULT_GROUP, Instance, Status
+from ssgovern.capabilities.migrate.sides.side import (
+    NameFilter,
+    OldRegistryError,
+    for_each,
+    lost_among,
+)
+from ssgovern.capabilities.nacos.names import PUBLIC, our_group
+from ssgovern.model import Instance, Status, instance_id
 
-NACOS_GROUP, NACOS_NAMESPACE = "DEFAULT_GROUP", "public"
 _CLUSTER = "DEFAULT"
 _INSTANCE = "/v1/ns/instance"
 _FORM = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
@@ -39,6 +45,7 @@ _LIFETIMES = ("preserved.heart.beat.timeout", "preserved.ip.delete.timeout")
 _BEAT_INTERVAL = "preserved.heart.beat.interval"
 _NOT_IN_CLUSTER = re.compile(r"[^A-Za-z0-9-]")
 _TYPES = ("json", "yaml", "toml", "properties", "xml")
+_LABELS = ("appName", "encryptedDataKey")
 _PAGE_SIZE, _PAGES_MAX = 200, 5_000
 
 
@@ -99,9 +106,10 @@ class NacosSide:
         self._known[place] = None
         form = self._names(place) | nacos_fields(copy, self._ttl_ms)
         self._http.checked(await self._send("POST", _INSTANCE, form=form))
-        if previous is not None and previous.digest == copy.digest:
-            # An operator's change outlasts registrations, and only an update replaces it.
-            self._http.checked(await self._send("PUT", _INSTANCE, form=form))
+        if previous is not None and previous.digest == copy.digest and previous.instance.healthy:
+            # Only an update undoes an operator's change, but it would outlast the copy and apply to
+            # an original that moves back to this address.
+            raise OldRegistryError("an operator has changed this copy in Nacos; undo that there")
         return True
 
     async def remove(self, copy: Listing) -> None:
@@ -125,7 +133,7 @@ class NacosSide:
             "search": "accurate",
             "dataId": "",
             "group": "" if item_group is None else group,
-            "tenant": "" if namespace == NACOS_NAMESPACE else namespace,
+            "tenant": "" if namespace == PUBLIC else namespace,
         }
         rows = await self._pages("/v1/cs/configs", query, "pageItems", "totalCount")
         return [each for each in read_nacos_items(rows, item_group) if wanted(each.name)]
@@ -223,7 +231,8 @@ class NacosSide:
 def read_nacos(service: str, document: object) -> list[Listing]:
     """Return the instances in a ServiceInfo. Raises OldRegistryError."""
     hosts = objects_in(object_in(document, "hosts").get("hosts"), "hosts")
-    return [_listing(service, host) for host in hosts]
+    # Dubbo registers its consumers with port 0, and nothing calls them.
+    return [_listing(service, host) for host in hosts if host.get("port") != 0]
 
 
 def read_nacos_items(rows: object, item_group: str | None) -> list[OldItem]:
@@ -239,6 +248,7 @@ def read_nacos_items(rows: object, item_group: str | None) -> list[OldItem]:
                 text_in(row.get("dataId")),
                 text_in(row["content"]).encode(),
                 kind if kind in _TYPES else None,
+                {name: text_in(row[name]) for name in _LABELS if row.get(name)},
             )
         )
     return items
@@ -260,23 +270,22 @@ def nacos_fields(copy: Listing, ttl_ms: int) -> dict[str, str]:
     }
 
 
-def our_group(nacos_group: str) -> str:
-    """Return our name of a Nacos group."""
-    return DEFAULT_GROUP if nacos_group == NACOS_GROUP else nacos_group
-
-
 def _listing(service: str, host: Mapping[str, Any]) -> Listing:
     ip, port = text_in(host.get("ip")), int(number_in(host.get("port"), 0))
     cluster = text_in(host.get("clusterName")) or _CLUSTER
+    metadata = pairs_in(host.get("metadata"))
+    version = metadata.get("version", "")
+    is_version = version.isprintable() and len(version.encode()) <= limits.VERSION_BYTES_MAX
     instance = Instance(
-        id=f"{ip}#{port}#{cluster}",
+        id=instance_id(ip, port),
         host=ip,
         port=port,
         weight=weight_in(host.get("weight")),
         healthy=host.get("healthy") is not False,
         enabled=host.get("enabled") is not False,
         zone="" if cluster == _CLUSTER else cluster,
-        metadata=pairs_in(host.get("metadata")),
+        version=version if is_version else "",
+        metadata=metadata,
     )
     return Listing(service, instance)
 

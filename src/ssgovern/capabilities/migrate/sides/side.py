@@ -36,10 +36,15 @@ class NameFilter:
     """Shell patterns, compared without case because Eureka ignores it."""
 
     patterns: tuple[str, ...] = ("*",)
+    skipped: tuple[str, ...] = ()
 
     def __call__(self, name: str) -> bool:
-        """Return whether any pattern matches."""
-        return any(fnmatchcase(name.casefold(), each.casefold()) for each in self.patterns)
+        """Return whether a name is wanted."""
+        return _matches(name, self.patterns) and not _matches(name, self.skipped)
+
+
+def _matches(name: str, patterns: Sequence[str]) -> bool:
+    return any(fnmatchcase(name.casefold(), each.casefold()) for each in patterns)
 
 
 class RegistrySide(Protocol):

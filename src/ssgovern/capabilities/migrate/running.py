@@ -1,0 +1,192 @@
+"""Assembles a bridge from its options, and runs it once or until it is stopped."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import NoReturn
+
+import click
+
+from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.capabilities.migrate.configuration import ItemCopier
+from ssgovern.capabilities.migrate.mirror import Mirror
+from ssgovern.capabilities.migrate.progress import BridgeProgress
+from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp
+from ssgovern.capabilities.migrate.sides.ours import OurSide
+from ssgovern.capabilities.migrate.sides.side import (
+    FAILURES,
+    NameFilter,
+    OldItemSource,
+    OldRegistryDownError,
+    OldRegistryError,
+    RegistrySide,
+)
+from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_UNREACHABLE
+from ssgovern.cli.interrupt import until_stopped
+from ssgovern.cli.options import Target
+from ssgovern.cli.output import counted, print_json, visible
+from ssgovern.model import check_name
+from ssgovern.runtime.tasks import TaskGroup
+
+_RENEWAL_S_MAX = 15.0
+_ITEM_INTERVALS = 3
+"""Configuration is read with its content, and therefore only every few intervals."""
+
+
+@dataclass(frozen=True, slots=True)
+class BridgeOptions:
+    """The options that all three commands share."""
+
+    services: tuple[str, ...]
+    skipped: tuple[str, ...]
+    direction: str
+    dry_run: bool
+    once: bool
+    remove_copies: bool
+    interval: float
+    ttl: float
+    hold: float
+    name: str
+    credentials_file: str | None
+    old_ca: str | None
+    items: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class OldEnd:
+    """The connection to the old registry, and the name under which its copies are marked."""
+
+    http: OldRegistryHttp
+    origin: str
+    shown: str
+
+
+async def run_bridge(
+    target: Target,
+    namespace: str,
+    group: str,
+    options: BridgeOptions,
+    end: OldEnd,
+    old: RegistrySide,
+    old_items: OldItemSource | None,
+) -> int:
+    """Run a bridge to one of our groups; return the exit code."""
+    check_name("group", group)
+    is_single = options.dry_run or options.once or options.remove_copies
+    progress = BridgeProgress(as_json=target.json, with_time=not is_single)
+    gateway = Gateway(lambda: connected(target))
+    ours = OurSide(gateway, namespace, group, ttl_s=options.ttl, timeout_s=target.timeout_s)
+    our_origin = "/".join(filter(None, ("ss-govern", namespace, group, options.name)))
+    hold_s = 0.0 if options.dry_run or options.remove_copies else options.hold
+    directions = [
+        BridgeDirection(source, into, Mirror(origin, into.traits, hold_s))
+        for name, source, into, origin in (
+            ("in", old, ours, end.origin),
+            ("out", ours, old, our_origin),
+        )
+        if options.direction in ("both", name)
+    ]
+    bridge = Bridge(
+        directions,
+        NameFilter(options.services or ("*",), options.skipped),
+        progress,
+        is_dry=options.dry_run,
+    )
+    try:
+        configuration = (await gateway.registry(namespace)).configuration
+        copier = None
+        if old_items is not None and options.items:
+            wanted = NameFilter(options.items)
+            copier = ItemCopier(
+                old_items, configuration, end.origin, wanted, progress, is_dry=options.dry_run
+            )
+        if is_single:
+            return await _run_once(bridge, directions, copier, options, progress)
+        progress.note(
+            f"keeping {end.shown} and ss-govern at {target.server} ({namespace}/{group}) in step;"
+            " Ctrl-C stops"
+        )
+        if old_items is not None and copier is None:
+            progress.note("configuration is not copied; --config '*' copies all of it")
+        await until_stopped(_run_until_cancelled(bridge, directions, copier, options, progress))
+        progress.note(
+            f"stopped; the copies expire in {options.ttl:g} s unless a bridge runs, and"
+            " --remove-copies removes them now"
+        )
+        return EXIT_OK
+    except ExceptionGroup as failures:
+        if failures.split(BrokenPipeError)[1] is None:
+            raise BrokenPipeError from None
+        raise
+    except OldRegistryError as error:
+        return _fail(error, as_json=target.json)
+    finally:
+        end.http.close()
+        await gateway.close()
+
+
+async def _run_once(
+    bridge: Bridge,
+    directions: list[BridgeDirection],
+    copier: ItemCopier | None,
+    options: BridgeOptions,
+    progress: BridgeProgress,
+) -> int:
+    await (bridge.remove_copies() if options.remove_copies else bridge.step(must_read=True))
+    for each in () if options.dry_run else directions:
+        await bridge.renew(each)
+    if copier is not None:
+        await copier.step()
+    done = f"{counted(progress.changes, 'change')}{' to make' if options.dry_run else ''}"
+    if not options.dry_run and any(each.mirror.copies for each in directions):
+        done += f"; the copies of instances expire in {options.ttl:g} s unless a bridge runs"
+    problems = progress.problems
+    progress.note(f"{counted(problems, 'problem')}, {done}" if problems else done)
+    return EXIT_FAILED if problems else EXIT_OK
+
+
+async def _run_until_cancelled(
+    bridge: Bridge,
+    directions: list[BridgeDirection],
+    copier: ItemCopier | None,
+    options: BridgeOptions,
+    progress: BridgeProgress,
+) -> None:
+    try:
+        async with TaskGroup() as tasks:
+            for each in directions:
+                tasks.create_task(bridge.keep_alive(each, min(options.ttl / 4, _RENEWAL_S_MAX)))
+            await bridge.step(is_first=True)
+            progress.note(bridge.summary())
+            if copier is not None:
+                tasks.create_task(_repeat(copier.step, _ITEM_INTERVALS * options.interval))
+            await asyncio.sleep(options.interval)
+            await _repeat(bridge.step, options.interval)
+    except ExceptionGroup as group:
+        # The first step raises a failure for a wrong URL or wrong credentials.
+        if len(group.exceptions) == 1 and isinstance(group.exceptions[0], FAILURES):
+            raise group.exceptions[0] from None
+        raise
+
+
+async def _repeat(step: Callable[[], Awaitable[None]], pause_s: float) -> NoReturn:
+    while True:
+        await step()
+        await asyncio.sleep(pause_s)
+
+
+def _fail(error: OldRegistryError, *, as_json: bool) -> int:
+    """Print an error of the old registry, for which the usual advice would be wrong."""
+    is_down = isinstance(error, OldRegistryDownError)
+    if as_json:
+        code = "UNAVAILABLE" if is_down else "PEER_REFUSED"
+        body = {"code": code, "message": str(error), "next": "", "fields": {}}
+        print_json({"error": body}, stream=sys.stderr)
+    else:
+        click.echo(f"Error: {visible(str(error))}.", err=True)
+    return EXIT_UNREACHABLE if is_down else EXIT_FAILED
