@@ -20,7 +20,17 @@ that our contender registers.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from benchmarks import cases, cluster_cases, cluster_growth, compare, config_cases, http_cases
+from benchmarks import (
+    cases,
+    cluster_cases,
+    cluster_growth,
+    compare,
+    config_cases,
+    dns_cases,
+    http_cases,
+    nacos_cases,
+    protocol_cases,
+)
 from benchmarks.bench import Case
 from benchmarks.contender import Contender
 from benchmarks.nodes import NODES
@@ -42,7 +52,15 @@ class Section:
 
 NODE = Section(
     "one node",
-    [*compare.CASES, *cases.CASES, *http_cases.CASES, *config_cases.CASES],
+    [
+        *compare.CASES,
+        *cases.CASES,
+        *http_cases.CASES,
+        *config_cases.CASES,
+        *nacos_cases.CASES,
+        *protocol_cases.CASES,
+        *dns_cases.CASES,
+    ],
     [OurNode(), Etcd(), ZooKeeper()],
 )
 CLUSTER = Section(
