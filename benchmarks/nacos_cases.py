@@ -24,6 +24,8 @@ from ssgovern.capabilities.nacos.settings import GRPC_PORT_OFFSET
 
 _CONNECTIONS = 64
 _SERVICES = 160
+_DEPTHS = (16, 1)
+"""Requests in flight per connection. The comparisons with other servers use 16."""
 _WANTED = 3_000
 _HEAD_BYTES = 9
 
@@ -76,17 +78,19 @@ def _registration(client: int, service: int) -> bytes:
 
 
 async def _register(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, requests: list[bytes]
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, requests: list[bytes], depth: int
 ) -> None:
-    for request in requests:
-        writer.write(request)
-        while True:
-            head = await reader.readexactly(_HEAD_BYTES)
-            payload = await reader.readexactly(int.from_bytes(head[:3]))
-            if head[3] == http2.DATA and b'"resultCode":200' not in payload:
-                raise LoadError(f"a Nacos registration failed: {payload!r}")
-            if head[3] == http2.HEADERS and head[4] & http2.END_STREAM:
-                break
+    writer.write(b"".join(requests[:depth]))
+    answered = 0
+    while answered < len(requests):
+        head = await reader.readexactly(_HEAD_BYTES)
+        payload = await reader.readexactly(int.from_bytes(head[:3]))
+        if head[3] == http2.DATA and b'"resultCode":200' not in payload:
+            raise LoadError(f"a Nacos registration failed: {payload!r}")
+        if head[3] == http2.HEADERS and head[4] & http2.END_STREAM:
+            if depth + answered < len(requests):
+                writer.write(requests[depth + answered])
+            answered += 1
 
 
 def _port_pair() -> int:
@@ -97,9 +101,11 @@ def _port_pair() -> int:
             return port
 
 
-async def _round(bench: Bench, number: int, requests: list[list[bytes]]) -> tuple[float, float]:
+async def _round(
+    bench: Bench, number: int, requests: list[list[bytes]], depth: int
+) -> tuple[float, float]:
     """Return the registrations per second of the clock and of the node's CPU time."""
-    place = bench.place(f"nacos-{number}")
+    place = bench.place(f"nacos-{depth}-{number}")
     port, nacos_port = free_port(), _port_pair()
     argv = [sys.executable, "-m", "ssgovern.cli.main", "server", "--listen-port", str(port)]
     argv += ["--data-dir", str(place.directory / "data"), "--http-port", str(free_port())]
@@ -118,7 +124,7 @@ async def _round(bench: Bench, number: int, requests: list[list[bytes]]) -> tupl
         cpu_s, begun_s = process_cpu_s(server.pid), time.perf_counter()
         async with asyncio.TaskGroup() as tasks:
             for stream, each in zip(streams, requests, strict=True):
-                tasks.create_task(_register(*stream, each))
+                tasks.create_task(_register(*stream, each, depth))
         spent_s, used_s = time.perf_counter() - begun_s, process_cpu_s(server.pid) - cpu_s
         for _, writer in streams:
             writer.close()
@@ -127,18 +133,19 @@ async def _round(bench: Bench, number: int, requests: list[list[bytes]]) -> tupl
 
 
 async def nacos(bench: Bench) -> list[Result]:
-    """64 connections to a fresh node, each registering one instance at a time."""
+    """64 connections to a fresh node, each registering an instance in every service."""
     services = range(_SERVICES // 8 if bench.quick else _SERVICES)
     requests = [[_registration(n, service) for service in services] for n in range(_CONNECTIONS)]
-    rounds = [await _round(bench, number, requests) for number in range(bench.rounds)]
-    what = f"Nacos gRPC registrations, {_CONNECTIONS} connections"
     results = []
-    for column, title in enumerate((what, f"{what}, for each second of the node's core")):
-        rates = sorted(each[column] for each in rounds)
-        rate = rates[len(rates) // 2]
-        figure = Figure(rate, "/s", rates[0], rates[-1])
-        wanted = f"≥ {_WANTED:,} /s"
-        results.append(Result(title, {OURS: figure}, wanted=wanted, met=rate >= _WANTED))
+    for depth in _DEPTHS:
+        rounds = [await _round(bench, number, requests, depth) for number in range(bench.rounds)]
+        what = f"Nacos gRPC registrations, {_CONNECTIONS} connections, {depth} in flight each"
+        for column, title in enumerate((what, f"{what}, for each second of the node's core")):
+            rates = sorted(each[column] for each in rounds)
+            rate = rates[len(rates) // 2]
+            figure = Figure(rate, "/s", rates[0], rates[-1])
+            wanted = f"≥ {_WANTED:,} /s"
+            results.append(Result(title, {OURS: figure}, wanted=wanted, met=rate >= _WANTED))
     return results
 
 

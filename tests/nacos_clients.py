@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 import socket
+import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -34,6 +36,19 @@ def with_nacos(
 ) -> None:
     """Run `body` with a node that serves Nacos clients."""
     with_protocols(tmp_path, "nacos", body, {"nacos.port": str(nacos_port()), **(settings or {})})
+    _release_grpc()
+
+
+def run_clients(main: Coroutine[Any, Any, None]) -> None:
+    """Like `asyncio.run`, for a coroutine that uses gRPC."""
+    asyncio.run(main)
+    _release_grpc()
+
+
+def _release_grpc() -> None:
+    """Stop grpcio's thread, which runs for as long as a reference cycle holds a call."""
+    if any("_poll_wrapper" in each.name for each in threading.enumerate()):
+        gc.collect()
 
 
 async def hosts(http: httpx.AsyncClient, service: str, **more: str) -> list[dict[str, Any]]:

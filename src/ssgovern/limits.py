@@ -686,6 +686,8 @@ CONSUL_RENDERED_MAX = 16
 """Encoded responses, for different queries, that are kept per service or list."""
 CONSUL_ENTRIES_CACHED = 8_192
 """Instances whose Consul documents are kept, so that a change encodes only the changed ones."""
+CONSUL_EXPECTED_MAX = 4_096
+"""New registrations that a node remembers until its copy shows them."""
 CONSUL_FILTER_CHARS_MAX = 2_048
 CONSUL_FILTER_DEPTH_MAX = 16
 CONSUL_KEY_CHANGES_KEPT = 4_096
@@ -716,7 +718,7 @@ NACOS_ACKNOWLEDGE_MS = 5_000
 """How long a probe or a push waits for its acknowledgement."""
 NACOS_MERGE_MS = 100
 """Changes of a service within this time share one push."""
-NACOS_RENEW_MS = 5_000
+NACOS_RENEW_MS = 10_000
 """How often a node renews the leases of its connections' instances."""
 NACOS_BATCH_MAX = 1_000
 """Instances in one batch."""

@@ -9,7 +9,15 @@ import grpc
 import httpx
 import pytest
 from clusters import Cluster, is_whole, until_status
-from nacos_clients import PYTHON, NacosClient, connected, hosts, nacos_port, until_ports
+from nacos_clients import (
+    PYTHON,
+    NacosClient,
+    connected,
+    hosts,
+    nacos_port,
+    run_clients,
+    until_ports,
+)
 
 
 async def _sent_away(client: NacosClient) -> None:
@@ -65,6 +73,6 @@ def test_instances_outlive_their_node_but_not_their_client(tmp_path: Path) -> No
         node.arguments += ("--nacos-port", str(ports[number]))
     cluster.start()
     try:
-        asyncio.run(_survive(cluster, ports))
+        run_clients(_survive(cluster, ports))
     finally:
         cluster.kill()

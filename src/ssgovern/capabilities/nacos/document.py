@@ -7,6 +7,7 @@ content can be read, because any client may have written it.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -59,9 +60,9 @@ def extras_of(instance: model_pb2.Instance) -> NacosExtras:
 def address_in(fields: Fields) -> tuple[str, int]:
     """Return the host and port that a request names. Raises InvalidArgumentError."""
     host = without_brackets(fields.required("ip"))
-    if not fields.has("port"):
-        fields.required("port")
     port = fields.whole("port", 0)
+    if not port and not fields.has("port"):
+        fields.required("port")
     if port > 65535:
         raise InvalidArgumentError(f"port {port}: allowed are 0 to 65535", field="port")
     return host, port
@@ -98,8 +99,12 @@ def read_instance(fields: Fields, holder: str = "") -> model_pb2.Instance:
         weight=weight if port else 0.0,
         # The Python client sends its missing cluster as the text "None".
         zone="" if cluster in (DEFAULT_CLUSTER, "None") else cluster,
-        metadata=metadata,
     )
+    if metadata:
+        # Faster than passing the map to the constructor.
+        pairs = instance.metadata
+        for name, value in metadata.items():
+            pairs[name] = value
     version = metadata.get("version", "")
     if version and version.isprintable() and len(version.encode()) <= limits.VERSION_BYTES_MAX:
         instance.version = version
@@ -107,14 +112,17 @@ def read_instance(fields: Fields, holder: str = "") -> model_pb2.Instance:
         instance.status = model_pb2.STATUS_STOPPING
     elif not fields.flag("healthy", default=True):
         instance.status = model_pb2.STATUS_DOWN
-    extras: dict[str, object] = {"holder": holder} if holder else {}
-    if not port:
-        extras["portless"] = True
-    if not port or weight == limits.WEIGHT_MAX:
-        extras["weight"] = fields.number("weight", 1.0)
-    if extras:
-        instance.foreign.document = json_bytes(extras)
+    is_beyond_ours = not port or weight == limits.WEIGHT_MAX
+    if holder or is_beyond_ours:
+        own_weight = fields.number("weight", 1.0) if is_beyond_ours else 0.0
+        instance.foreign.document = _document(holder, own_weight, is_portless=not port)
     return instance
+
+
+@lru_cache(maxsize=1024)
+def _document(holder: str, weight: float, *, is_portless: bool) -> bytes:
+    extras = {"holder": holder, "weight": weight, "portless": is_portless}
+    return json_bytes({name: value for name, value in extras.items() if value})
 
 
 class Beating(NamedTuple):

@@ -67,7 +67,8 @@ class Fields:
 
     def whole(self, name: str, default: int) -> int:
         """Return an integer that is not negative."""
-        number = self.number(name, default)
+        value = self.values.get(name)
+        number = value if type(value) is int else self.number(name, default)
         if not 0 <= number < _WHOLE_MAX or number != int(number):
             raise _invalid(name, "a whole number from 0")
         return int(number)

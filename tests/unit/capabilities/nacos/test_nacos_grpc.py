@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ from nacos_clients import (
     hosts,
     nacos_port,
     payload,
+    run_clients,
     until_ports,
     with_nacos,
 )
@@ -192,7 +192,7 @@ def test_a_stopping_node_removes_nothing(tmp_path: Path) -> None:
     async def second(served: Served) -> None:
         assert [each["port"] for each in await hosts(served.http["nacos"], "s")] == [1001]
 
-    asyncio.run(first())
+    run_clients(first())
     with_nacos(tmp_path, second)
 
 
@@ -331,4 +331,4 @@ def test_the_port_uses_the_nodes_certificate(tmp_path: Path) -> None:
             async with connected(port, credentials=later) as client:
                 await client.ok("HealthCheckRequest")
 
-    asyncio.run(main())
+    run_clients(main())

@@ -38,10 +38,10 @@ T = TypeVar("T")
 # Java and Go register again within 3 s of reconnecting, and Python within 30 s.
 GRACE_S, PYTHON_GRACE_S = 5.0, 35.0
 """How long the instances of a lost connection stay."""
-_LIFETIME, _PYTHON_LIFETIME = Lifetime(0, 30_000), Lifetime(0, 60_000)
+_LIFETIME, _PYTHON_LIFETIME = Lifetime(0, 40_000), Lifetime(0, 60_000)
 """Also covers the time in which a client notices that its node has gone silent."""
 _WRITES_AT_ONCE = 64
-_RENEWALS_AT_ONCE = 1_000
+_RENEWALS_AT_ONCE = 500
 
 
 @dataclass(slots=True)
@@ -106,7 +106,8 @@ class NacosHoldings:
                 new = [each for each in new if published.instances.get(each.id) != _encoded(each)]
             try:
                 await _for_all(new, partial(self._add, session, holder, key))
-                await _for_all(gone, partial(self._remove, session, holder, key))
+                if gone:
+                    await _for_all(gone, partial(self._remove, session, holder, key))
             except SsGovernError:
                 self._on_failed(session)
                 raise
