@@ -71,10 +71,13 @@ if TYPE_CHECKING:
         UnavailableError,
     )
     from ssgovern.model import Instance, ServiceKey, Status
+    from ssgovern.model.health import CheckKind, CheckState, HealthCheck
 
 __all__ = [
     "Audience",
     "Change",
+    "CheckKind",
+    "CheckState",
     "ClosedError",
     "ClusterNode",
     "ClusterStatus",
@@ -94,6 +97,7 @@ __all__ = [
     "EventFeed",
     "EventKind",
     "EventPage",
+    "HealthCheck",
     "Instance",
     "InvalidArgumentError",
     "LimitExceededError",
@@ -131,6 +135,8 @@ __all__ = [
 _HOMES = {
     "Audience": "ssgovern.capabilities.configuration.sdk.values",
     "Change": "ssgovern.client.values",
+    "CheckKind": "ssgovern.model.health",
+    "CheckState": "ssgovern.model.health",
     "ClosedError": "ssgovern.errors",
     "ClusterNode": "ssgovern.client.values",
     "ClusterStatus": "ssgovern.client.values",
@@ -150,6 +156,7 @@ _HOMES = {
     "EventFeed": "ssgovern.client.operating.event_feed",
     "EventKind": "ssgovern.client.operating.observed",
     "EventPage": "ssgovern.client.operating.observed",
+    "HealthCheck": "ssgovern.model.health",
     "Instance": "ssgovern.model",
     "InvalidArgumentError": "ssgovern.errors",
     "LimitExceededError": "ssgovern.errors",

@@ -14,11 +14,12 @@ import ssgovern
 from ssgovern.errors import UnsupportedTypeError
 
 FIRST = Path(__file__).resolve().parent.parent / "formats" / "1" / "source.tar.xz"
+CHECKS = [ssgovern.HealthCheck.ttl(60)]
 
 
 @pytest.mark.timeout(240)
 def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
-    """An upgrade loses no write or call; configuration is rejected until all nodes are new."""
+    """An upgrade loses no write or call; new features are rejected until all nodes are new."""
     with tarfile.open(FIRST) as archive:
         archive.extractall(tmp_path / "first", filter="data")
     cluster = Cluster(tmp_path, 3)
@@ -33,12 +34,16 @@ def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
                 for node in cluster.nodes.values():
                     with pytest.raises(UnsupportedTypeError):
                         await registry.configuration.publish("orders.json", "0")
+                    with pytest.raises(UnsupportedTypeError, match="supports checks"):
+                        await registry.register("checked", port=1, checks=CHECKS)
                     assert node.kill(signal.SIGTERM) == 0
                     await load.more(100)
                     node.launcher = ()
                     node.start()
                     await until_status(registry, is_whole(3))
                 await publish(registry)
+                checked = await registry.register("checked", port=1, checks=CHECKS)
+                assert (await checked.report_check()).healthy
                 await load.more(100)
         print(f"{load.acknowledged} writes, longest gap {load.longest_gap_s:.2f} s")
 

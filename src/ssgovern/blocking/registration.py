@@ -24,6 +24,7 @@ class Registration(Wrapper[AsyncRegistration]):
     wait_registered = waits(AsyncRegistration.wait_registered)
     drain = waits(AsyncRegistration.drain)
     update = waits(AsyncRegistration.update)
+    report_check = waits(AsyncRegistration.report_check)
 
     @overload
     def deregister(self, *, wait: Literal[False] = False, timeout: float | None = None) -> bool: ...

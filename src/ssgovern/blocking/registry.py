@@ -98,6 +98,7 @@ class Registry(BlockingConfigCalls):
     register = waits_for(Registration, client.Registry.register)
     deregister = waits(client.Registry.deregister)
     update = waits(client.Registry.update)
+    report_check = waits(client.Registry.report_check)
 
     def register_all(
         self,

@@ -17,6 +17,7 @@ from typing import TypeVar
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Instance, Status
+from ssgovern.model.health import HealthCheck
 
 E = TypeVar("E", bound=Enum)
 
@@ -113,6 +114,15 @@ def instances(name: str, value: object) -> list[tuple[str, Instance]]:
         ):
             raise _refusal(f"{name}[{index}]", each, "it has to be a pair (service, Instance)")
     return found
+
+
+def checks(name: str, value: object) -> tuple[HealthCheck, ...]:
+    """Return a tuple of health checks."""
+    if isinstance(value, Iterable) and not isinstance(value, str | bytes):
+        found = tuple(value)
+        if all(isinstance(each, HealthCheck) for each in found):
+            return found
+    raise _refusal(name, value, "it has to be a list of HealthCheck, such as [HealthCheck.tcp()]")
 
 
 def typed(instance: Instance) -> Instance:

@@ -32,6 +32,7 @@ from ssgovern.client.operating.delivery import OnDelivery, subscribers_of, wait_
 from ssgovern.client.operating.observing import ActivityCalls
 from ssgovern.client.operating.subscribers import Delivery, Release, ServiceSubscribers
 from ssgovern.client.registering.batches import BatchRegistration
+from ssgovern.client.registering.checking import hold_report
 from ssgovern.client.registering.draining import DrainSteps, drain_instance
 from ssgovern.client.registering.holdings import Holdings
 from ssgovern.client.registering.own_host import OwnHost, why_unreachable
@@ -56,9 +57,11 @@ from ssgovern.model import (
     check_text,
     check_weight,
 )
+from ssgovern.model.health import CheckState, HealthCheck
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.version import __version__
+from ssgovern.wire.capability import report_request
 from ssgovern.wire.codec import (
     instance_from_wire,
     key_to_wire,
@@ -270,6 +273,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         version: str = "",
         metadata: Mapping[str, str] | None = None,
         status: Status = Status.UP,
+        checks: Iterable[HealthCheck] = (),
         wait: bool = True,
         timeout: float | None = None,
     ) -> Registration:
@@ -278,7 +282,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
         `host` defaults to the local address of the connection, and follows it if it changes. `zone`
         defaults to the client's zone, `instance_id` to `host:port`. An instance with the same id is
         replaced. With `wait=False`, return immediately and keep retrying in the background; see
-        `Registration.is_registered`.
+        `Registration.is_registered`. The instance is unhealthy while one of `checks` is critical.
         """
         instance = Instance(
             id="" if instance_id is None else instance_id,
@@ -290,6 +294,7 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
             zone=self._zone if zone is None else zone,
             version=version,
             metadata=arguments.pairs("metadata", metadata),
+            checks=arguments.checks("checks", checks) if checks else (),
         )
         key = self._key(service, group)
         if not wait:
@@ -529,9 +534,52 @@ class Registry(ClusterCalls, ConfigCalls, DiscoveryCalls, ActivityCalls):
             key=key,
         )
         self._session.on_acknowledged(key, response.epoch, response.revision)
-        if self._holdings.held(key, request.instance_id) is not None:
-            self._holdings.hold(key, own_from_wire(response.instance))
+        if (held := self._holdings.held(key, request.instance_id)) is not None:
+            # Keep the checks as they were registered: a response lacks their headers and body.
+            self._holdings.hold(key, replace(own_from_wire(response.instance), checks=held.checks))
         return response
+
+    async def report_check(
+        self,
+        service: str,
+        instance_id: str,
+        state: CheckState = CheckState.PASSING,
+        output: str = "",
+        *,
+        check_id: str = "ttl",
+        group: str = DEFAULT_GROUP,
+        timeout: float | None = None,
+    ) -> Instance:
+        """Set the result of a TTL check, restart its timer, and return the instance.
+
+        Any client that may register in the service may report. Raises NotFoundError for an unknown
+        instance or check. A caller without read permission gets only `id` and `revision`.
+        """
+        key = self._key(service, group)
+        check_instance_id(arguments.text("instance_id", instance_id))
+        check_text("check_id", arguments.text("check_id", check_id), limits.CHECK_ID_BYTES_MAX)
+        state = arguments.choice("state", CheckState, state)
+        request = report_request(
+            key, instance_id, check_id, state, arguments.text("output", output)
+        )
+        deadline = self._deadline(timeout)
+
+        async def send() -> Instance:
+            kind, answer = MessageType.CAPABILITY, model_pb2.Instance
+            return instance_from_wire(
+                await self._session.call(kind, request, answer, deadline, repeatable=True, key=key)
+            )
+
+        hold_report(self._holdings, key, instance_id, check_id, state)
+        try:
+            return await send()
+        except NotFoundError:
+            held = hold_report(self._holdings, key, instance_id, check_id, state)
+            if held is None or self._session.map.is_single:
+                raise
+            # As in `_call_update`: the instance has not been registered again yet.
+            await self._register_one(key, held, deadline)
+            return await send()
 
     # --- draining --------------------------------------------------------------------------
 

@@ -11,7 +11,7 @@ from typing import NamedTuple, Self, TypedDict, Unpack
 from urllib.parse import urlsplit
 
 from ssgovern import limits
-from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError
 from ssgovern.model.hosts import Address, is_any
 from ssgovern.model.names import check_text
 
@@ -114,12 +114,11 @@ class HealthCheck:
         **options: Unpack[_ProbeOptions],
     ) -> Self:
         """Return a check that connects to `host:port`, by default that of the instance."""
-        times = _ms("interval", interval), _ms("timeout", timeout)
         return cls(
             kind=CheckKind.TCP,
             target=address,
-            interval_ms=times[0],
-            timeout_ms=times[1],
+            interval_ms=_ms("interval", interval),
+            timeout_ms=_ms("timeout", timeout),
             tls=tls,
             **options,
         )
@@ -271,6 +270,14 @@ def bounded_output(output: str) -> str:
     """Cut a check's output to `limits.CHECK_OUTPUT_BYTES_MAX`."""
     most = limits.CHECK_OUTPUT_BYTES_MAX
     return output[:most].encode(errors="replace")[:most].decode(errors="ignore")
+
+
+def why_checks_wait() -> UnsupportedTypeError:
+    """Return the error for a registration with checks while some node is of an older release."""
+    return UnsupportedTypeError(
+        "not every node of the cluster supports checks yet: upgrade all nodes, or register "
+        "without checks"
+    )
 
 
 def _invalid(message: str) -> InvalidArgumentError:

@@ -15,6 +15,7 @@ from types import MappingProxyType
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model.health import HealthCheck
 from ssgovern.model.hosts import why_uncallable, without_brackets
 from ssgovern.model.names import check_instance_id, check_text
 
@@ -40,7 +41,7 @@ class Instance:
     `weight` is relative to the other instances, and an instance with weight 0 gets no traffic.
     `revision` is the shard revision of its last change, or 0 if it is not registered.
     `registered_at_ms` is wall time, for display. `lease_ms` is the TTL of its lease (0 if it has
-    none).
+    none). `checks` are the health checks that the registry runs, with their latest results.
     """
 
     id: str
@@ -57,6 +58,7 @@ class Instance:
     revision: int = 0
     registered_at_ms: int = 0
     lease_ms: int = 0
+    checks: tuple[HealthCheck, ...] = ()
 
     @property
     def available(self) -> bool:

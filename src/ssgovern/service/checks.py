@@ -99,7 +99,7 @@ def registered(
     lease_ms: int = 0,
     condition: native_pb2.Condition | None = None,
     rules: int = 0,
-    admit_checks: Callable[[model_pb2.Instance, Sender | None], None] | None = None,
+    admit_checks: Callable[[ServiceKey, model_pb2.Instance, Sender | None], None] | None = None,
     sender: Sender | None = None,
 ) -> InstanceToRegister:
     """Validate an instance and return its registration record.
@@ -129,7 +129,7 @@ def registered(
     has_checks = bool(message.checks)
     if has_checks:
         assert admit_checks is not None, "checks must not reach the log unvalidated"
-        admit_checks(message, sender)
+        admit_checks(key, message, sender)
     encoded = encode(message)
     size_bytes = len(encoded)
     check_metadata(message.metadata, size_bytes)

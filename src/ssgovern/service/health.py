@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from typing import Protocol
 
-from ssgovern.errors import InvalidArgumentError, UnsupportedTypeError
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import ShardId
 from ssgovern.model.health import (
     bounded_output,
@@ -19,6 +19,7 @@ from ssgovern.model.health import (
     full_target,
     parse_target,
     validate_checks,
+    why_checks_wait,
 )
 from ssgovern.model.hosts import Address, address_in, folded, without_brackets
 from ssgovern.registry.state import ShardState
@@ -113,10 +114,7 @@ def admit_checks(
     `origin` is the client's address, or None if a node forwards checks that it has admitted.
     """
     if rules < RULES_WITH_CHECKS:
-        raise UnsupportedTypeError(
-            "not every node of the cluster supports checks yet: upgrade all nodes, or register "
-            "without checks"
-        )
+        raise why_checks_wait()
     check_count(len(instance.checks))
     for check in instance.checks:
         if check.kind not in model_pb2.CheckKind.values():

@@ -211,7 +211,11 @@ class RegistryService:
         self.registrations += len(proposals)
         return proposals
 
-    def _admit_checks(self, instance: model_pb2.Instance, sender: Sender | None) -> None:
+    def _admit_checks(
+        self, key: ServiceKey, instance: model_pb2.Instance, sender: Sender | None
+    ) -> None:
+        # Check this first, because a node that is still joining does not know the rules yet.
+        self.placement.check_write(shard_of(*key))
         origin = "" if sender is None else None if sender.is_node else sender.address
         admit_checks(instance, origin, self.check_policy, self.placement.rules)
 

@@ -127,6 +127,7 @@ def instance_to_wire(instance: Instance) -> model_pb2.Instance:
         revision=instance.revision,
         registered_at_ms=instance.registered_at_ms,
         lease_ms=instance.lease_ms,
+        checks=map(check_to_wire, instance.checks) if instance.checks else None,
     )
 
 
@@ -148,6 +149,7 @@ def instance_from_wire(message: model_pb2.Instance) -> Instance:
         revision=message.revision,
         registered_at_ms=message.registered_at_ms,
         lease_ms=message.lease_ms,
+        checks=tuple(map(check_from_wire, message.checks)) if message.checks else (),
     )
 
 

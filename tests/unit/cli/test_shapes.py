@@ -67,4 +67,5 @@ def test_the_document_has_every_field() -> None:
         "metadata",
         "revision",
         "registered_at_ms",
+        "checks",
     ]

@@ -12,6 +12,8 @@ from pydantic import BaseModel, ConfigDict, Field, with_config
 from typing_extensions import TypedDict
 
 StatusName = Literal["up", "starting", "stopping", "down"]
+CheckKindName = Literal["ttl", "http", "tcp", "grpc"]
+CheckStateName = Literal["critical", "warning", "passing"]
 
 
 class Body(BaseModel):
@@ -71,6 +73,17 @@ class Own(TypedDict):
     metadata: dict[str, str] | None
 
 
+class InstanceCheck(TypedDict):
+    """A health check and its latest result. Its headers and body are never returned."""
+
+    id: str
+    kind: CheckKindName
+    target: str
+    interval_ms: int
+    state: CheckStateName
+    output: Annotated[str, Field(description="the reason for the state")]
+
+
 class Instance(TypedDict):
     """One running copy of a service."""
 
@@ -79,7 +92,9 @@ class Instance(TypedDict):
     port: int
     weight: float
     status: Annotated[StatusName, Field(description="the state that the instance itself reports")]
-    healthy: Annotated[bool, Field(description="false: its last owner is gone")]
+    healthy: Annotated[
+        bool, Field(description="false: its last owner is gone, or a check is critical")
+    ]
     enabled: Annotated[bool, Field(description="the switch that operators set")]
     available: Annotated[
         bool, Field(description="whether it takes traffic: up, healthy, enabled, weight above 0")
@@ -94,6 +109,7 @@ class Instance(TypedDict):
     metadata: dict[str, str]
     revision: Annotated[int, Field(description="revision of its last change, in its shard")]
     registered_at_ms: int
+    checks: list[InstanceCheck]
     own: Annotated[
         Own | None,
         Field(
@@ -101,6 +117,13 @@ class Instance(TypedDict):
             "null: no operator set any"
         ),
     ]
+
+
+class CheckReported(Body):
+    """The result of reporting a check."""
+
+    revision: int = Field(description="revision of the instance's last change")
+    instance: Instance | None = Field(description="null: the caller may not read the service")
 
 
 class InstancePage(Body):

@@ -23,6 +23,7 @@ from ssgovern.version import __version__
 Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"
 
 _REF = "#/components/schemas/{model}"
+_PATH_CHARS_MAX = {"id": limits.INSTANCE_ID_CHARS_MAX, "check": limits.CHECK_ID_BYTES_MAX}
 _IN_BRACES = re.compile(r"\{(\w+)\}")
 
 
@@ -165,9 +166,7 @@ def _path_parameters(operation: Operation) -> list[Json]:
                 "type": "string",
                 "pattern": "^[^ *?]+$",
                 "minLength": 1,
-                "maxLength": (
-                    limits.INSTANCE_ID_CHARS_MAX if name == "id" else limits.NAME_CHARS_MAX
-                ),
+                "maxLength": _PATH_CHARS_MAX.get(name, limits.NAME_CHARS_MAX),
             },
         }
         for name in _IN_BRACES.findall(operation.path)

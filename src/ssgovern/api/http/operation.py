@@ -19,6 +19,7 @@ PREFIX = "/api/v1"
 SERVICE = f"{PREFIX}/namespaces/{{namespace}}/services/{{group}}/{{service}}"
 INSTANCES = f"{SERVICE}/instances"
 RENEWAL, RENEWALS = f"{INSTANCES}/{{id}}/lease", f"{PREFIX}/leases/renew"
+REPORT = f"{INSTANCES}/{{id}}/checks/{{check}}"
 
 _STARTING_OR_STOPPING = (ErrorCode.UNAVAILABLE, ErrorCode.SHUTTING_DOWN)
 FORWARDED = (

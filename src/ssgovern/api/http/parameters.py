@@ -12,7 +12,7 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import BaseModel, ConfigDict, Field, StringConstraints
 
 from ssgovern import limits
-from ssgovern.api.http.bodies import StatusName
+from ssgovern.api.http.bodies import CheckKindName, CheckStateName, StatusName
 from ssgovern.model import DEFAULT_GROUP, SHARDS
 
 Name = Annotated[str, Field(max_length=limits.NAME_CHARS_MAX)]
@@ -235,6 +235,47 @@ Ttl = Annotated[int, Field(ge=limits.LEASE_TTL_MS_MIN, le=limits.LEASE_TTL_MS_MA
 Id = Annotated[int, Field(ge=1, le=(1 << 31) - 1)]
 
 
+Streak = Annotated[int, Field(ge=0, le=limits.CHECK_STREAK_MAX)]
+
+
+class HealthCheckAsk(Ask):
+    """A health check that the registry runs."""
+
+    id: str = Field(default="", max_length=limits.CHECK_ID_BYTES_MAX, description="empty: the kind")
+    kind: CheckKindName
+    target: str = Field(
+        default="",
+        max_length=limits.CHECK_TARGET_BYTES_MAX,
+        description="http: a URL or a path; tcp: host:port; grpc: host:port/service. The address "
+        "defaults to that of the instance",
+    )
+    interval_ms: int = Field(
+        default=10_000,
+        ge=limits.CHECK_INTERVAL_MS_MIN,
+        le=limits.CHECK_INTERVAL_MS_MAX,
+        description="time between probes; for ttl, the time to live of a report",
+    )
+    timeout_ms: int = Field(
+        default=0, ge=0, le=limits.CHECK_TIMEOUT_MS_MAX, description="0: 10 seconds"
+    )
+    method: str = Field(default="", max_length=16, description="empty: GET")
+    # Without `repr`, these stay out of the audit.
+    headers: Metadata = Field(default={}, repr=False)
+    body: str = Field(default="", max_length=limits.CHECK_REQUEST_BYTES_MAX, repr=False)
+    tls: bool = Field(default=False, description="for tcp and grpc")
+    tls_skip_verify: bool = False
+    failures_before_critical: Streak = 0
+    passes_before_passing: Streak = 0
+    state: CheckStateName = Field(default="critical", description="until the first result")
+
+
+class CheckReportAsk(Ask):
+    """The result of a TTL check."""
+
+    state: CheckStateName = "passing"
+    output: str = Field(default="", description="the reason; it is cut if it is long")
+
+
 class InstanceAsk(Ask):
     """An instance to register."""
 
@@ -252,6 +293,17 @@ class InstanceAsk(Ask):
     ttl_ms: Ttl = Field(
         default=limits.LEASE_TTL_MS_DEFAULT,
         description="time to live of the lease, which ends without renewal",
+    )
+    checks: list[HealthCheckAsk] = Field(
+        default=[],
+        max_length=limits.CHECKS_PER_INSTANCE_MAX,
+        description="it is unhealthy while one is critical",
+    )
+    remove_after_ms: int = Field(
+        default=0,
+        ge=0,
+        le=(1 << 32) - 1,
+        description="if it is not ephemeral: remove it after being unhealthy this long; 0: never",
     )
 
 

@@ -39,6 +39,7 @@ def _report(call: NativeRequest[native_pb2.ReportCheckRequest]) -> None:
 
 def _admit(call: NativeRequest[native_pb2.Registration]) -> None:
     service: CheckService = call.service
+    service.check_primary(checks.service_key(call.request.service))
     call.wait(
         lambda: service.admit(call.request.instance, call.address),
         then=lambda _: call.reply(native_pb2.RegisterResponse()),

@@ -76,12 +76,17 @@ class NameLookups:
             self._threads = None
 
 
+def timeout_ms_of(check: model_pb2.Check) -> int:
+    """Return how long a check's probe waits for its target."""
+    return check.timeout_ms or limits.CHECK_TIMEOUT_MS_DEFAULT
+
+
 async def probe(
     check: model_pb2.Check, policy: TargetPolicy, resolve: Resolve
 ) -> CheckResult | None:
     """Probe a check's target. Return None if this node lacks the resources to try."""
     target = parse_target(check.kind, check.target)
-    timeout_s = (check.timeout_ms or limits.CHECK_TIMEOUT_MS_DEFAULT) / 1000.0
+    timeout_s = timeout_ms_of(check) / 1000.0
     if check.kind == model_pb2.CHECK_KIND_GRPC:
         await _load_grpc()
     deadline = asyncio.get_running_loop().time() + timeout_s
@@ -98,17 +103,28 @@ async def probe(
                 f"not probed: {host} is neither the address that registered the check nor in "
                 "checks.allowed_networks",
             )
-        attempt = _call_grpc if check.kind == model_pb2.CHECK_KIND_GRPC else _connect
-        for address in addresses[:-1]:
-            # The target may listen on only one of its addresses.
-            with suppress(OSError):
-                return await attempt(check, target, address, deadline)
-        return await attempt(check, target, addresses[-1], deadline)
+        return await _try_each(check, target, addresses, deadline)
     except TimeoutError:
         return CheckResult(_CRITICAL, f"{TIMED_OUT} {timeout_s:g} s")
     except OSError as error:
         is_ours = error.errno in _OUT_OF_RESOURCES and not isinstance(error, ssl.SSLError)
         return None if is_ours else CheckResult(_CRITICAL, _reason(error))
+
+
+async def _try_each(
+    check: model_pb2.Check, target: ProbeTarget, addresses: list[str], deadline: float
+) -> CheckResult:
+    """Probe the first address that accepts a connection: the target may listen on only one."""
+    attempt = _call_grpc if check.kind == model_pb2.CHECK_KIND_GRPC else _connect
+    errors: list[OSError] = []
+    for address in addresses:
+        try:
+            return await attempt(check, target, address, deadline)
+        except (ssl.SSLError, TimeoutError):
+            raise
+        except OSError as error:
+            errors.append(error)
+    raise errors[0]
 
 
 def _reason(error: OSError) -> str:

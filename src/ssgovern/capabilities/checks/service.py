@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
-from ssgovern.capabilities.checks.probes import TIMED_OUT, NameLookups, Resolve, probe
+from ssgovern.capabilities.checks.probes import (
+    TIMED_OUT,
+    NameLookups,
+    Resolve,
+    probe,
+    timeout_ms_of,
+)
 from ssgovern.capabilities.checks.settings import ChecksSettings
 from ssgovern.capabilities.checks.timetable import (
     CheckChange,
@@ -123,6 +129,10 @@ class CheckService:
 
     # --- requests --------------------------------------------------------------------------
 
+    def check_primary(self, key: ServiceKey) -> None:
+        """Raise unless this node may answer as the primary of a service."""
+        self._registry.placement.check_read(shard_of(*key), replica_too=False)
+
     async def admit(self, instance: model_pb2.Instance, origin: str) -> None:
         """Validate a client's checks and record their origin. Raises if a target is not allowed.
 
@@ -151,7 +161,7 @@ class CheckService:
         instance_id, check_id = request.instance_id, request.check_id
         check_instance_id(instance_id)
         check_state(request.state)
-        self._registry.placement.check_read(shard_of(*key), replica_too=False)
+        self.check_primary(key)
         state = self._registry.state_of(key)
         entry = state.checked.get((key, instance_id))
         checks = () if entry is None else model_pb2.Instance.FromString(entry.encoded).checks
@@ -227,7 +237,8 @@ class CheckService:
     async def _probe(self, timed: TimedCheck, tasks: TaskGroup) -> None:
         stalled_ms = self._clock.stalled_ms(_real_ms())
         result = await probe(timed.check, self._registry.check_policy, self.resolve)
-        has_stalled = self._clock.stalled_ms(_real_ms()) > stalled_ms
+        stalled_ms = self._clock.stalled_ms(_real_ms()) - stalled_ms
+        has_stalled = stalled_ms > timeout_ms_of(timed.check) / 4
         if has_stalled and result is not None and result.output.startswith(TIMED_OUT):
             # The response may have been waiting in the socket.
             result = None

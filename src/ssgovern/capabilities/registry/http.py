@@ -20,10 +20,18 @@ from ssgovern.api.http.operation import (
     PREFIX,
     RENEWAL,
     RENEWALS,
+    REPORT,
     SERVICE,
     Operation,
 )
 from ssgovern.errors import ErrorCode
+
+_REGISTERING = (
+    *CHANGING,
+    ErrorCode.SESSION_FOREIGN,
+    ErrorCode.REVISION_CONFLICT,
+    ErrorCode.UNSUPPORTED_TYPE,
+)
 
 OPERATIONS = (
     Operation(
@@ -88,7 +96,7 @@ OPERATIONS = (
         "Register an instance, or replace the one with this id",
         bodies.Registered,
         writes.register,
-        errors=(*CHANGING, ErrorCode.SESSION_FOREIGN, ErrorCode.REVISION_CONFLICT),
+        errors=_REGISTERING,
         method="PUT",
         action="register",
         body=parameters.InstanceAsk,
@@ -102,7 +110,7 @@ OPERATIONS = (
         "Register an instance; its id defaults to host and port",
         bodies.Registered,
         writes.register_new,
-        errors=(*CHANGING, ErrorCode.SESSION_FOREIGN, ErrorCode.REVISION_CONFLICT),
+        errors=_REGISTERING,
         method="POST",
         action="register",
         body=parameters.NewInstanceAsk,
@@ -172,6 +180,17 @@ OPERATIONS = (
         method="POST",
         action="register",
         body=parameters.RenewalsAsk,
+    ),
+    Operation(
+        "reportCheck",
+        REPORT,
+        "Set the result of an instance's TTL check, and restart its timer",
+        bodies.CheckReported,
+        writes.report_check,
+        errors=(*CHANGING, ErrorCode.NOT_FOUND),
+        method="PUT",
+        action="register",
+        body=parameters.CheckReportAsk,
     ),
     Operation(
         "listSubscribers",

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 import click
 
+from ssgovern import limits
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import stop_requested
@@ -19,6 +20,7 @@ from ssgovern.cli.services.shapes import instance_document, print_instances
 from ssgovern.client.registering.presence import Place
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
+from ssgovern.model.health import HealthCheck
 
 T = TypeVar("T")
 
@@ -29,6 +31,7 @@ Examples:
   ss-govern register orders --port 8080 --meta lane=gray
   ss-govern register orders -p 8080 --host 10.0.0.7 --weight 50 --zone eu-1
   ss-govern register users -p 9000 --persistent
+  ss-govern register orders -p 8080 --check-http /health    traffic only while that answers 2xx
 The command keeps running, sends heartbeats, and survives restarts of the server. Ctrl-C or SIGTERM
 deregisters and exits with 0. If it is killed, its session expires.
 """
@@ -111,14 +114,56 @@ def instance_options(function: Callable[..., T]) -> Callable[..., T]:
 @click.argument("service")
 @instance_options
 @click.option("--persistent", is_flag=True, help="Keep the instance, marked unhealthy, after exit.")
+@click.option("--check-http", metavar="PATH|URL", help="Healthy only while a GET answers 2xx.")
+@click.option(
+    "--check-tcp",
+    is_flag=False,
+    flag_value="",
+    metavar="[HOST:PORT]",
+    help="Healthy only while the port accepts connections.",
+)
+@click.option(
+    "--check-grpc",
+    is_flag=False,
+    flag_value="",
+    metavar="[HOST:PORT/SERVICE]",
+    help="Healthy only while the gRPC health service answers SERVING.",
+)
+@click.option(
+    "--check-interval",
+    type=click.FloatRange(min=limits.CHECK_INTERVAL_MS_MIN / 1000.0),
+    default=10.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="Time between the registry's probes.",
+)
 @client_command
-async def register(target: Target, service: str, port: int, place: Place, persistent: bool) -> int:
+async def register(
+    target: Target,
+    service: str,
+    port: int,
+    place: Place,
+    persistent: bool,
+    check_http: str | None,
+    check_tcp: str | None,
+    check_grpc: str | None,
+    check_interval: float,
+) -> int:
     """Register an instance of SERVICE and keep it alive until Ctrl-C."""
+    checks = [
+        make(where, interval=check_interval)
+        for make, where in (
+            (HealthCheck.http, check_http),
+            (HealthCheck.tcp, check_tcp),
+            (HealthCheck.grpc, check_grpc),
+        )
+        if where is not None
+    ]
     connection = ConnectionReport("it is registered again when the server is back")
     async with connected(target, connection.on_state_change) as registry:
         with connection.while_needed():
             place["group"], place["ephemeral"] = target.group_name, not persistent
-            registration = await registry.register(service, port=port, **place)
+            registration = await registry.register(service, port=port, checks=checks, **place)
             name = registration.instance.id
             async with stop_requested() as stop:
                 _print_event(target, "registered", service, name, "stays until Ctrl-C")

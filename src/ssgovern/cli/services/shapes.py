@@ -6,6 +6,9 @@ from collections.abc import Mapping, Sequence
 
 from ssgovern.cli.output import Cell, print_table
 from ssgovern.model import Instance
+from ssgovern.model.health import CheckState, HealthCheck
+
+_OUTPUT_CHARS_MAX = 120
 
 
 def instance_document(instance: Instance) -> dict[str, object]:
@@ -25,6 +28,17 @@ def instance_document(instance: Instance) -> dict[str, object]:
         "metadata": dict(sorted(instance.metadata.items())),
         "revision": instance.revision,
         "registered_at_ms": instance.registered_at_ms,
+        "checks": [
+            {
+                "id": check.id,
+                "kind": check.kind.name.lower(),
+                "target": check.target,
+                "interval_ms": check.interval_ms,
+                "state": check.state.name.lower(),
+                "output": check.output,
+            }
+            for check in instance.checks
+        ],
     }
 
 
@@ -33,6 +47,10 @@ def print_instances(instances: Sequence[Instance]) -> None:
     with_address = any(instance.id != instance.address for instance in instances)
     columns = ["INSTANCE", "ADDRESS", "STATE", "WEIGHT", "ZONE", "VERSION", "METADATA"]
     rows = [_row(instance) for instance in instances]
+    if any(instance.checks for instance in instances):
+        columns.append("CHECKS")
+        for row, instance in zip(rows, instances, strict=True):
+            row.append(_checks_text(instance) or "-")
     if not with_address:
         del columns[1]
         for row in rows:
@@ -50,6 +68,17 @@ def _row(instance: Instance) -> list[str | Cell]:
         instance.version or "-",
         metadata_text(instance.metadata) or "-",
     ]
+
+
+def _checks_text(instance: Instance) -> str:
+    return "; ".join(map(_check_text, instance.checks))
+
+
+def _check_text(check: HealthCheck) -> str:
+    text = f"{check.id} {check.state.name.lower()}"
+    if check.state is CheckState.PASSING or not check.output:
+        return text
+    return f"{text}: {check.output[:_OUTPUT_CHARS_MAX]}"
 
 
 def state(instance: Instance) -> Cell:
@@ -83,6 +112,7 @@ def difference(old: Instance, new: Instance) -> str:
             ("weight", f"{old.weight:g}", f"{new.weight:g}"),
             ("zone", old.zone, new.zone),
             ("version", old.version, new.version),
+            ("checks", _checks_text(old), _checks_text(new)),
         )
         if before != after
     ]

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ssgovern.client.connecting.session import ClientSession
+from ssgovern.client.registering.checking import refused_checks
 from ssgovern.client.registering.holdings import Holdings, in_batches, registration
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -45,6 +46,12 @@ class BatchRegistration:
         session = self._session
         outcomes: list[Outcome] = [0] * len(wanted)
         left = list(range(len(wanted)))
+        if any(instance.checks for _, instance in wanted):
+            for index, error in (await refused_checks(session, wanted, deadline)).items():
+                outcomes[index] = error
+            left = [index for index in left if not isinstance(outcomes[index], SsGovernError)]
+            if not left:
+                return outcomes
         tries = session.tries(deadline)
         while True:
             await self._round(wanted, left, outcomes, deadline)

@@ -53,7 +53,12 @@ MOVED = (
     ErrorCode.FENCED,
 )
 """Errors that mean that our shard map is out of date."""
-REFUSED = (ErrorCode.PERMISSION_DENIED, ErrorCode.INVALID_ARGUMENT, ErrorCode.LIMIT_EXCEEDED)
+REFUSED = (
+    ErrorCode.PERMISSION_DENIED,
+    ErrorCode.INVALID_ARGUMENT,
+    ErrorCode.LIMIT_EXCEEDED,
+    ErrorCode.UNSUPPORTED_TYPE,
+)
 """Errors that fail a whole batch even if only one of its items is at fault."""
 
 

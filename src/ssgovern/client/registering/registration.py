@@ -19,6 +19,7 @@ from ssgovern.client import arguments
 from ssgovern.client.connecting.backoff import Backoff
 from ssgovern.client.connecting.session import ClientSession
 from ssgovern.client.operating.subscribers import Release
+from ssgovern.client.registering.checking import valid_checks
 from ssgovern.client.registering.holdings import registration
 from ssgovern.errors import (
     ClosedError,
@@ -37,6 +38,7 @@ from ssgovern.model import (
     check_metadata,
     instance_id,
 )
+from ssgovern.model.health import CheckState
 
 _logger = logging.getLogger("ssgovern.client")
 
@@ -83,6 +85,18 @@ class _Owner(Protocol):
         metadata: Mapping[str, str] | None,
         metadata_set: Mapping[str, str] | None,
         metadata_remove: Iterable[str],
+        timeout: float | None,
+    ) -> Instance: ...
+
+    async def report_check(
+        self,
+        service: str,
+        instance_id: str,
+        state: CheckState,
+        output: str,
+        *,
+        check_id: str,
+        group: str,
         timeout: float | None,
     ) -> Instance: ...
 
@@ -216,6 +230,26 @@ class Registration:
         )
         self.instance, self.revision = updated, updated.revision
         return updated
+
+    async def report_check(
+        self,
+        state: CheckState = CheckState.PASSING,
+        output: str = "",
+        *,
+        check_id: str = "ttl",
+        timeout: float | None = None,
+    ) -> Instance:
+        """Report the result of a TTL check of the instance; see `Registry.report_check`."""
+        await self.wait_registered(timeout=timeout)
+        return await self._registry.report_check(
+            self.key.service,
+            self.instance.id,
+            state,
+            output,
+            check_id=check_id,
+            group=self.key.group,
+            timeout=timeout,
+        )
 
     def _not_there(self) -> Release:
         return Release(self.key, self.instance.id, drained=None, removed=False, gone=None)
@@ -375,6 +409,8 @@ def checked(instance: Instance) -> Instance:
         instance.version,
     )
     check_pairs(instance.metadata)
+    if instance.checks:
+        instance = replace(instance, checks=valid_checks(instance))
     encoded_bytes = registration(ServiceKey("", "", ""), instance).instance.ByteSize()
     if encoded_bytes > limits.INSTANCE_BYTES_MAX:
         raise LimitExceededError(

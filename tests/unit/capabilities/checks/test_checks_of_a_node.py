@@ -10,12 +10,17 @@ import pytest
 from builders import ORDERS, instance
 from nodes import RefusedError, Stage, config_of, for_real, run_world, serving, simulate
 
-from ssgovern import limits
+from ssgovern import HealthCheck, connect, limits
+from ssgovern.capabilities.checks.timetable import CheckChange, CheckResult
 from ssgovern.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.errors import InvalidArgumentError, NotFoundError
-from ssgovern.model import shard_of
+from ssgovern.model import SessionId, shard_of
+from ssgovern.node.config.load import load_config
+from ssgovern.registry.health import full_checks
+from ssgovern.replication.primary import NO_WAITER
 from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.wire.pb import model_pb2
+from ssgovern.sim.world.world import World
+from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.pb.model_pb2 import (
     CHECK_KIND_TCP,
     CHECK_STATE_CRITICAL,
@@ -145,3 +150,76 @@ def test_a_restarted_node_waits_for_clients_to_find_it() -> None:
             assert (await stored(registrar)).unhealthy
 
     run_world(0, first, second)
+
+
+def test_a_report_that_follows_an_expiry_in_flight_wins() -> None:
+    """A report is logged, though it equals the committed state, if an expiry is not applied yet."""
+
+    async def body(stage: Stage) -> None:
+        registrar, service = Registrar(stage.node.gateway), stage.node.server.services["checks"]
+        wanted = instance(checks=[ttl(state=CHECK_STATE_PASSING)], persistent=True)
+        await registrar.register(ORDERS, wanted, None)
+        report = native_pb2.ReportCheckRequest(
+            instance_id="a", check_id="ttl", state=CHECK_STATE_PASSING
+        )
+        assert service.report(ORDERS, report)[1] is None
+        expiry = CheckChange(ORDERS, "a", "ttl", 0, CheckResult(CHECK_STATE_CRITICAL, ""))
+        service.propose(expiry, NO_WAITER)
+        service.propose(service.report(ORDERS, report)[1], NO_WAITER)
+        await asyncio.sleep(1.0)
+        assert not (await stored(registrar)).unhealthy
+
+    simulate(body)
+
+
+@pytest.mark.parametrize("stall_s", [1.9, 20.0])
+def test_a_stalled_node_fails_no_check(stall_s: float) -> None:
+    """The time for which a node stands still does not count against a TTL."""
+    states: list[bool] = []
+
+    async def life(runtime: SimRuntime) -> None:
+        async with serving(config_of(), runtime) as stage:
+            registrar = Registrar(stage.node.gateway)
+            wanted = instance(checks=[ttl(2, state=CHECK_STATE_PASSING)], persistent=True)
+            await registrar.register(ORDERS, wanted, None)
+            states.append((await stored(registrar)).unhealthy)
+            await asyncio.sleep(stall_s + 1.2)
+            states.append((await stored(registrar)).unhealthy)
+
+    with World(0) as world:
+        node = world.process("node", life)
+        node.start()
+        assert world.run_until(lambda: bool(states), 60.0)
+        node.pause()
+        world.run(world.now + stall_s)
+        node.resume()
+        assert world.run_until(lambda: bool(world.exits), world.now + 60.0)
+    assert states == [False, False]
+
+
+def test_a_restored_registration_has_its_whole_checks_and_last_reports() -> None:
+    """After an update and a lost session, the SDK registers the definitions that it was given."""
+
+    async def life(runtime: SimRuntime) -> None:
+        settings = {"data_dir": "data", "listen.port": "0", "http.port": "0"}
+        config = load_config(None, {}, {**settings, "checks.allowed_networks": "127.0.0.9"})
+        async with (
+            serving(config, runtime) as stage,
+            connect(f"127.0.0.1:{stage.ready.port}", namespace="prod", runtime=runtime) as sdk,
+        ):
+            web = HealthCheck.http("/", headers={"a": "b"})
+            checks = [HealthCheck.ttl(600), web]
+            mine = await sdk.register("orders", host="127.0.0.9", port=1, checks=checks)
+            await mine.report_check()
+            await mine.update(weight=1.0)
+            registry = stage.node.registry
+            session = registry.sessions.find(SessionId(bytes.fromhex(sdk.session_id)))
+            assert session is not None
+            registry.end_session(session, log_pb2.SESSION_END_EXPIRED, NO_WAITER)
+            await asyncio.sleep(10.0)
+            [entry] = registry.state_of(ORDERS).checked.values()
+            reported, probed = full_checks(entry.encoded, entry.definitions)
+            assert probed.revision > mine.revision
+            assert (reported.state, probed.headers) == (CHECK_STATE_PASSING, {"a": "b"})
+
+    run_world(0, life)

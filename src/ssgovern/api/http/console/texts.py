@@ -266,6 +266,8 @@ OWN_TEXTS: dict[str, tuple[str, str]] = {
     "in_traffic": ("in traffic", "可用"),
     "out_of_service": ("out of service", "已停用"),
     "unhealthy": ("unhealthy", "不健康"),
+    "check_critical": ("check {id} is critical", "检查 {id} 未通过"),
+    "check_warning": ("check {id} warns", "检查 {id} 告警"),
     "weight_zero": ("weight 0", "权重为 0"),
     "status_starting": ("starting", "启动中"),
     "status_stopping": ("stopping", "停止中"),

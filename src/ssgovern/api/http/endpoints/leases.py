@@ -24,6 +24,8 @@ from ssgovern.errors import (
     InvalidArgumentError,
     SessionUnknownError,
     SsGovernError,
+    UnavailableError,
+    UnsupportedTypeError,
 )
 from ssgovern.model import ServiceKey, valid_key
 from ssgovern.registry.health import has_lost_owner
@@ -138,7 +140,13 @@ def registrar_of(backend: Backend) -> Registrar:
     async def admit_checks(instance: model_pb2.Instance, origin: str) -> None:
         runner = backend.registry.check_runner
         assert runner is not None, "every node has the capability `checks`"
-        await runner.admit(instance, origin)
+        try:
+            await runner.admit(instance, origin)
+        except UnsupportedTypeError:
+            # A node that is still joining does not know what the cluster supports.
+            if why := backend.not_ready():
+                raise UnavailableError(f"this node is not ready: {why}") from None
+            raise
 
     return Registrar(backend.gateway, renew_locally=renew_locally, admit_checks=admit_checks)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from itertools import islice
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, get_args
 
 from ssgovern import limits
 from ssgovern.api.gateway import Gateway
@@ -27,7 +27,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition, ServiceKey, check_instance_id, shard_of, valid_key
 from ssgovern.registry.entries import StoredInstance, is_available
-from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.codec import check_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
 
@@ -238,7 +238,20 @@ def instance_body(message: model_pb2.Instance) -> bodies.Instance:
         metadata=dict(sorted(message.metadata.items())),
         revision=message.revision,
         registered_at_ms=message.registered_at_ms,
+        checks=list(map(_check_body, message.checks)) if message.checks else [],
         own=_own_body(message.own) if message.HasField("own") else None,
+    )
+
+
+def _check_body(message: model_pb2.Check) -> bodies.InstanceCheck:
+    check = check_from_wire(message)
+    return bodies.InstanceCheck(
+        id=check.id,
+        kind=get_args(bodies.CheckKindName)[check.kind],
+        target=check.target,
+        interval_ms=check.interval_ms,
+        state=get_args(bodies.CheckStateName)[check.state],
+        output=check.output,
     )
 
 

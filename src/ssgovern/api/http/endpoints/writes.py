@@ -31,6 +31,7 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.model import check_instance_id, instance_id
+from ssgovern.model.health import CheckState
 from ssgovern.registry.entries import undecided
 from ssgovern.service.events import changes_between
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -73,10 +74,14 @@ async def _register(
         version=body.version,
         metadata=body.metadata,
         persistent=not body.ephemeral,
+        remove_after_ms=body.remove_after_ms,
+        checks=map(_check_of, body.checks),
     )
     lease = LeaseGrant(secret, body.ttl_ms) if body.ephemeral else None
+    registrar = leases.registrar_of(context.backend)
+    origin = str((request.scope.get("client") or ("", 0))[0])
     try:
-        result = await Registrar(context.backend.gateway).register(key, instance, lease, condition)
+        result = await registrar.register(key, instance, lease, condition, origin=origin)
     except RevisionConflictError as error:
         raise RefusedError(error, 412) from None
     revision = result.instance_revision or result.revision
@@ -90,11 +95,37 @@ async def _register(
         return Answer(registered, str(revision), status=201)
     instance.lease_ms = body.ttl_ms if body.ephemeral else 0
     if not result.instance_revision:
-        # A registration keeps the values that operators have overridden, so leave those out of the
-        # audited difference.
+        # A registration keeps the values that operators have overridden and the results of checks,
+        # so leave those out of the audited difference.
         before = undecided(result.before)
+        if before.failing:
+            before.unhealthy = False
+        before.ClearField("checks")
+        instance.ClearField("checks")
         note_changed(request.scope, changes_between(before, instance))
     return Answer(registered, str(revision))
+
+
+def _check_of(body: parameters.HealthCheckAsk) -> model_pb2.Check:
+    return model_pb2.Check(
+        **body.model_dump(exclude={"id", "kind", "state"}),
+        id=body.id or body.kind,
+        kind=f"CHECK_KIND_{body.kind.upper()}",
+        state=f"CHECK_STATE_{body.state.upper()}",
+    )
+
+
+async def report_check(context: ApiContext, request: ApiRequest) -> Answer:
+    """Set the result of a TTL check and restart its timer."""
+    body = request.body
+    assert isinstance(body, parameters.CheckReportAsk), "the operation declares this type"
+    name, state = request.path["id"], CheckState[body.state.upper()]
+    check_instance_id(name)
+    instance = await Registrar(context.backend.gateway).report_check(
+        key_of(request), name, request.path["check"], state, body.output
+    )
+    shown = instance_body(instance) if request.may_read else None
+    return Answer(bodies.CheckReported(revision=instance.revision, instance=shown))
 
 
 def _condition(request: ApiRequest) -> native_pb2.Condition | None:

@@ -25,7 +25,7 @@ from starlette.types import Receive, Scope
 from ssgovern import limits
 from ssgovern.api.http.console.calls import REVIEWS
 from ssgovern.api.http.console.error_texts import fault
-from ssgovern.api.http.operation import RENEWAL, RENEWALS, Operation
+from ssgovern.api.http.operation import RENEWAL, RENEWALS, REPORT, Operation
 from ssgovern.api.http.port.attempts import Attempts
 from ssgovern.api.http.problems import STATUSES
 from ssgovern.api.http.request import WHO, ApiRequest, cookie_in, headers_of
@@ -402,7 +402,8 @@ def _page_wanted(query: bytes) -> str:
 def _is_renewal(path: str) -> bool:
     # Count the segments, because an instance may itself be named `lease`.
     is_of_one = path.endswith("/lease") and path.count("/") == RENEWAL.count("/")
-    return is_of_one or path == RENEWALS
+    is_report = path.count("/") == REPORT.count("/") and path.split("/")[-2] == "checks"
+    return is_of_one or is_report or path == RENEWALS
 
 
 def _origin(scope: Scope) -> str:
