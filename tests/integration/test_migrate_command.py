@@ -6,6 +6,7 @@ original servers.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import signal
 import socket
@@ -19,10 +20,22 @@ from typing import Any, NamedTuple
 import httpx
 import pytest
 from processes import NodeProcess, free_port
-from waiting import wait_until
+from waiting import until, wait_until
 
 import ssgovern.blocking
-from ssgovern import Status
+from ssgovern import Instance, Status
+from ssgovern.api.gateway import Gateway
+from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
+from ssgovern.capabilities.migrate.mirror import Mirror
+from ssgovern.capabilities.migrate.progress import BridgeProgress
+from ssgovern.capabilities.migrate.sides.consul import ConsulSide
+from ssgovern.capabilities.migrate.sides.eureka import EurekaSide
+from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers
+from ssgovern.capabilities.migrate.sides.nacos import NacosScope, NacosSide
+from ssgovern.capabilities.migrate.sides.ours import OurSide
+from ssgovern.capabilities.migrate.sides.side import NameFilter, RegistrySide
+from ssgovern.runtime.tasks import cancelled
 
 pytestmark = pytest.mark.slow
 
@@ -395,3 +408,42 @@ def test_copies_outlast_an_outage_and_expire_without_a_bridge(
             nodes.old.start()
             wait_serving(nodes.old, *nodes.ports.values())
         assert runs.printed().count("cannot read Eureka") == 1
+
+
+@pytest.mark.parametrize("kind", [*KINDS, "ours"])
+def test_a_running_bridge_renews_its_copies_and_notices_a_lost_one(
+    nodes: TwoNodes, kind: str
+) -> None:
+    """Each registry accepts the renewal of a copy that it has, and reports one that it lacks."""
+    kept, lost = (
+        copy_of(SideInstance(f"renewed-{name}", Instance("i", HOST, 1)), "test") for name in "ab"
+    )
+    url = f"127.0.0.1:{nodes.ports.get(kind, 1)}"
+    path = "" if kind == "consul" else f"/{kind}"
+
+    async def renew() -> None:
+        http = OldRegistryHttp(kind, parse_servers(url, 1, path), 60, None)
+        gateway = Gateway(lambda: ssgovern.connect(nodes.ours.address))
+        side: RegistrySide = {
+            "eureka": EurekaSide(http, "", 600, lambda: 1),
+            "nacos": NacosSide(http, "", 600, NacosScope("public", "DEFAULT_GROUP", None)),
+            "consul": ConsulSide(http, "", 600, "default"),
+            "ours": OurSide(gateway, "default", "default", ttl_s=600, timeout_s=60),
+        }[kind]
+        mirror = Mirror("test", side.traits, hold_s=0)
+        direction = BridgeDirection(side, side, mirror)
+        progress = BridgeProgress(as_json=False, with_time=False)
+        try:
+            assert await side.put(kept, None)
+            mirror.copies = {kept.key: kept, lost.key: lost}
+            bridge = Bridge([direction], NameFilter(), progress)
+            renewing = asyncio.create_task(bridge.keep_alive(direction, 0.05))
+            await until(lambda: lost.key not in mirror.copies or progress.problems > 0)
+            await cancelled(renewing)
+            assert (list(mirror.copies.values()), progress.problems) == ([kept], 0)
+            await side.remove(kept)
+        finally:
+            http.close()
+            await gateway.close()
+
+    asyncio.run(renew())

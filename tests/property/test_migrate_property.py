@@ -8,7 +8,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from ssgovern.capabilities.migrate.copies import Listing, ServiceAddress
+from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance
 from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy, TargetTraits
 from ssgovern.model import Instance, Status
 
@@ -39,8 +39,10 @@ class Bridges(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        self.stored: dict[str, dict[tuple[str, str], Listing]] = {it: {} for it in REGISTRIES}
-        self.originals: dict[str, dict[tuple[str, str], Listing]] = {it: {} for it in REGISTRIES}
+        self.stored: dict[str, dict[tuple[str, str], SideInstance]] = {it: {} for it in REGISTRIES}
+        self.originals: dict[str, dict[tuple[str, str], SideInstance]] = {
+            it: {} for it in REGISTRIES
+        }
         self.mirrors = [self.new_mirror(link) for link in range(len(LINKS))]
         self.planned: list[list[CopyChange]] = [[] for _ in LINKS]
         self.now_s = 0.0
@@ -48,13 +50,13 @@ class Bridges(RuleBasedStateMachine):
     def new_mirror(self, link: int) -> Mirror:
         return Mirror(LINKS[link][0], TargetTraits(LAG_S), HOLD_S)
 
-    def listed(self, registry: str) -> list[Listing]:
+    def listed(self, registry: str) -> list[SideInstance]:
         return list(self.stored[registry].values())
 
     @rule(registry=registries, service=services, instance=instances)
     def register(self, registry: str, service: str, instance: Instance) -> None:
         for table in (self.stored, self.originals):
-            table[registry][service, instance.id] = Listing(service, instance)
+            table[registry][service, instance.id] = SideInstance(service, instance)
 
     @rule(registry=registries, service=services, instance_id=ids)
     def deregister(self, registry: str, service: str, instance_id: str) -> None:
@@ -68,6 +70,15 @@ class Bridges(RuleBasedStateMachine):
             if not is_clean:
                 self.register(leaves, service, replace(moved.instance, healthy=False))
             self.register(joins, service, moved.instance)
+
+    @rule()
+    def switch_traffic(self) -> None:
+        for registry, originals in self.originals.items():
+            for each in list(originals.values()):
+                instance = each.instance
+                state = {"weight": 100.0, "status": Status.UP, "healthy": True}
+                switched = replace(instance, enabled=not instance.available, **state)
+                self.register(registry, each.service, switched)
 
     @rule(registry=registries)
     def lose_data(self, registry: str) -> None:
@@ -112,6 +123,11 @@ class Bridges(RuleBasedStateMachine):
         self.plan(link)
         self.apply(link, 100)
 
+    @rule()
+    def step_all(self) -> None:
+        for link in range(len(LINKS)):
+            self.step(link)
+
     @invariant()
     def originals_are_untouched(self) -> None:
         for registry, stored in self.stored.items():
@@ -128,8 +144,7 @@ class Bridges(RuleBasedStateMachine):
         """Left alone, the bridges settle with exactly the copies that callers need."""
         for _ in range(2):
             self.wait(HOLD_S)
-            for link in range(len(LINKS)):
-                self.step(link)
+            self.step_all()
         for link, (source, target) in enumerate(LINKS):
             self.plan(link)
             assert self.planned[link] == []

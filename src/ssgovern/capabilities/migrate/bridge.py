@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple, NoReturn
 
-from ssgovern.capabilities.migrate.copies import Listing
+from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.migrate.mirror import CopyChange, Mirror, PutCopy
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.side import (
@@ -109,8 +109,8 @@ class Bridge:
 
     async def _read_both(
         self, *, must_read: bool, is_first: bool
-    ) -> dict[RegistrySide, list[Listing] | None]:
-        async def read(side: RegistrySide) -> list[Listing] | None:
+    ) -> dict[RegistrySide, list[SideInstance] | None]:
+        async def read(side: RegistrySide) -> list[SideInstance] | None:
             try:
                 listed = await side.read(self._wanted)
             except FAILURES as error:

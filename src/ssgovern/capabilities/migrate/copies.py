@@ -34,7 +34,7 @@ class ServiceAddress(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class SideInstance:
     """One instance as a registry lists it."""
 
     service: str
@@ -61,7 +61,7 @@ class Listing:
         return self.instance.metadata.get(ORIGINAL_ID, self.instance.id[:_ID_CHARS_MAX])
 
 
-def copy_of(original: Listing, origin: str) -> Listing:
+def copy_of(original: SideInstance, origin: str) -> SideInstance:
     """Return the copy of an original. Every bridge makes the same one."""
     old = original.instance
     metadata = {key: value for key, value in old.metadata.items() if key not in MARKS}
@@ -81,7 +81,7 @@ def copy_of(original: Listing, origin: str) -> Listing:
         registered_at_ms=0,
         lease_ms=0,
     )
-    return Listing(original.service, instance)
+    return SideInstance(original.service, instance)
 
 
 def metadata_for_export(instance: Instance) -> dict[str, str]:

@@ -13,7 +13,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeAlias
 
-from ssgovern.capabilities.migrate.copies import Listing, ServiceAddress, copy_of
+from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance, copy_of
 
 MASS_LOSS_MIN = 5
 """If this many originals, and more than half, vanish at once, the source may have lost its data."""
@@ -22,14 +22,14 @@ MASS_LOSS_MIN = 5
 class PutCopy(NamedTuple):
     """Create a copy, or replace `previous`."""
 
-    copy: Listing
-    previous: Listing | None
+    copy: SideInstance
+    previous: SideInstance | None
 
 
 class RemoveCopy(NamedTuple):
     """Remove a copy, because its original is gone or has moved to the target."""
 
-    copy: Listing
+    copy: SideInstance
     has_moved: bool
 
 
@@ -48,7 +48,7 @@ class TargetTraits(NamedTuple):
 class _Written(NamedTuple):
     """A change that the target's list may not show yet; `copy` is None for a removal."""
 
-    copy: Listing | None
+    copy: SideInstance | None
     until_s: float
 
 
@@ -59,7 +59,7 @@ class Mirror:
         self.origin = origin
         self._traits = traits
         self._hold_s = hold_s
-        self.copies: dict[ServiceAddress, Listing] = {}
+        self.copies: dict[ServiceAddress, SideInstance] = {}
         """The copies to keep alive."""
         self.held = 0
         """The number of copies that stay although the source no longer lists their originals."""
@@ -70,12 +70,15 @@ class Mirror:
     def __repr__(self) -> str:
         return f"<Mirror {self.origin} copies={len(self.copies)} held={self.held}>"
 
-    def on_listed(self, target: Sequence[Listing], now_s: float) -> None:
+    def on_listed(self, target: Sequence[SideInstance], now_s: float) -> None:
         """Find the copies in the target's list, so that they are renewed before the next plan."""
         self.copies = self._own_copies(target, now_s)
 
     def plan(
-        self, source: Sequence[Listing] | None, target: Sequence[Listing] | None, now_s: float
+        self,
+        source: Sequence[SideInstance] | None,
+        target: Sequence[SideInstance] | None,
+        now_s: float,
     ) -> list[CopyChange]:
         """Return the changes that the target needs. None stands for an unreadable registry."""
         if target is not None:
@@ -108,12 +111,14 @@ class Mirror:
             self.copies.pop(key, None)
             self._written[key] = _Written(None, until_s)
 
-    def on_lost(self, copy: Listing, now_s: float) -> None:
+    def on_lost(self, copy: SideInstance, now_s: float) -> None:
         """Record that the target refused to renew a copy, so that the next plan restores it."""
         if self.copies.get(copy.key) == copy:
             self.on_applied(RemoveCopy(copy, has_moved=False), now_s)
 
-    def _own_copies(self, target: Sequence[Listing], now_s: float) -> dict[ServiceAddress, Listing]:
+    def _own_copies(
+        self, target: Sequence[SideInstance], now_s: float
+    ) -> dict[ServiceAddress, SideInstance]:
         copies = {each.key: each for each in target if each.origin == self.origin}
         for key, (written, until_s) in list(self._written.items()):
             listed = copies.get(key)
@@ -126,7 +131,7 @@ class Mirror:
         return copies
 
     def _occupied(
-        self, target: Sequence[Listing], originals: dict[ServiceAddress, Listing]
+        self, target: Sequence[SideInstance], originals: dict[ServiceAddress, SideInstance]
     ) -> set[ServiceAddress]:
         """Return the addresses at which the target has no room for a copy."""
         if self._traits.one_per_address:
@@ -141,7 +146,7 @@ class Mirror:
         return occupied
 
     def _removals(
-        self, orphans: list[ServiceAddress], target: Sequence[Listing], now_s: float
+        self, orphans: list[ServiceAddress], target: Sequence[SideInstance], now_s: float
     ) -> list[CopyChange]:
         held = {key: self._held_until_s[key] for key in orphans if key in self._held_until_s}
         new = [key for key in orphans if key not in held]
@@ -159,7 +164,7 @@ class Mirror:
         return removals
 
 
-def _best_by_address(originals: Iterable[Listing]) -> dict[ServiceAddress, Listing]:
+def _best_by_address(originals: Iterable[SideInstance]) -> dict[ServiceAddress, SideInstance]:
     """Choose one original for each address: a restarted process may have left an older one."""
     ranked = sorted(
         originals,
@@ -168,9 +173,9 @@ def _best_by_address(originals: Iterable[Listing]) -> dict[ServiceAddress, Listi
     return {each.key: each for each in ranked}
 
 
-def _differs(wanted: Listing, found: Listing) -> bool:
+def _differs(wanted: SideInstance, found: SideInstance) -> bool:
     return wanted.digest != found.digest or wanted.instance.available != found.instance.available
 
 
-def _digest(copy: Listing | None) -> str | None:
+def _digest(copy: SideInstance | None) -> str | None:
     return None if copy is None else copy.digest

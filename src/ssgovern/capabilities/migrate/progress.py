@@ -7,7 +7,7 @@ from datetime import datetime
 
 import click
 
-from ssgovern.capabilities.migrate.copies import Listing
+from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.migrate.mirror import CopyChange, PutCopy
 from ssgovern.cli.output import print_json, visible
 from ssgovern.model import Status
@@ -81,7 +81,7 @@ class BridgeProgress:
         return f"{datetime.now().astimezone():%H:%M:%S} {shown}" if self._with_time else shown
 
 
-def _state(copy: Listing) -> str:
+def _state(copy: SideInstance) -> str:
     instance = copy.instance
     words = [
         instance.status.name.lower() if instance.status is not Status.UP else "",

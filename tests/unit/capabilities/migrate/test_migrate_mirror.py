@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 
-from ssgovern.capabilities.migrate.copies import Listing, copy_of
+from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
 from ssgovern.capabilities.migrate.mirror import Mirror, PutCopy, RemoveCopy, TargetTraits
 from ssgovern.model import Instance
 
 
-def originals(*ports: int) -> list[Listing]:
-    return [Listing("orders", Instance(f"i-{port}", "h", port)) for port in ports]
+def originals(*ports: int) -> list[SideInstance]:
+    return [SideInstance("orders", Instance(f"i-{port}", "h", port)) for port in ports]
 
 
-def copies(*ports: int, origin: str = "old") -> list[Listing]:
+def copies(*ports: int, origin: str = "old") -> list[SideInstance]:
     return [copy_of(each, origin) for each in originals(*ports)]
 
 
@@ -53,7 +54,10 @@ def test_a_mass_loss_is_held_and_a_small_one_is_not() -> None:
 def test_a_moved_instance_ends_the_hold_of_its_copy() -> None:
     """A held copy goes as soon as the target has its original's address or id."""
     mirror = Mirror("old", TargetTraits(), hold_s=90)
-    moved = [Listing("orders", Instance("i-1", "g", 7)), Listing("orders", Instance("n", "h", 2))]
+    moved = [
+        SideInstance("orders", Instance("i-1", "g", 7)),
+        SideInstance("orders", Instance("n", "h", 2)),
+    ]
     mirror.plan(None, copies(1, 2, 3), 0)
     assert sorted(removed(mirror.plan([], copies(1, 2, 3) + moved, 1))) == [1, 2]
 
@@ -82,5 +86,14 @@ def test_a_lost_copy_is_restored_although_it_is_still_listed() -> None:
 def test_nothing_is_written_over_an_address_in_use() -> None:
     """Where the address is the identity, a dead original and another bridge's copy block a copy."""
     mirror = Mirror("old", TargetTraits(one_per_address=True), hold_s=90)
-    dead = Listing("orders", Instance("d", "h", 1, healthy=False))
+    dead = SideInstance("orders", Instance("d", "h", 1, healthy=False))
     assert mirror.plan(originals(1, 2), [dead, *copies(2, origin="other")], 0) == []
+
+
+def test_a_copy_follows_its_original_and_not_an_operator() -> None:
+    """A copy is written again when its original changes, or when its own traffic was switched."""
+    mirror, [copy] = Mirror("old", TargetTraits(), hold_s=90), copies(1)
+    changed = SideInstance("orders", Instance("i-1", "h", 1, metadata={"lane": "blue"}))
+    assert mirror.plan([changed], [copy], 0) == [PutCopy(copy_of(changed, "old"), copy)]
+    disabled = SideInstance("orders", replace(copy.instance, enabled=False))
+    assert mirror.plan(originals(1), [disabled], 0) == [PutCopy(copy, disabled)]

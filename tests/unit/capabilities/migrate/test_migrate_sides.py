@@ -19,7 +19,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from processes import free_port
 
-from ssgovern.capabilities.migrate.copies import MARKS, Listing, copy_of
+from ssgovern.capabilities.migrate.copies import MARKS, SideInstance, copy_of
 from ssgovern.capabilities.migrate.sides import consul, eureka, nacos
 from ssgovern.capabilities.migrate.sides.http import OldRegistryHttp, parse_servers, read_response
 from ssgovern.capabilities.migrate.sides.side import NameFilter, OldRegistryError
@@ -86,7 +86,7 @@ def test_any_json_is_read_or_rejected(name: str, drawn: st.DataObject) -> None:
     parse, documents = PARSERS[name]
     with suppress(OldRegistryError):
         for each in parse(drawn.draw(documents)):
-            if isinstance(each, Listing):
+            if isinstance(each, SideInstance):
                 assert copy_of(each, "old").origin == "old"
 
 
@@ -114,7 +114,7 @@ def test_a_strange_answer_is_not_an_empty_registry(name: str, document: object) 
 @settings(max_examples=60, deadline=None)
 def test_a_copy_in_eureka_reads_back_as_the_same_copy(instance: Instance) -> None:
     """Address, marks and availability survive, so a mirror never rewrites an unchanged copy."""
-    copy = copy_of(Listing("Orders", instance), "ours")
+    copy = copy_of(SideInstance("Orders", instance), "ours")
     info = eureka.eureka_info(copy, 120, 1)
     [read] = eureka.read_eureka(
         {"applications": {"application": {"name": "ORDERS", "instance": info}}}
@@ -128,7 +128,7 @@ def test_a_copy_fits_consuls_limits_and_keeps_its_marks() -> None:
     """Tags, weight and zone travel; metadata that Consul would reject is renamed or left out."""
     metadata = {f"k.{n}": "v" for n in range(62)} | {"tags": "a,b", "consul-x": "1", "a": "x" * 513}
     instance = Instance("i", "127.0.0.2", 80, weight=250, zone="z1", metadata=metadata)
-    written = consul.consul_definition(copy_of(Listing("s", instance), "ours"), 120)
+    written = consul.consul_definition(copy_of(SideInstance("s", instance), "ours"), 120)
     assert (written["Tags"], written["Weights"]["Passing"]) == (["a", "b"], 3)
     assert len(written["Meta"]) == 64
     assert {*MARKS, "k_0"} <= written["Meta"].keys()
@@ -248,7 +248,7 @@ def test_nacos_is_not_written_where_an_original_has_appeared(is_listed: bool) ->
         return 200, {"hosts": [host] * is_listed} if "/list" in request else host
 
     async def write(side: nacos.NacosSide) -> bool:
-        copy = copy_of(Listing("s", Instance("i", "127.0.0.2", 1)), "ours")
+        copy = copy_of(SideInstance("s", Instance("i", "127.0.0.2", 1)), "ours")
         await side.remove(copy)
         return await side.put(copy, None)
 

@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import quote
 
 from ssgovern.capabilities.consul.names import escaped
-from ssgovern.capabilities.migrate.copies import MARKS, Listing, metadata_for_export
+from ssgovern.capabilities.migrate.copies import MARKS, SideInstance, metadata_for_export
 from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
@@ -63,20 +63,20 @@ class ConsulSide:
         if credentials:
             http.secrets["token"] = self._headers["X-Consul-Token"] = credentials.split(":", 1)[-1]
 
-    async def read(self, wanted: NameFilter) -> list[Listing]:
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Read the health of every wanted service."""
         agent = object_in(await self._get("/v1/agent/self"), "agent")
         node = text_in(object_in(agent.get("Config"), "agent").get("NodeName"))
         names = object_in(await self._get("/v1/catalog/services"), "services")
 
-        async def read_one(name: str) -> list[Listing]:
+        async def read_one(name: str) -> list[SideInstance]:
             entries = await self._get(f"/v1/health/service/{quote(name, safe='')}")
             return read_consul(name, entries, node)
 
         services = [name for name in map(text_in, names) if name != _ITSELF and wanted(name)]
         return [each for found in await for_each(services, read_one) for each in found]
 
-    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+    async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy, and switch its maintenance mode."""
         if copy.service == _ITSELF:
             raise OldRegistryError("Consul reserves this name; leave it out with --skip")
@@ -92,13 +92,13 @@ class ConsulSide:
             await self._pass(copy)
         return True
 
-    async def remove(self, copy: Listing) -> None:
+    async def remove(self, copy: SideInstance) -> None:
         """Deregister a copy."""
         self._check_unless_gone(
             await self._send("PUT", f"/v1/agent/service/deregister/{_id(copy)}")
         )
 
-    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
         """Pass the TTL check of each copy."""
         return await lost_among(copies, self._pass)
 
@@ -112,7 +112,7 @@ class ConsulSide:
                 found |= read_consul_keys(self._http.json_of(answer), self._kv_group)
         return [item for key, item in found.items() if wanted(key)]
 
-    async def _pass(self, copy: Listing) -> bool:
+    async def _pass(self, copy: SideInstance) -> bool:
         return self._check_unless_gone(
             await self._send("PUT", f"/v1/agent/check/pass/{_id(copy)}-lease")
         )
@@ -134,12 +134,12 @@ class ConsulSide:
         return await self._http.send(method, path, query, body, self._headers)
 
 
-def read_consul(service: str, entries: object, own_node: str) -> list[Listing]:
+def read_consul(service: str, entries: object, own_node: str) -> list[SideInstance]:
     """Return a service's instances, without the copies that only another agent can change."""
     found = []
     for entry in objects_in(entries, "health entries"):
         node = object_in(entry.get("Node"), "node")
-        listing = Listing(service, _instance(entry, node))
+        listing = SideInstance(service, _instance(entry, node))
         if not listing.origin or node.get("Node") == own_node:
             found.append(listing)
     return found
@@ -160,7 +160,7 @@ def read_consul_keys(entries: object, group: str) -> dict[str, OldItem]:
     return found
 
 
-def consul_definition(copy: Listing, ttl_s: int) -> dict[str, Any]:
+def consul_definition(copy: SideInstance, ttl_s: int) -> dict[str, Any]:
     """Return the service definition of a copy."""
     instance = copy.instance
     metadata = metadata_for_export(instance)
@@ -227,5 +227,5 @@ def _instance(entry: dict[str, Any], node: dict[str, Any]) -> Instance:
     )
 
 
-def _id(copy: Listing) -> str:
+def _id(copy: SideInstance) -> str:
     return quote(copy.instance.id, safe="")

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 from urllib.parse import quote
 
-from ssgovern.capabilities.migrate.copies import Listing, metadata_for_export
+from ssgovern.capabilities.migrate.copies import SideInstance, metadata_for_export
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
 from ssgovern.capabilities.migrate.sides.shapes import (
@@ -50,7 +50,7 @@ class EurekaSide:
             http.secrets |= {"password": credentials.split(":", 1)[-1], "header": encoded}
             self._headers["Authorization"] = f"Basic {encoded}"
 
-    async def read(self, wanted: NameFilter) -> list[Listing]:
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Fetch all applications."""
         answer = await self._send("GET", "/apps/")
         if answer.status == 403:
@@ -60,7 +60,7 @@ class EurekaSide:
             )
         return [each for each in read_eureka(self._http.json_of(answer)) if wanted(each.service)]
 
-    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+    async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy. Only an override switches Eureka between UP and OUT_OF_SERVICE."""
         info = eureka_info(copy, self._ttl_s, self._wall_ms())
         status, path = {"value": info["status"]}, _path(copy)
@@ -73,14 +73,14 @@ class EurekaSide:
             self._http.checked(await self._send("PUT", f"{path}/status", status))
         return True
 
-    async def remove(self, copy: Listing) -> None:
+    async def remove(self, copy: SideInstance) -> None:
         """Cancel a copy's lease."""
         self._check_unless_gone(await self._send("DELETE", _path(copy)))
 
-    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
         """Send a heartbeat for each copy."""
 
-        async def renew_one(copy: Listing) -> bool:
+        async def renew_one(copy: SideInstance) -> bool:
             return self._check_unless_gone(await self._send("PUT", _path(copy)))
 
         return await lost_among(copies, renew_one)
@@ -96,7 +96,7 @@ class EurekaSide:
         return await self._http.send(method, path, query, body, self._headers)
 
 
-def read_eureka(document: object) -> list[Listing]:
+def read_eureka(document: object) -> list[SideInstance]:
     """Return the instances in the answer to a full fetch. Raises OldRegistryError."""
     root = object_in(object_in(document, "applications").get("applications"), "applications")
     return [
@@ -106,7 +106,7 @@ def read_eureka(document: object) -> list[Listing]:
     ]
 
 
-def eureka_info(copy: Listing, ttl_s: int, now_ms: int) -> dict[str, Any]:
+def eureka_info(copy: SideInstance, ttl_s: int, now_ms: int) -> dict[str, Any]:
     """Return the InstanceInfo of a copy."""
     instance = copy.instance
     metadata = metadata_for_export(instance)
@@ -154,7 +154,7 @@ def _status_for(instance: Instance) -> str:
     return "UP" if instance.available else _OUT_OF_SERVICE
 
 
-def _listing(app: str, info: dict[str, Any]) -> Listing:
+def _listing(app: str, info: dict[str, Any]) -> SideInstance:
     metadata = pairs_in(info.get("metadata"))
     metadata.pop("@class", None)
     port, is_open = _port(info.get("port"), is_open=True)
@@ -176,7 +176,7 @@ def _listing(app: str, info: dict[str, Any]) -> Listing:
         zone=metadata.get("zone", placement.get("availability-zone", "")),
         metadata=metadata,
     )
-    return Listing(vip if vip.upper() == app.upper() else app.lower(), instance)
+    return SideInstance(vip if vip.upper() == app.upper() else app.lower(), instance)
 
 
 def _port(value: object, *, is_open: bool) -> tuple[int, bool]:
@@ -191,5 +191,5 @@ def _one_or_many(value: object, what: str) -> list[dict[str, Any]]:
     return objects_in([value] if isinstance(value, dict) else [] if value is None else value, what)
 
 
-def _path(copy: Listing) -> str:
+def _path(copy: SideInstance) -> str:
     return f"/apps/{quote(copy.service.upper(), safe='')}/{quote(copy.instance.id, safe='')}"

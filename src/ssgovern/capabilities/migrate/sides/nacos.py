@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlencode
 
 from ssgovern import limits
-from ssgovern.capabilities.migrate.copies import Listing, metadata_for_export
+from ssgovern.capabilities.migrate.copies import SideInstance, metadata_for_export
 from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.http import OldAnswer, OldRegistryHttp
@@ -58,7 +58,7 @@ class NacosScope(NamedTuple):
     """Our group for the configuration of `group`; None copies all groups under their own names."""
 
 
-class _Place(NamedTuple):
+class _NacosPlace(NamedTuple):
     """The parameters that identify an instance."""
 
     service: str
@@ -83,10 +83,10 @@ class NacosSide:
         http.secrets["password"] = self._password
         self._token = ""
         self._logging_in = asyncio.Lock()
-        self._known: dict[_Place, None] = {}
+        self._known: dict[_NacosPlace, None] = {}
         """The instances seen so far. Lists omit a disabled one, which must be read by itself."""
 
-    async def read(self, wanted: NameFilter) -> list[Listing]:
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List every wanted service, and look up the known instances that the lists omit."""
         services = [name for name in await self._services() if wanted(name)]
         found = [each for listed in await for_each(services, self._list) for each in listed]
@@ -96,7 +96,7 @@ class NacosSide:
         self._known = dict.fromkeys(map(_place, found))
         return found
 
-    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+    async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy, unless an original has its address."""
         if await self._is_taken(copy):
             return False
@@ -112,15 +112,15 @@ class NacosSide:
             raise OldRegistryError("an operator has changed this copy in Nacos; undo that there")
         return True
 
-    async def remove(self, copy: Listing) -> None:
+    async def remove(self, copy: SideInstance) -> None:
         """Deregister a copy, unless an original has its address: then the copy expires."""
         if not await self._is_taken(copy):
             await self._deregister(copy)
 
-    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
         """Send beats without a body, which cannot register or change an instance."""
 
-        async def beat(copy: Listing) -> bool:
+        async def beat(copy: SideInstance) -> bool:
             answer = await self._send("PUT", f"{_INSTANCE}/beat", self._names(_place(copy)))
             return object_in(self._http.json_of(answer), "beat").get("code") != _UNKNOWN_INSTANCE
 
@@ -163,12 +163,12 @@ class NacosSide:
                 return rows[: -len(more)]
         raise unexpected(rows_key)
 
-    async def _list(self, service: str) -> list[Listing]:
+    async def _list(self, service: str) -> list[SideInstance]:
         query = self._service_names(service) | {"healthyOnly": "false"}
         answer = await self._send("GET", f"{_INSTANCE}/list", query)
         return read_nacos(service, self._http.json_of(answer))
 
-    async def _find_unlisted(self, place: _Place) -> Listing | None:
+    async def _find_unlisted(self, place: _NacosPlace) -> SideInstance | None:
         answer = await self._send("GET", _INSTANCE, self._names(place))
         # Servers differ in the status for an unknown instance or service.
         if answer.status in (400, 404, 500):
@@ -176,21 +176,21 @@ class NacosSide:
         host = object_in(self._http.json_of(answer), "instance")
         return _listing(place.service, {"enabled": False, **host})
 
-    async def _is_taken(self, copy: Listing) -> bool:
+    async def _is_taken(self, copy: SideInstance) -> bool:
         there = [each for each in await self._list(copy.service) if each.key == copy.key]
         if not there and (disabled := await self._find_unlisted(_place(copy))):
             self._known[_place(disabled)] = None
             there = [disabled]
         return any(each.origin != copy.origin for each in there)
 
-    async def _deregister(self, copy: Listing) -> None:
+    async def _deregister(self, copy: SideInstance) -> None:
         self._http.checked(await self._send("DELETE", _INSTANCE, self._names(_place(copy))))
 
     def _service_names(self, service: str) -> dict[str, str]:
         namespace, group, _ = self._scope
         return {"namespaceId": namespace, "groupName": group, "serviceName": f"{group}@@{service}"}
 
-    def _names(self, place: _Place) -> dict[str, str]:
+    def _names(self, place: _NacosPlace) -> dict[str, str]:
         return self._service_names(place.service) | {
             "ip": place.ip,
             "port": str(place.port),
@@ -228,7 +228,7 @@ class NacosSide:
             return self._token
 
 
-def read_nacos(service: str, document: object) -> list[Listing]:
+def read_nacos(service: str, document: object) -> list[SideInstance]:
     """Return the instances in a ServiceInfo. Raises OldRegistryError."""
     hosts = objects_in(object_in(document, "hosts").get("hosts"), "hosts")
     # Dubbo registers its consumers with port 0, and nothing calls them.
@@ -254,7 +254,7 @@ def read_nacos_items(rows: object, item_group: str | None) -> list[OldItem]:
     return items
 
 
-def nacos_fields(copy: Listing, ttl_ms: int) -> dict[str, str]:
+def nacos_fields(copy: SideInstance, ttl_ms: int) -> dict[str, str]:
     """Return the parameters that describe a copy."""
     instance = copy.instance
     metadata = metadata_for_export(instance) | dict.fromkeys(_LIFETIMES, str(ttl_ms))
@@ -270,7 +270,7 @@ def nacos_fields(copy: Listing, ttl_ms: int) -> dict[str, str]:
     }
 
 
-def _listing(service: str, host: Mapping[str, Any]) -> Listing:
+def _listing(service: str, host: Mapping[str, Any]) -> SideInstance:
     ip, port = text_in(host.get("ip")), int(number_in(host.get("port"), 0))
     cluster = text_in(host.get("clusterName")) or _CLUSTER
     metadata = pairs_in(host.get("metadata"))
@@ -287,10 +287,10 @@ def _listing(service: str, host: Mapping[str, Any]) -> Listing:
         version=version if is_version else "",
         metadata=metadata,
     )
-    return Listing(service, instance)
+    return SideInstance(service, instance)
 
 
-def _place(listing: Listing) -> _Place:
+def _place(listing: SideInstance) -> _NacosPlace:
     zone = listing.instance.zone
     cluster = _NOT_IN_CLUSTER.sub("-", zone)[:64] if listing.origin else zone
-    return _Place(*listing.key, cluster or _CLUSTER)
+    return _NacosPlace(*listing.key, cluster or _CLUSTER)

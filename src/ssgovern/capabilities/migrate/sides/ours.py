@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ssgovern.api.gateway import Gateway
-from ssgovern.capabilities.migrate.copies import DIGEST, Listing
+from ssgovern.capabilities.migrate.copies import DIGEST, SideInstance
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.capabilities.migrate.sides.side import NameFilter, for_each
 from ssgovern.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
@@ -40,26 +40,26 @@ class OurSide:
         self._namespace = namespace
         self._group = group
         self._ttl_ms = round(ttl_s * 1000)
-        self._unchanged: dict[ServiceSummary, list[Listing]] = {}
+        self._unchanged: dict[ServiceSummary, list[SideInstance]] = {}
         """The last list of each service. A summary includes the service's revision."""
 
-    async def read(self, wanted: NameFilter) -> list[Listing]:
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List the services, and read the ones that changed."""
         registry = await self._gateway.registry(self._namespace)
         # A failure empties the cache, because a restored node may reuse revisions.
         known, self._unchanged = self._unchanged, {}
 
-        async def read_one(summary: ServiceSummary) -> list[Listing]:
+        async def read_one(summary: ServiceSummary) -> list[SideInstance]:
             if summary in known:
                 return known[summary]
             found = await registry.get(summary.service, group=self._group)
-            return [Listing(summary.service, each) for each in found]
+            return [SideInstance(summary.service, each) for each in found]
 
         services = [it for it in await registry.services(group=self._group) if wanted(it.service)]
         self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
         return [each for found in self._unchanged.values() for each in found]
 
-    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+    async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy. The digest is written last, so an interrupted change is repeated."""
         wanted = copy.instance
         status = wanted.status if wanted.healthy else Status.DOWN
@@ -77,14 +77,14 @@ class OurSide:
             await self._registrar.update(target, change)
         return True
 
-    async def remove(self, copy: Listing) -> None:
+    async def remove(self, copy: SideInstance) -> None:
         """Remove a copy as its owner, which cannot affect another owner's instance."""
         target = InstanceRef(self._key(copy), copy.instance.id, self._lease(copy))
         # A client has registered an instance with a copy's mark, and keeps it alive itself.
         with suppress(NotOwnerError):
             await self._registrar.deregister(target)
 
-    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
         """Renew the lease of each service."""
         one_each = {copy.service: copy for copy in copies}
         leases = [(self._key(copy), self._lease(copy)) for copy in one_each.values()]
@@ -94,20 +94,20 @@ class OurSide:
                 raise outcome
         return [copy for copy in copies if not outcomes[copy.service]]
 
-    async def _register(self, copy: Listing, instance: Instance) -> None:
+    async def _register(self, copy: SideInstance, instance: Instance) -> None:
         await self._registrar.register(
             self._key(copy), instance_to_wire(instance), self._lease(copy)
         )
 
-    def _key(self, copy: Listing) -> ServiceKey:
+    def _key(self, copy: SideInstance) -> ServiceKey:
         return valid_key(self._namespace, self._group, copy.service)
 
-    def _lease(self, copy: Listing) -> LeaseGrant:
+    def _lease(self, copy: SideInstance) -> LeaseGrant:
         name = "\0".join(("migrate", copy.origin, *self._key(copy)))
         secret = hashlib.sha256(name.encode()).digest()[:SESSION_SECRET_BYTES]
         return LeaseGrant(secret, self._ttl_ms)
 
 
-def _may_be_overridden(previous: Listing, copy: Listing) -> bool:
+def _may_be_overridden(previous: SideInstance, copy: SideInstance) -> bool:
     """Whether an operator's decision may hide the new registration."""
     return not previous.instance.enabled or previous.digest == copy.digest

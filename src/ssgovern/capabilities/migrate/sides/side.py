@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Protocol, TypeVar
 
-from ssgovern.capabilities.migrate.copies import Listing
+from ssgovern.capabilities.migrate.copies import SideInstance
 from ssgovern.capabilities.migrate.items import OldItem
 from ssgovern.capabilities.migrate.mirror import TargetTraits
 from ssgovern.errors import SsGovernError
@@ -53,16 +53,16 @@ class RegistrySide(Protocol):
     title: str
     traits: TargetTraits
 
-    async def read(self, wanted: NameFilter) -> list[Listing]:
+    async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return all instances of the wanted services, or raise; never a part of them."""
 
-    async def put(self, copy: Listing, previous: Listing | None) -> bool:
+    async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Create or replace a copy; return False if an original has taken its place."""
 
-    async def remove(self, copy: Listing) -> None:
+    async def remove(self, copy: SideInstance) -> None:
         """Remove a copy, if it still exists."""
 
-    async def renew(self, copies: Sequence[Listing]) -> list[Listing]:
+    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
         """Keep copies alive; return the ones that the registry no longer has."""
 
 
@@ -100,12 +100,12 @@ async def for_each(items: Iterable[T], call: Callable[[T], Awaitable[R]]) -> lis
 
 
 async def lost_among(
-    copies: Sequence[Listing], renew: Callable[[Listing], Awaitable[bool]]
-) -> list[Listing]:
+    copies: Sequence[SideInstance], renew: Callable[[SideInstance], Awaitable[bool]]
+) -> list[SideInstance]:
     """Renew copies one by one. A refusal is raised last, so that it expires no other copy."""
     refusals: list[OldRegistryError] = []
 
-    async def is_lost(copy: Listing) -> bool:
+    async def is_lost(copy: SideInstance) -> bool:
         try:
             return not await renew(copy)
         except OldRegistryDownError:
