@@ -53,6 +53,8 @@ class ItemCopy:
         """Called after every change, and when the subscription fails. They must not raise."""
         self.md5s: dict[int, str] = {}
         """By version, for the present one and the one on trial."""
+        self.fetching = asyncio.Lock()
+        """Makes the listeners of a long item share one read for its MD5."""
         self.used_s = 0.0
         self.written = 0, 0.0
         """The revision of a change through this node, and until when reads wait for it."""
@@ -127,9 +129,11 @@ class ItemCopies:
             self._context.access.check(caller.principal, READ_SECRET, *copy.key)
         md5s = copy.md5s
         if version.version not in md5s:
-            if version.content is None:
-                version = await self._items.read(caller, copy.key, version.version)
-            md5s[version.version] = md5_of(version.content or b"")
+            async with copy.fetching:
+                if version.version not in md5s:
+                    if version.content is None:
+                        version = await self._items.read(caller, copy.key, version.version)
+                    md5s[version.version] = md5_of(version.content or b"")
         return md5s[version.version]
 
     async def note_write(self, key: ServiceKey, revision: int) -> None:

@@ -68,13 +68,14 @@ class GrpcCall:
 
     __slots__ = (
         *("has_headers", "has_input", "id", "input", "is_reset"),
-        *("output", "path", "status", "unreturned", "window"),
+        *("output", "path", "status", "unreturned", "credit"),
     )
 
-    def __init__(self, id_: int, path: bytes, window: int) -> None:
+    def __init__(self, id_: int, path: bytes) -> None:
         self.id = id_
         self.path = path
-        self.window = window
+        self.credit = 0
+        """The client's window for this call, less its initial window, which settings may change."""
         self.input = bytearray()
         self.unreturned = 0
         """Received bytes that were not yet added to the client's window again."""
@@ -148,6 +149,9 @@ class Http2Server:
             self._on_frame(first & 0xFF, flags, stream & _WINDOW_MAX, payload, inputs)
             at = end
         self._input = pending[at:]
+        # Once for all frames, so that a flood of tiny window updates stays cheap.
+        for call in list(self._blocked):
+            self._drain(call)
         return inputs
 
     def _on_frame(
@@ -188,7 +192,7 @@ class Http2Server:
             if len(self._calls) >= limits.NACOS_CALLS_MAX:
                 self._output.append(frame(_RESET, 0, stream, _REFUSED_STREAM.to_bytes(4)))
                 return
-            self._calls[stream] = GrpcCall(stream, path, self._initial_window)
+            self._calls[stream] = GrpcCall(stream, path)
         if flags & END_STREAM and (call := self._calls.get(stream)) is not None:
             self._end_input(call, inputs)
 
@@ -249,23 +253,17 @@ class Http2Server:
         window = dict(struct.iter_unpack(">HI", payload)).get(_INITIAL_WINDOW, self._initial_window)
         if window > _WINDOW_MAX:
             raise RemoteProtocolError("window too large")
-        for call in self._calls.values():
-            call.window += window - self._initial_window
         self._initial_window = window
         self._output.append(frame(SETTINGS, _ACK, 0, b""))
-        self._unblock()
 
     def _on_window(self, stream: int, increment: int) -> None:
         if not stream:
             self._window = min(self._window + increment, _WINDOW_MAX)
-            self._unblock()
         elif (call := self._calls.get(stream)) is not None:
-            call.window = min(call.window + increment, _WINDOW_MAX)
-            self._drain(call)
+            call.credit += increment
 
-    def _unblock(self) -> None:
-        for call in list(self._blocked):
-            self._drain(call)
+    def _room_for(self, call: GrpcCall) -> int:
+        return min(self._window, self._initial_window + call.credit, _FRAME_BYTES_MAX)
 
     # --- sending ---------------------------------------------------------------------------
 
@@ -277,9 +275,9 @@ class Http2Server:
             call.has_headers = True
             self._output.append(frame(HEADERS, END_HEADERS, call.id, _RESPONSE_HEADERS))
         size = len(message)
-        if not call.output and size <= min(self._window, call.window, _FRAME_BYTES_MAX):
+        if not call.output and size <= self._room_for(call):
             self._window -= size
-            call.window -= size
+            call.credit -= size
             self._output.append(frame(DATA, 0, call.id, message))
             return
         call.output = call.output or deque()
@@ -299,7 +297,7 @@ class Http2Server:
 
     def _drain(self, call: GrpcCall) -> None:
         while call.output:
-            room = min(self._window, call.window, _FRAME_BYTES_MAX)
+            room = self._room_for(call)
             if room <= 0:
                 self._blocked[call] = None
                 return
@@ -308,7 +306,7 @@ class Http2Server:
                 call.output.appendleft(rest[room:])
             piece = rest[:room]
             self._window -= len(piece)
-            call.window -= len(piece)
+            call.credit -= len(piece)
             self.buffered_bytes -= len(piece)
             self._output.append(frame(DATA, 0, call.id, piece))
         self._blocked.pop(call, None)
