@@ -99,13 +99,15 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
     if not is_open and extras.secure_port[1]:
         port = extras.secure_port[0]
     zone = extras.data_center.get("metadata", {}).get("availability-zone", "")
+    zone = metadata.get("zone", zone)
     instance = model_pb2.Instance(
         id=_text(info.get("instanceId")) or host_name,
         host=address,
         port=port,
         weight=_WEIGHT,
         status=NATIVE_STATUS[extras.status],
-        zone=metadata.get("zone", zone),
+        # py-eureka-client sends "default" for no zone, which would be a Nacos cluster of its own.
+        zone="" if zone == "default" else zone,
         metadata=metadata,
     )
     instance.foreign.document = json_bytes(_stored(extras))

@@ -130,3 +130,10 @@ def test_deltas_lead_every_client_to_the_full_list(steps: list[tuple[str, str, A
             stored.remove((service, name))
             applications.remove(service, name, now_ms)
     assert not applications.recent(now_ms + 180_001)
+
+
+def test_the_zone_default_is_no_zone() -> None:
+    """A client without a zone stays visible to Nacos clients that follow the default cluster."""
+    for sent, zone in (("default", ""), ("eu-1", "eu-1")):
+        instance = read_registration("a", MINIMAL | {"metadata": {"zone": sent}}).instance
+        assert (instance.zone, instance.metadata["zone"]) == (zone, sent)
