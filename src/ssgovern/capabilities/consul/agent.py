@@ -105,13 +105,9 @@ class AgentRoutes:
         return Response()
 
     async def _put(self, call: ConsulCall, wanted: Definition, *, keeps_checks: bool) -> None:
-        key, directory = self._reads.key(wanted.service), self._directory
+        key = self._reads.key(wanted.service)
         self._context.access.check(call.caller.principal, "register", *key)
-        await directory.loaded(key)
-        old = directory.registered(wanted.extras.node, wanted.extras.id)
-        if old is not None:
-            await directory.current()
-            old = directory.registered(wanted.extras.node, wanted.extras.id)
+        old = await self._directory.before_registering(wanted.extras.node, wanted.extras.id)
         is_renamed = old is not None and old.service != wanted.service
         if old is not None and is_renamed:
             old_key = self._reads.key(old.service)

@@ -7,6 +7,7 @@ with the first request that needs it and stays until the port closes.
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TypeVar
@@ -21,7 +22,7 @@ T = TypeVar("T")
 
 
 class NodeDirectory:
-    """The instances of the default group. Read it only after `current` or `loaded`."""
+    """The instances of the default group. Read it only after `current`."""
 
     def __init__(self, catalogue: Catalogue, namespace: str, datacenter: str) -> None:
         self._catalogue = catalogue
@@ -32,6 +33,8 @@ class NodeDirectory:
         """By service and instance id."""
         self._nodes: dict[str, dict[str, dict[str, ConsulEntry]]] = {}
         """By node, Consul's ID and service: other protocols reuse an id in several services."""
+        self._expected: OrderedDict[tuple[str, str], None] = OrderedDict()
+        """The nodes and IDs of new registrations that the copy does not show yet."""
         self.registered_at = 0
         """The `ChangeClock` number at which an instance last came, went or got other tags."""
         self.rendered: dict[object, bytes] = {}
@@ -49,10 +52,17 @@ class NodeDirectory:
             followed.listeners[self._on_change] = None
         return followed
 
-    async def loaded(self, service: ServiceKey) -> None:
-        """Wait for this node's writes to one service only, which is cheaper than `current`."""
-        if self._followed is None or self._catalogue.peek(service) is None:
+    async def before_registering(self, node: str, service_id: str) -> ConsulEntry | None:
+        """Return the entry that a registration replaces. A new ID waits for no other write."""
+        name = node, service_id
+        if self._followed is None or name in self._expected or self.registered(*name):
             await self.current()
+        found = self.registered(*name)
+        if found is None:
+            self._expected[name] = None
+            if len(self._expected) > limits.CONSUL_EXPECTED_MAX:
+                self._expected.popitem(last=False)
+        return found
 
     async def awaited(self, find: Callable[[], T | None]) -> T | None:
         """Return what `find` returns, allowing for a write through another node to arrive."""
@@ -110,6 +120,7 @@ class NodeDirectory:
             old = self._remove(key.service, instance.id)
             entry = ConsulEntry(key.service, instance, self._datacenter)
             self._entries[key.service, instance.id] = entry
+            self._expected.pop((entry.extras.node, entry.extras.id), None)
             by_id = self._nodes.setdefault(entry.extras.node, {})
             by_id.setdefault(entry.extras.id, {})[key.service] = entry
             is_listing_changed = is_listing_changed or old is None or old.tags != entry.tags
