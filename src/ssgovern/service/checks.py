@@ -35,7 +35,7 @@ from ssgovern.registry.subscriptions import MaskedPattern, Target, within
 from ssgovern.service.placement import ALL_SHARDS, mask_from_wire
 from ssgovern.wire.codec import encode, key_from_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
-from ssgovern.wire.records import InstanceToRegister
+from ssgovern.wire.records import CHECKS_TAG_BYTE, InstanceToRegister
 
 
 class Sender(Protocol):
@@ -126,11 +126,12 @@ def registered(
         message.ClearField("own")
     if message.unhealthy_since_ms:
         message.unhealthy_since_ms = 0
-    has_checks = bool(message.checks)
+    encoded = encode(message)
+    has_checks = CHECKS_TAG_BYTE in encoded and bool(message.checks)
     if has_checks:
         assert admit_checks is not None, "checks must not reach the log unvalidated"
         admit_checks(key, message, sender)
-    encoded = encode(message)
+        encoded = encode(message)
     size_bytes = len(encoded)
     check_metadata(message.metadata, size_bytes)
     # Limit the total size too, because the checks above do not see unknown protobuf fields.

@@ -17,6 +17,10 @@ RULES = 2
 """The newest supported version of the rules for applying entries; see `Record.rules`."""
 RULES_WITH_CHECKS = 2
 """Under older rules, a registration's checks were unknown fields that no node validated."""
+CHECKS_TAG_BYTE = 0x9A
+"""The first byte of the tag of `Instance.checks`. An encoded instance without it has no checks, and
+searching for it is several times faster than reading the field.
+"""
 
 
 class InstanceToRegister:
@@ -121,7 +125,9 @@ def _registered_of(raw: raw_pb2.RawRecord) -> InstanceToRegister:
         lease_ms=fields.lease_ms,
         condition=registered.condition if registered.HasField("condition") else None,
         rules=raw.rules,
-        has_checks=raw.rules >= RULES_WITH_CHECKS if fields.checks else False,
+        has_checks=(
+            CHECKS_TAG_BYTE in instance and bool(fields.checks) and raw.rules >= RULES_WITH_CHECKS
+        ),
     )
 
 

@@ -14,7 +14,7 @@ from ssgovern.registry.state import ShardState
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, model_pb2
 from ssgovern.wire.pb.model_pb2 import CHECK_STATE_CRITICAL, CHECK_STATE_PASSING
-from ssgovern.wire.records import RULES
+from ssgovern.wire.records import CHECKS_TAG_BYTE, RULES
 
 
 @pytest.fixture
@@ -52,6 +52,11 @@ def result(state: model_pb2.CheckState, revision: int = 1, time_ms: int = 0) -> 
 
 def told(shard: Shard) -> model_pb2.Instance:
     return model_pb2.Instance.FromString(shard.state.services[ORDERS].instances["a"].encoded)
+
+
+def test_the_shortcut_to_checks_knows_their_tag() -> None:
+    """The byte that the hot path searches for starts the encoding of a check."""
+    assert model_pb2.Instance(checks=[model_pb2.Check()]).SerializeToString()[0] == CHECKS_TAG_BYTE
 
 
 def test_registering_again_keeps_the_result(shard: Shard) -> None:
