@@ -214,6 +214,8 @@ def _services_of(change: log_pb2.Record) -> Iterator[model_pb2.ServiceKey]:
             yield change.deregistered.service
         case "updated":
             yield change.updated.service
+        case "check_changed":
+            yield change.check_changed.service
         case "capability" if is_known(change.capability.name):
             yield key_to_wire(_described(change).key)
         case _:
@@ -238,6 +240,10 @@ def _story(change: log_pb2.Record) -> str:
         case "updated":
             updated = change.updated
             return f"updated {_key(updated.service)} {updated.instance_id}"
+        case "check_changed":
+            result = change.check_changed
+            state = model_pb2.CheckState.Name(result.state).removeprefix("CHECK_STATE_").lower()
+            return f"check {result.check_id} of {_key(result.service)} {result.instance_id} {state}"
         case "session_ended":
             ended = change.session_ended
             how = _SESSION_ENDS.get(ended.reason, f"reason {ended.reason}")

@@ -14,6 +14,7 @@ from processes import free_port
 
 import ssgovern
 from ssgovern import CheckState, HealthCheck
+from ssgovern.client.operating.access import AccessAdministration
 
 INSTANCES = "/api/v1/namespaces/default/services/default/orders/instances"
 
@@ -149,3 +150,23 @@ def test_checks_over_http_keep_their_headers_from_readers_and_the_audit(tmp_path
             await until(served.registry, lambda each: each.checks[1].output == "HTTP 200")
 
     with_http(tmp_path, body, GUARDED)
+
+
+def test_reporting_needs_the_right_to_register(tmp_path: Path) -> None:
+    """A reader may not report, and a client that may not read learns nothing from reporting."""
+
+    async def body(served: Served) -> None:
+        registry, address = served.registry, f"127.0.0.1:{served.node.server.address[1]}"
+        await registry.register("orders", port=1, instance_id="a", checks=[HealthCheck.ttl(60)])
+        access = AccessAdministration(registry)
+        await access.set_role("blind", [("default", "*", ["register"])])
+        reader, blind = [await access.create_token(roles=[each]) for each in ("reader", "blind")]
+        async with ssgovern.connect(address, token=reader.token) as client:
+            with pytest.raises(ssgovern.PermissionDeniedError):
+                await client.report_check("orders", "a")
+        async with ssgovern.connect(address, token=blind.token) as client:
+            found = await client.report_check("orders", "a")
+        assert (found.id, found.host, found.checks) == ("a", "", ())
+        assert (await registry.get("orders"))[0].healthy
+
+    with_protocols(tmp_path, "", body, GUARDED)
