@@ -76,11 +76,11 @@ class ServiceReads:
             copy = followed.copy_of(key)
             body = cached(copy.rendered, variant, render_copy)
             index = index_of(copy.revision)
+            if known is None and index == query.index:
+                known = body
             if copy.is_empty:
                 # Nodes differ in the revision of an empty service.
                 index = max(index, query.index)
-            if known is None and index == query.index:
-                known = body
             if query.is_over or (index > query.index and body != known):
                 return self._response(followed, body, index)
             if index < query.index:

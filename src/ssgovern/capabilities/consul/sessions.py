@@ -34,7 +34,7 @@ from ssgovern.capabilities.consul.fields import NS_PER_MS, BodyFields, parse_dur
 from ssgovern.capabilities.consul.locks import DELETE, RELEASE, LockHolder
 from ssgovern.capabilities.consul.settings import ConsulSettings
 from ssgovern.errors import InvalidArgumentError, NotFoundError
-from ssgovern.model import ServiceKey
+from ssgovern.model import Reach, ServiceKey
 from ssgovern.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2
 
@@ -146,12 +146,18 @@ class SessionRoutes:
             ("GET", "session/list", self._read),
         ]
 
-    def _check_write(self, call: ConsulCall) -> None:
-        principal, access = call.caller.principal, self._context.access
-        access.check_somewhere(principal, "config-publish")
+    def _check(self, call: ConsulCall, action: str) -> None:
+        """Raise unless the caller has this right for some of the port's keys."""
+        access, principal = self._context.access, call.caller.principal
+        reach = access.reach(principal, action)
+        every_key = ServiceKey(self._settings.namespace, self._settings.kv_group, "*")
+        if reach is not None:
+            groups = Reach(each._replace(service="*") for each in reach.patterns)
+            if not groups.matches(every_key):
+                access.check(principal, action, *every_key)
 
     async def _create(self, call: ConsulCall) -> Response:
-        self._check_write(call)
+        self._check(call, "config-publish")
         sent = BodyFields.parse(call.request.body.strip() or b"{}")
         checks = {*sent.texts("checks"), *sent.texts("nodechecks")}
         if not checks <= {NODE_CHECK} or sent.get("servicechecks", list):
@@ -183,7 +189,7 @@ class SessionRoutes:
         return ttl if ttl_ms else ""
 
     async def _renew(self, call: ConsulCall) -> Response:
-        self._check_write(call)
+        self._check(call, "config-publish")
         session_id = call.request.path["id"]
         found = await self._sessions.renew(session_id)
         if found is None:
@@ -191,7 +197,7 @@ class SessionRoutes:
         return json_response([_document(found)])
 
     async def _destroy(self, call: ConsulCall) -> Response:
-        self._check_write(call)
+        self._check(call, "config-publish")
         await self._sessions.destroy(call.request.path["id"])
         return TRUE
 
@@ -199,7 +205,7 @@ class SessionRoutes:
         context, path = self._context, call.request.path
         query = BlockingQuery(
             call,
-            lambda: context.access.check_somewhere(call.caller.principal, "config-read"),
+            lambda: self._check(call, "config-read"),
             context.backend.runtime.rng.random(),
         )
         index = SpanningIndex(context.catalogue.clock, query.index)

@@ -154,6 +154,12 @@ def test_key_rights_secrets_and_approval(tmp_path: Path) -> None:
         await access.set_role("boss", [("default", "default/app/big", ["config-approve"])])
         http.headers["x-consul-token"] = token = (await access.create_token(roles=["app"])).token
 
+        await access.set_role("far", [("elsewhere", "*", ["config-read", "config-publish"])])
+        stranger = (await access.create_token(roles=["far"])).token
+        for method, path in (("GET", "list"), ("PUT", f"destroy/{await session(http)}")):
+            response = await http.request(method, f"/v1/session/{path}?token={stranger}")
+            assert response.status_code == 403
+
         await put(http, "app/plain", b"1")
         author = (await items.get("app/plain")).author
         assert token.split("_")[1] in author

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from pathlib import Path
 from typing import Any
 
@@ -247,3 +248,37 @@ def test_service_rights(tmp_path: Path) -> None:
         assert await get(http, "catalog/services") == {}
 
     with_protocols(tmp_path, "consul", body, GUARDED)
+
+
+PATHS = (
+    "agent/service/register agent/check/register agent/check/update/service:web catalog/register "
+    "catalog/deregister session/create agent/service/maintenance/web agent/check/deregister/web "
+    "kv/web kv/ kv/%00 kv/a@@b session/info/web session/renew/%FF health/service/ catalog/nodes "
+    "health/service/web health/node/web agent/services agent/health/service/name/web"
+)
+PARAMETERS = (
+    "cas flags acquire release recurse keys separator filter passing enable node-meta stale"
+)
+FIELDS = "Name Node Address Service ServiceID Check Checks CheckID TTL Status LockDelay Port Meta"
+
+
+def test_odd_requests(tmp_path: Path) -> None:
+    """No mixture of paths, parameters and fields causes an internal error."""
+    rng = random.Random(14)
+
+    def value(depth: int) -> object:
+        if depth and rng.random() < 0.8 / (3 - depth) ** 2:
+            return {name: value(depth - 1) for name in rng.sample(FIELDS.split(), 2)}
+        return rng.choice(["web", "web", "", "10s", "\x00", -1, 1 << 70, 1.5, None, True, [[]]])
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        await put(http, "agent/service/register", WEB | {"Check": {"TTL": "1h"}})
+        for path in PATHS.split() * 12:
+            query = {name: str(value(0)) for name in rng.sample(PARAMETERS.split(), 2)}
+            allowed = (await http.options(f"/v1/{path}")).headers.get("allow", "OPTIONS,GET")
+            method = rng.choice(allowed.split(",")[1:])
+            response = await http.request(method, f"/v1/{path}", params=query, json=value(2))
+            assert "internal error" not in response.text, (method, path, query)
+
+    with_protocols(tmp_path, "consul", body)
