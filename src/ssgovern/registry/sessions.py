@@ -127,7 +127,7 @@ def _zeros() -> list[int]:
 class SessionCounts:
     """Counts the sessions of each shard, and the owners on the whole node.
 
-    An owner is a client session, not a lease, that may own instances. The counts are updated on
+    An owner is a client session that may own instances; leases do not count. The counts follow
     every change, so that detecting a mass disconnect needs no scan of all sessions.
     """
 

@@ -4,9 +4,9 @@ Pure. Given the records in WAL order, it returns the commit position and the ent
 shard's snapshot. A record may append an entry, overwrite the log from its revision on, truncate the
 log, or restart it at an installed snapshot. Entries are opaque.
 
-If the log conflicts with the snapshot, the snapshot wins: it was installed, and the crash came
-before its cut record was durable. With `ACKS_ALL`, committed entries never conflict. A snapshot at
-a lower position than an existing one takes effect only once that one is removed.
+If log and snapshot conflict, the snapshot wins: the node crashed after installing it, but before
+the log's restart was on disk. With `ACKS_ALL`, committed entries never conflict. Of two snapshots,
+the one at the higher position is used until it is removed.
 
 Invariants: the rebuilt log has contiguous revisions and non-decreasing epochs. Epochs may decrease
 between WAL records, because an entry can be overwritten by one from an older epoch.
@@ -83,9 +83,8 @@ class ShardReplay:
                 return
             self._truncate(revision - 1)
         elif revision != end + 1:
-            # A gap in revisions means either lost entries, or that a crash interrupted
-            # `Wal.write_again` and a complete copy follows later in the WAL. `_has_snapshot` checks
-            # for lost entries once all records are replayed.
+            # A gap has two possible causes: entries were lost, or a crash interrupted
+            # `Wal.write_again` and a complete copy follows. `_has_snapshot` tells them apart later.
             self._restart(revision - 1, None)
         if epoch < self.tail.epoch:
             raise self._corruption(f"entry {record.position!r} follows {self.tail!r}")

@@ -23,7 +23,7 @@ from ssgovern.cli.demo.children import Child
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.interrupt import stop_requested
 from ssgovern.cli.output import Cell, print_table, toned
-from ssgovern.cli.services.shapes import print_instances
+from ssgovern.cli.services.formatting import print_instances
 from ssgovern.client.registry import Registry, connect
 from ssgovern.errors import ConfigError
 from ssgovern.runtime.tasks import TaskGroup

@@ -16,7 +16,7 @@ from ssgovern.cli.interrupt import stop_requested
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.output import print_json, toned, visible
 from ssgovern.cli.services.drain import WAIT_S, release_instance
-from ssgovern.cli.services.shapes import instance_document, print_instances
+from ssgovern.cli.services.formatting import instance_document, print_instances
 from ssgovern.client.registering.presence import Place
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status

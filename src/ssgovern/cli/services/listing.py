@@ -8,7 +8,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, print_json, print_table
-from ssgovern.cli.services.shapes import instance_document, print_instances
+from ssgovern.cli.services.formatting import instance_document, print_instances
 
 _SERVICES_HELP = """\b
 Examples:

@@ -12,7 +12,7 @@ from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, toned, visible
-from ssgovern.cli.services.shapes import difference, instance_document, metadata_text, state
+from ssgovern.cli.services.formatting import difference, instance_document, metadata_text, state
 from ssgovern.client.following.subscription import PrefixSubscription, Subscription
 from ssgovern.client.values import Change
 from ssgovern.errors import InvalidArgumentError

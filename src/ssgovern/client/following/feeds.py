@@ -40,7 +40,7 @@ class FeedOwner(Protocol):
         """Return the resume positions that fit in one request, and the services left out."""
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
-        """Return the feed's services that have a list or an acknowledged write."""
+        """Return the feed's services that are loaded, or that this client has written to."""
 
     def on_read(self, feeder: Feeder, key: ServiceKey, answer: raw_pb2.RawGetResponse) -> None:
         """Apply a list that was fetched with a GET request."""

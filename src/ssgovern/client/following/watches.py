@@ -441,7 +441,7 @@ class Watches:
             self._after_update(feeder, entry, entry.view.on_snapshot(position, instances), position)
 
     def loaded_of(self, feed: Feed) -> list[ServiceKey]:
-        """Return the feed's services that have a list or an acknowledged write."""
+        """Return the feed's services that are loaded, or that this client has written to."""
         return [
             key
             for key, view in feed.watch.views.items()

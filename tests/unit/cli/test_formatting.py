@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from ssgovern.cli.output import Cell
-from ssgovern.cli.services.shapes import difference, instance_document, print_instances, state
+from ssgovern.cli.services.formatting import difference, instance_document, print_instances, state
 from ssgovern.model import Instance, Status
 
 ONE = Instance("10.0.0.1:80", "10.0.0.1", 80, metadata={"lane": "gray", "b": "1"})
