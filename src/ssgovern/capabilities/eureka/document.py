@@ -262,7 +262,9 @@ def _text(value: object) -> str:
 
 
 def _number(value: object, default: int, most: int = _INT_MAX) -> int:
-    text = _text(value).strip()
+    if type(value) is int:
+        return value if 0 <= value <= most else default
+    text = value.strip() if isinstance(value, str) else ""
     is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= most
     return int(text) if is_number else default
 
