@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, TypeAlias
 from urllib.parse import parse_qsl, unquote
 
 from starlette.types import Receive, Scope, Send
+from uvicorn.protocols.http.httptools_impl import STATUS_LINE, RequestResponseCycle
 
 from ssgovern import limits
 from ssgovern.api.http.listening import ListenerLeft, Listeners
@@ -109,7 +110,8 @@ class Request:
 
     __slots__ = (
         *("_port", "_receive", "_scope"),
-        *("address", "body", "headers", "method", "pairs", "path", "query", "raw_path"),
+        *("address", "body", "headers", "is_answered", "method", "pairs", "path", "query"),
+        "raw_path",
     )
 
     def __init__(self, port: ForeignApp, scope: Scope, receive: Receive) -> None:
@@ -127,12 +129,16 @@ class Request:
         self.query: dict[str, str] = {}
         """The first value of each name in the query."""
         self.body = b""
+        self.is_answered = False
+        """Whether `answer_together` has sent the response; the handler's own is then dropped."""
 
     def waiting(self, time_ms: int, check: Callable[[], None]) -> AbstractAsyncContextManager[None]:
         """Allow a block to wait that long; it is cancelled if the client leaves or the node stops.
 
         `check` is called when rights change, and raises if the caller has lost its right.
         """
+        if self.is_answered:
+            raise ListenerLeft
         self._scope["extensions"][TIME_EXTENSION](time_ms + limits.HTTP_REQUEST_MS)
 
         def check_all() -> None:
@@ -141,6 +147,32 @@ class Request:
 
         self._port.check_running()
         return self._port.listeners.listening(check_all, self._receive)
+
+
+def answer_together(requests: Iterable[Request], response: Response) -> None:
+    """Send one response to waiting GET requests now, with one write each, and end their waits.
+
+    That is several times faster than resuming each handler first. A request whose connection needs
+    more than a write is left to its handler.
+    """
+    encoded, answered = b"", []
+    for request in requests:
+        cycle = getattr(request._receive, "__self__", None)
+        if not isinstance(cycle, RequestResponseCycle) or request.method != "GET":
+            continue
+        is_gone = cycle.disconnected or cycle.transport.is_closing()
+        if is_gone or cycle.response_started or cycle.flow.write_paused or not cycle.keep_alive:
+            continue
+        if not encoded:
+            head = (b"%b: %b\r\n" % each for each in cycle.default_headers + _headers(response))
+            encoded = b"".join((STATUS_LINE[response.status], *head, b"\r\n", response.body))
+        cycle.transport.write(encoded)
+        request.is_answered = cycle.response_started = cycle.response_complete = True
+        answered.append((request, cycle))
+    for request, cycle in answered:
+        request._port.count(f"{response.status // 100}xx")
+        cycle.message_event.set()
+        cycle.on_response()
 
 
 Handler: TypeAlias = Callable[[Request], Awaitable[Response]]
@@ -238,7 +270,7 @@ class ForeignApp:
         self._dialect = dialect
         self._access = access
         self._audit = audit
-        self._count = count
+        self.count = count
         self._is_stopping = False
         self.outside = outside
         self.listeners = Listeners()
@@ -272,8 +304,9 @@ class ForeignApp:
             # The outermost handler: a bug fails one request, not the node.
             log.exception("%s: %s %.200s failed", self._protocol, request.method, request.raw_path)
             response = text_response("internal error; see the node's log", 500)
-        self._count(f"{response.status // 100}xx")
-        await _send(send, response)
+        if not request.is_answered:
+            self.count(f"{response.status // 100}xx")
+            await _send(send, response)
 
     async def _answer(self, request: Request, scope: Scope, receive: Receive) -> Response:
         self._check_browser(request.headers)
@@ -316,7 +349,7 @@ async def _body(receive: Receive) -> bytes:
             return b"".join(pieces)
 
 
-async def _send(send: Send, response: Response) -> None:
+def _headers(response: Response) -> list[tuple[bytes, bytes]]:
     status, body, media_type, named = response
     headers = [(name.encode(), value.encode("latin-1")) for name, value in named.items()]
     headers += _ON_EVERY_RESPONSE
@@ -324,5 +357,10 @@ async def _send(send: Send, response: Response) -> None:
         headers.append((b"content-type", media_type.encode()))
     if status not in (204, 304):
         headers.append((b"content-length", b"%d" % len(body)))
-    await send({"type": "http.response.start", "status": status, "headers": headers})
-    await send({"type": "http.response.body", "body": body})
+    return headers
+
+
+async def _send(send: Send, response: Response) -> None:
+    headers = _headers(response)
+    await send({"type": "http.response.start", "status": response.status, "headers": headers})
+    await send({"type": "http.response.body", "body": response.body})
