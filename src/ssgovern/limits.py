@@ -692,6 +692,9 @@ CONSUL_FILTER_CHARS_MAX = 2_048
 CONSUL_FILTER_DEPTH_MAX = 16
 CONSUL_KEY_CHANGES_KEPT = 4_096
 """Recently changed keys. A blocking query with an older index is answered at once."""
+CONSUL_WOKEN_AT_ONCE_MAX = 8
+CONSUL_HEAD_START_MS = 15
+"""If more queries wait for one key, the first gets this much time to answer for the others."""
 CONSUL_LISTING_BYTES_MAX = 64 << 20
 """Total size of the values in one recursive read."""
 CONSUL_ATTEMPTS_MAX = 64

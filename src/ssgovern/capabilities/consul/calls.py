@@ -15,16 +15,19 @@ from ssgovern.api.foreign.http import (
     RejectedError,
     Request,
     Response,
+    answer_together,
     json_bytes,
     text_response,
 )
+from ssgovern.api.http.listening import ListenerLeft
 from ssgovern.capabilities.consul.fields import parse_duration_ms, parse_unsigned
 from ssgovern.capabilities.consul.filters import Predicate, compile_filter
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import InvalidArgumentError, SsGovernError
 
 TRUE, FALSE = Response(200, b"true", JSON), Response(200, b"false", JSON)
 _TRUTH = dict.fromkeys(("", "1", "t", "true"), True) | dict.fromkeys(("0", "f", "false"), False)
 _NOT_OF_THE_QUERY = frozenset(("index", "wait", "token", "stale", "consistent", "cached", "dc"))
+_INDEX = "x-consul-index"
 _DIGESTS = 1024
 
 
@@ -41,7 +44,7 @@ def rejected(status: int, text: str) -> RejectedError:
 def indexed(response: Response, index: int, *, is_current: bool = True) -> Response:
     """Add the headers of a read. `is_current` is false while the copy is cut off."""
     headers = {
-        "x-consul-index": str(index),
+        _INDEX: str(index),
         "x-consul-knownleader": "true" if is_current else "false",
         "x-consul-lastcontact": "0",
     }
@@ -150,6 +153,44 @@ class BlockingQuery:
                     await change()
             except TimeoutError:
                 self.is_over = True
+        if self._request.is_answered:
+            raise ListenerLeft
+
+    def permitted(self) -> Request | None:
+        """Return the request, unless its caller has lost the right to read."""
+        try:
+            self._check()
+        except SsGovernError:
+            return None
+        return self._request
+
+
+class EqualQueries:
+    """Waiting queries by what they ask, so that the first to see a change answers them all."""
+
+    def __init__(self) -> None:
+        self._waiting: dict[object, dict[BlockingQuery, None]] = {}
+
+    async def wait(
+        self, kind: object, query: BlockingQuery, change: Callable[[], Awaitable[object]]
+    ) -> None:
+        """Wait as `BlockingQuery.wait`. Queries of one kind have, and will get, equal responses."""
+        equals = self._waiting.setdefault(kind, {})
+        equals[query] = None
+        try:
+            await query.wait(change)
+        finally:
+            del equals[query]
+            if not equals and self._waiting.get(kind) is equals:
+                del self._waiting[kind]
+
+    def answer(self, kind: object, query: BlockingQuery, response: Response) -> Response:
+        """Send a changed response to the queries that equal this one, and return it."""
+        if equals := self._waiting.pop(kind, None):
+            index = int(response.headers[_INDEX])
+            requests = (each.permitted() for each in (query, *equals) if each.index < index)
+            answer_together(filter(None, requests), response)
+        return response
 
 
 class SpanningIndex:
@@ -159,18 +200,18 @@ class SpanningIndex:
     which the numbers alone would hide until the next change.
     """
 
-    __slots__ = ("_clock", "_digest", "_known", "since")
+    __slots__ = ("_clock", "digest", "since")
 
     def __init__(self, clock: ChangeClock, known: int) -> None:
         """`known` is the client's index."""
-        number, self._digest = divmod(known, _DIGESTS)
-        self._clock, self._known = clock, known
+        number, self.digest = divmod(known, _DIGESTS)
+        self._clock = clock
         self.since = number if clock.observe(number) else 0
         """The clock number of the client's list; 0 if its index cannot be one of ours."""
 
     def is_known(self, body: bytes) -> bool:
         """Whether the client probably has this response."""
-        return self.since > 0 and zlib.crc32(body) % _DIGESTS == self._digest
+        return self.since > 0 and zlib.crc32(body) % _DIGESTS == self.digest
 
     def mark(self) -> int:
         """Return the clock number for a response that is read from now on."""

@@ -115,9 +115,12 @@ class KeyCopy:
             self._wake(name)
 
     def _wake(self, name: tuple[str, bool]) -> None:
-        for waiter in self._waiters.get(name, ()):
-            if not waiter.done():
-                waiter.set_result(None)
+        waiters = list(self._waiters.get(name, ()))
+        if len(waiters) > limits.CONSUL_WOKEN_AT_ONCE_MAX:
+            delay_s = limits.CONSUL_HEAD_START_MS / 1000.0
+            asyncio.get_running_loop().call_later(delay_s, _resume, waiters[1:])
+            del waiters[1:]
+        _resume(waiters)
 
     def _update(self, view: ServiceView) -> str:
         key = names.unescaped(view.key.service)
@@ -130,3 +133,9 @@ class KeyCopy:
                 if SESSION in version.labels:
                     self.held[key] = version.labels[SESSION]
         return key
+
+
+def _resume(waiters: list[asyncio.Future[None]]) -> None:
+    for waiter in waiters:
+        if not waiter.done():
+            waiter.set_result(None)

@@ -21,6 +21,7 @@ from ssgovern.capabilities.consul.calls import (
     BlockingQuery,
     ConsulCall,
     ConsulRoute,
+    EqualQueries,
     SpanningIndex,
     cached,
     indexed,
@@ -54,6 +55,7 @@ class KeyRoutes:
         self._context = context
         self._access = context.access
         self._store = store
+        self._equals = EqualQueries()
         self._joinable: dict[_KeyQuery, asyncio.Future[_KeyListing | SsGovernError]] = {}
         """Reads that have not started yet, so their result is fresh for whoever joins."""
 
@@ -92,7 +94,7 @@ class KeyRoutes:
         return await self._get_one(call, wanted, query)
 
     async def _get_one(self, call: ConsulCall, wanted: _KeyQuery, query: BlockingQuery) -> Response:
-        copy = self._store.copy
+        copy, kind = self._store.copy, (wanted, call.variant(), query.index)
         while True:
             if query.index or wanted.is_stale:
                 await copy.load()
@@ -105,16 +107,24 @@ class KeyRoutes:
                 continue
             if query.is_over or found.state.modify_index != query.index:
                 break
-            await query.wait(partial(copy.changed, wanted.key, mark, is_prefix=False))
+            change = partial(copy.changed, wanted.key, mark, is_prefix=False)
+            await self._equals.wait(kind, query, change)
         if not found.state.exists:
-            return indexed(Response(404), found.state.modify_index)
-        if found.is_secret:
-            self._check(call, _READ_SECRET, found.key)
-            self._note_secrets(call, [found])
+            return self._shared(kind, query, indexed(Response(404), found.state.modify_index))
         if "raw" in call.request.query:
-            return indexed(Response(200, found.state.value, "text/plain"), found.state.modify_index)
-        body = cached(listing.rendered, None, partial(_encoded, listing.keys))
-        return indexed(Response(200, body, JSON), found.state.modify_index)
+            response = Response(200, found.state.value, "text/plain")
+        else:
+            body = cached(listing.rendered, None, partial(_encoded, listing.keys))
+            response = Response(200, body, JSON)
+        response = indexed(response, found.state.modify_index)
+        if not found.is_secret:
+            return self._shared(kind, query, response)
+        self._check(call, _READ_SECRET, found.key)
+        self._note_secrets(call, [found])
+        return response
+
+    def _shared(self, kind: object, query: BlockingQuery, response: Response) -> Response:
+        return response if query.is_over else self._equals.answer(kind, query, response)
 
     async def _get_prefix(
         self, call: ConsulCall, wanted: _KeyQuery, query: BlockingQuery
@@ -122,6 +132,7 @@ class KeyRoutes:
         copy, given = self._store.copy, call.request.query
         separator = given.get("separator") or given.get("seperator", "")
         index = SpanningIndex(self._context.catalogue.clock, query.index)
+        kind = wanted, call.variant(), index.digest, call.caller.principal
         known: bytes | None = None
         while True:
             await copy.load()
@@ -138,13 +149,18 @@ class KeyRoutes:
                 known = body
             if body != known or query.is_over:
                 break
-            await query.wait(partial(copy.changed, wanted.key, mark, is_prefix=True))
+            change = partial(copy.changed, wanted.key, mark, is_prefix=True)
+            await self._equals.wait(kind, query, change)
         number = query.index if body == known else index.of(body, mark)
         if wanted.values:
             self._note_secrets(call, found)
         is_found = bool(found) or not (wanted.values or wanted.key)
         response = Response(200, body, JSON) if is_found else Response(404)
-        return indexed(response, number, is_current=copy.is_current or not wanted.is_stale)
+        response = indexed(response, number, is_current=copy.is_current or not wanted.is_stale)
+        # Each reader of a secret needs its own audit entry.
+        if known is None or any(each.is_secret for each in found):
+            return response
+        return self._shared(kind, query, response)
 
     def _visible(self, call: ConsulCall, keys: list[StoredKey], *, values: bool) -> list[StoredKey]:
         if not self._access.enforced:

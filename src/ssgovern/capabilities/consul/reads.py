@@ -19,6 +19,7 @@ from ssgovern.capabilities.consul import names
 from ssgovern.capabilities.consul.calls import (
     BlockingQuery,
     ConsulCall,
+    EqualQueries,
     SpanningIndex,
     cached,
     indexed,
@@ -42,6 +43,7 @@ class ServiceReads:
         self._context = context
         self._directory = directory
         self._namespace = settings.namespace
+        self._equals = EqualQueries()
         self._random = context.backend.runtime.rng.random
 
         @lru_cache(maxsize=limits.CONSUL_ENTRIES_CACHED)
@@ -71,6 +73,7 @@ class ServiceReads:
             return render(self._entry_of(key.service, each.encoded) for each in documents)
 
         followed = await context.catalogue.follow(key)
+        kind = variant, query.index
         known: bytes | None = None
         while True:
             copy = followed.copy_of(key)
@@ -81,12 +84,15 @@ class ServiceReads:
             if copy.is_empty:
                 # Nodes differ in the revision of an empty service.
                 index = max(index, query.index)
-            if query.is_over or (index > query.index and body != known):
+            if query.index and index > query.index and body != known:
+                response = self._response(followed, body, index)
+                return self._equals.answer(kind, query, response) if known else response
+            if query.is_over:
                 return self._response(followed, body, index)
             if index < query.index:
                 # Either this copy lags, or the index is of another cluster and must be replaced.
                 query.shorten(limits.CONSUL_LAG_MS)
-            await query.wait(followed.changed)
+            await self._equals.wait(kind, query, followed.changed)
             if followed.watch.error is not None:
                 followed = await context.catalogue.follow(key)
 
@@ -119,7 +125,7 @@ class ServiceReads:
             reach = access.reach(principal, "read")
             variant = call.variant(), None if reach is None else tuple(reach.patterns)
             body = cached(directory.rendered, variant, render_all)
-            is_first = known is None
+            kind, is_first = (variant, index.digest), known is None
             if is_first and index.is_known(body):
                 known = body
             changed_at = followed.changed_at if is_first else 0
@@ -128,8 +134,10 @@ class ServiceReads:
             is_new = body != known or changed_at > index.since
             if is_new or query.is_over:
                 number = index.of(body, index.mark()) if is_new else query.index
-                return self._response(followed, body, number)
-            await query.wait(_next_change(followed, pause=not is_first))
+                response = self._response(followed, body, number)
+                is_shared = is_new and not is_first and reach is None
+                return self._equals.answer(kind, query, response) if is_shared else response
+            await self._equals.wait(kind, query, _next_change(followed, pause=not is_first))
 
     def _response(self, followed: Followed, body: bytes, index: int) -> Response:
         # A subscription is also stale for a moment when it starts or moves.

@@ -99,6 +99,33 @@ def test_blocking_reads_of_keys(tmp_path: Path) -> None:
     with_protocols(tmp_path, "consul", body)
 
 
+def test_many_readers_of_one_key(tmp_path: Path) -> None:
+    """Every one of many waiting readers sees each value, whichever form it asked for."""
+
+    async def follow(http: httpx.AsyncClient, query: str, seen: list[bytes]) -> None:
+        index = "0"
+        while seen[-1:] != [b"2"]:
+            response = await http.get(f"/v1/kv/n?{query}&index={index}&wait=5m")
+            index = response.headers["x-consul-index"]
+            is_raw = query == "raw"
+            seen.append(response.content if is_raw else b64decode(response.json()[0]["Value"]))
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        followers: list[list[bytes]] = [[] for _ in range(20)]
+        await put(http, "n", b"0")
+        async with asyncio.TaskGroup() as tasks:
+            for number, seen in enumerate(followers):
+                tasks.create_task(follow(http, ("raw", "recurse", "", "recurse")[number % 4], seen))
+            for value in (b"0", b"1", b"2"):
+                await put(http, "n", value)
+                while any(seen[-1:] != [value] for seen in followers):
+                    await http.get("/v1/status/leader")
+        assert all(sorted(seen) == seen for seen in followers)
+
+    with_protocols(tmp_path, "consul", body)
+
+
 def test_locks(tmp_path: Path) -> None:
     """A lock has one holder, survives a restart, and honours lock delay and behaviour."""
     ids: list[str] = []

@@ -224,6 +224,34 @@ def test_blocking_queries(tmp_path: Path) -> None:
     with_protocols(tmp_path, "consul", body)
 
 
+def test_equal_queries_are_answered_together(tmp_path: Path) -> None:
+    """Each of many equal queries gets one response, and its connection serves the next query."""
+
+    async def follow(http: httpx.AsyncClient, path: str, seen: list[int]) -> None:
+        index = 0
+        while not seen or seen[-1] < 3:
+            response = await http.get(f"/v1/{path}?index={index}&wait=5m")
+            assert index_of(response) > index
+            index = index_of(response)
+            seen.append(response.text.count('"ttl"'))
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        followers: list[list[int]] = [[] for _ in range(10)]
+        async with asyncio.TaskGroup() as tasks:
+            for number, seen in enumerate(followers):
+                path = "health/service/web" if number % 2 else "health/state/any"
+                tasks.create_task(follow(http, path, seen))
+            for count in range(3):
+                while any(seen[-1:] != [count] for seen in followers):
+                    await get(http, "status/leader")
+                service = WEB | {"ID": str(count), "Check": {"TTL": "1h"}}
+                await put(http, "agent/service/register", service)
+        assert all(sorted(seen) == seen for seen in followers)
+
+    with_protocols(tmp_path, "consul", body)
+
+
 def test_service_rights(tmp_path: Path) -> None:
     """A token sees and changes only its own services, and maintenance needs `write`."""
 
