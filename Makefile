@@ -8,7 +8,7 @@ DEMO_EXIT ?=
 ARGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help run test check lint format sim bench docs proto lock audit release clean distclean venv venv-dev
+.PHONY: help run test compat check lint format sim bench docs proto lock audit release clean distclean venv venv-dev
 
 help: ## Show this list
 	@echo "ss-govern: make targets"
@@ -28,6 +28,9 @@ run: venv ## Install, start NODES=1 nodes and run a demo until Ctrl-C (DEMO_EXIT
 
 test: venv-dev ## Everything that CI runs: lint, every test, simulation
 	@scripts/test.sh all
+
+compat: venv-dev ## Test with real Eureka, Nacos, Consul and DNS clients; needs Node.js
+	@scripts/compat.sh $(ARGS)
 
 check: venv-dev ## Lint and the fast tests: run this after every change
 	@scripts/test.sh check
@@ -70,8 +73,8 @@ release: venv-dev ## Build wheel, source package, SBOM, release notes and checks
 	@$(BIN)/python scripts/release.py $(ARGS)
 
 clean: ## Remove caches, demo data and build output
-	@echo "==> clean: caches, .run, .bench, dist"
-	@rm -rf .run .bench dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
+	@echo "==> clean: caches, .run, .bench, .compat, dist"
+	@rm -rf .run .bench .compat dist .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
 	@find src tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} + 2>/dev/null || true
 
 distclean: clean ## Like clean, and also remove the virtual environment

@@ -11,10 +11,10 @@ from ssgovern.node.config.keys import ServerConfig
 from ssgovern.node.config.load import load_config
 
 EXAMPLES = Path(__file__).parents[3] / "examples"
-PACKAGE = "notes"
-"""An example of a custom capability, not a configuration."""
-FILES = sorted(path for path in EXAMPLES.rglob("*.toml") if path.parent.name != PACKAGE)
-DIRECTORIES = sorted(path for path in EXAMPLES.iterdir() if path.is_dir() and path.name != PACKAGE)
+CODE = ("notes", "clients")
+"""Examples that are programs, not configurations."""
+DIRECTORIES = sorted(path for path in EXAMPLES.iterdir() if path.is_dir() and path.name not in CODE)
+FILES = sorted(path for folder in (EXAMPLES, *DIRECTORIES) for path in folder.glob("*.toml"))
 
 
 def loaded(file: Path, directory: Path) -> ServerConfig:

@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# `make compat`: install the programs of examples/clients in .compat/, and test them.
+# Arguments go to pytest.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+.venv/bin/python tests/compat/install.py
+
+# In a network namespace the usual ports are free, and no library can reach another machine.
+# Dubbo and Nacos for Python need an interface besides loopback; this one leads nowhere.
+network='ip link set lo up && ip link add eth0 type veth peer name end0 &&
+    ip addr add 10.99.0.1/32 dev eth0 && ip link set eth0 up && ip link set end0 up'
+namespace=(unshare --net --map-root-user)
+tests=(.venv/bin/pytest -v tests/compat "$@")
+
+if "${namespace[@]}" sh -c "$network" 2>/dev/null; then
+    echo "==> compat: tests, in a network namespace; the programs' output is in .compat/logs/"
+    COMPAT_ISOLATED=1 exec "${namespace[@]}" sh -c "$network"' && exec "$@"' sh "${tests[@]}"
+fi
+echo "==> compat: leaving out Dubbo: it needs a network namespace (Linux, unshare and ip)"
+echo "==> compat: tests, on the usual ports; the programs' output is in .compat/logs/"
+exec "${tests[@]}"

@@ -1,0 +1,53 @@
+"""A TCP load balancer, for clients that know only one address."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections import deque
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+
+
+async def _copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+    # A killed peer resets its connection; closing passes that on.
+    with suppress(OSError):
+        while chunk := await source.read(65_536):
+            target.write(chunk)
+            await target.drain()
+    target.close()
+
+
+@contextmanager
+def balancing(port: int, targets: Iterable[int]) -> Iterator[None]:
+    """Forward a port to the first target, and to the next once that refuses a connection."""
+    order = deque(targets)
+
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        try:
+            for target in tuple(order):
+                try:
+                    answers, requests = await asyncio.open_connection("127.0.0.1", target)
+                except OSError:
+                    if order[0] == target:
+                        order.rotate(-1)
+                    continue
+                try:
+                    await asyncio.gather(_copy(reader, requests), _copy(answers, writer))
+                finally:
+                    requests.close()
+                return
+        finally:
+            writer.close()
+
+    with asyncio.Runner() as runner:
+        loop, stop = runner.get_loop(), asyncio.Event()
+        server = runner.run(asyncio.start_server(forward, "127.0.0.1", port))
+        thread = threading.Thread(target=loop.run_until_complete, args=(stop.wait(),))
+        thread.start()
+        try:
+            yield
+        finally:
+            loop.call_soon_threadsafe(stop.set)
+            thread.join()
+            server.close()
