@@ -3,7 +3,8 @@
     python scripts/keep_format.py tests/formats/VERSION
 
 starts one node and a cluster of three, each of the version that is installed, registers a few
-instances, disables one as an operator, and archives the directories after a clean stop.
+instances, disables one as an operator, writes through the Consul and Eureka ports, and archives the
+directories after a clean stop.
 `tests/integration/test_old_directories.py` checks their content.
 """
 
@@ -21,9 +22,11 @@ import urllib.request
 from pathlib import Path
 
 import ssgovern
+from ssgovern import CheckState, HealthCheck
 
 PORTS = (17690, 17692, 17694)
 """Stored in the cluster's metadata, so the test has to use the same ports."""
+CONSUL_PORT, EUREKA_PORT = 17696, 17697
 SMALL = "[storage]\nsegment_bytes = 1048576\n"
 LEASE_MS = 3_600_000
 
@@ -31,6 +34,8 @@ LEASE_MS = 3_600_000
 def configuration(number: int, nodes: int) -> str:
     port = PORTS[number - 1]
     text = f"{SMALL}[listen]\nport = {port}\n[http]\nport = {port + 1}\n"
+    if number == 1:
+        text += f"[consul]\nport = {CONSUL_PORT}\n[eureka]\nport = {EUREKA_PORT}\n"
     if nodes == 1:
         return text
     candidates = ",".join(f"{n + 1}@127.0.0.1:{PORTS[n]}" for n in range(nodes))
@@ -49,19 +54,47 @@ async def fill(token: str | None) -> None:
         await registry.register("orders", port=8081, host="10.0.0.1", instance_id="gone")
         for text in ("1", "2"):
             await registry.configuration.publish("orders.json", text)
+        checks = [
+            HealthCheck.ttl(LEASE_MS / 1000),
+            HealthCheck.http("/", interval=3600, headers={"X-Key": "private"}),
+        ]
+        checked = await registry.register(
+            "checked", port=PORTS[0] + 1, host="127.0.0.1", instance_id="c", ephemeral=False,
+            checks=checks,
+        )  # fmt: skip
+        await checked.report_check(CheckState.WARNING, "slow")
 
 
-def lease(token: str | None) -> None:
-    """Register an instance by a lease that outlives the pause between two versions."""
-    path = "/api/v1/namespaces/default/services/default/billing/instances/leased"
-    body = json.dumps({"host": "10.0.0.2", "port": 80, "ttl_ms": LEASE_MS}).encode()
+def send(method: str, port: int, path: str, value: object, token: str | None) -> None:
     headers = {"content-type": "application/json"}
     if token:
         headers["authorization"] = f"Bearer {token}"
-    url = f"http://127.0.0.1:{PORTS[0] + 1}{path}"
-    request = urllib.request.Request(url, body, headers, method="PUT")
+    url, body = f"http://127.0.0.1:{port}{path}", json.dumps(value).encode()
+    request = urllib.request.Request(url, body, headers, method=method)
     with urllib.request.urlopen(request, timeout=30) as answer:
         answer.read()
+
+
+def fill_over_http(token: str | None) -> None:
+    """Write through the other ports. The leases outlive the pause between two versions."""
+    path = "/api/v1/namespaces/default/services/default/billing/instances/leased"
+    send("PUT", PORTS[0] + 1, path, {"host": "10.0.0.2", "port": 80, "ttl_ms": LEASE_MS}, token)
+    send("PUT", CONSUL_PORT, "/v1/kv/shop/limit?flags=7", 42, token)
+    service = {"ID": "s", "Name": "stock", "Address": "10.0.0.3", "Port": 80, "Tags": ["a,b"]}
+    check = {"CheckID": "alive", "Notes": "kept", "TTL": "1h", "Status": "passing"}
+    send("PUT", CONSUL_PORT, "/v1/agent/service/register", service | {"Check": check}, token)
+    info = {
+        "instanceId": "e",
+        "app": "USERS",
+        "hostName": "users.example.com",
+        "ipAddr": "10.0.0.4",
+        "status": "UP",
+        "port": {"$": 80, "@enabled": "true"},
+        "homePageUrl": "http://users.example.com/home",
+        "dataCenterInfo": {"name": "MyOwn"},
+        "leaseInfo": {"durationInSecs": LEASE_MS // 1000},
+    }
+    send("POST", EUREKA_PORT, "/eureka/apps/USERS", {"instance": info}, token)
 
 
 def keep(target: Path, nodes: int) -> None:
@@ -84,14 +117,16 @@ def keep(target: Path, nodes: int) -> None:
             data = root / f"node-{number}"
             server = [*command, "server", "--config", str(file), "--data-dir", str(data)]
             running.append(subprocess.Popen(server, stdout=subprocess.DEVNULL))
-        asyncio.run(fill(token))
-        lease(token)
-        # Replicas apply the last entries a moment later.
-        time.sleep(2.0)
-        for process in running:
-            process.send_signal(signal.SIGTERM)
-        for process in running:
-            process.wait(60)
+        try:
+            asyncio.run(fill(token))
+            fill_over_http(token)
+            # Replicas apply the last entries a moment later.
+            time.sleep(2.0)
+        finally:
+            for process in running:
+                process.send_signal(signal.SIGTERM)
+            for process in running:
+                process.wait(60)
         target.parent.mkdir(parents=True, exist_ok=True)
         with tarfile.open(target, "w:xz") as archive:
             for path in sorted(root.iterdir()):

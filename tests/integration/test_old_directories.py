@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import tarfile
+import time
+import urllib.request
 from pathlib import Path
+from typing import Any
 
 import pytest
 from clusters import Cluster
-from processes import NodeProcess
+from processes import NodeProcess, free_port
 
 import ssgovern
+from ssgovern import CheckState
 
 FORMATS = Path(__file__).resolve().parent.parent / "formats"
 PORTS = (17690, 17692, 17694)
@@ -29,6 +34,12 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
             # The first release had no configuration.
             assert (await registry.config("orders.json", int)).value == 2
             assert len(await registry.configuration.history("orders.json")) == 2
+        if int(version) >= 3:
+            [checked] = await registry.get("checked")
+            ttl, http = checked.checks
+            assert (ttl.state, ttl.output) == (CheckState.WARNING, "slow")
+            assert (http.target, http.headers) == (f"http://127.0.0.1:{PORTS[0] + 1}/", {})
+            assert (await registry.report_check("checked", "c")).checks[0].output == ""
         found = {each.id: each for each in await registry.get("orders")}
         assert sorted(found) == ["a", "b"]
         assert {each.weight for each in found.values()} == {50.0}
@@ -43,16 +54,56 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
         assert found["a"].weight == 5.0
 
 
+def open_other_ports(node: NodeProcess) -> tuple[int, int]:
+    """Give a node a Consul and a Eureka port, and return them."""
+    consul, eureka = free_port(), free_port()
+    node.arguments += ("--consul-port", str(consul), "--eureka-port", str(eureka))
+    return consul, eureka
+
+
+def check_other_protocols(ports: tuple[int, int], version: str, token: str = "") -> None:
+    """Check the Consul key, and the fields that only the foreign documents hold."""
+
+    def get(port: int, path: str) -> Any:
+        headers = {"accept": "application/json"}
+        if token:
+            headers["authorization"] = f"Bearer {token}"
+        request = urllib.request.Request(f"http://127.0.0.1:{port}{path}", headers=headers)
+        deadline = time.monotonic() + 60
+        while True:
+            try:
+                with urllib.request.urlopen(request, timeout=60) as answer:
+                    return json.load(answer)
+            except OSError:
+                # Two other nodes can serve the SDK while this one is still starting.
+                if time.monotonic() > deadline:
+                    raise
+                time.sleep(0.1)
+
+    if int(version) < 3:
+        return
+    consul, eureka = ports
+    [key] = get(consul, "/v1/kv/shop/limit")
+    assert (key["Value"], key["Flags"]) == ("NDI=", 7)
+    [entry] = get(consul, "/v1/health/service/stock?passing")
+    assert entry["Service"]["Tags"] == ["a,b"]
+    assert {each["CheckID"]: each["Notes"] for each in entry["Checks"]}["alive"] == "kept"
+    info = get(eureka, "/eureka/apps/USERS/e")["instance"]
+    assert info["homePageUrl"] == "http://users.example.com/home"
+
+
 @pytest.mark.parametrize("version", VERSIONS)
 def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path) -> None:
     """An old directory keeps its instances, operator overrides, leases and access rules."""
     unpack(version, "alone", tmp_path)
     node = NodeProcess(tmp_path / "node-1")
+    ports = open_other_ports(node)
     node.start()
     try:
         token = (tmp_path / "token").read_text()
         registry = ssgovern.connect(node.address, token=token, timeout=60.0)
         asyncio.run(check_content(registry, version))
+        check_other_protocols(ports, version, token)
     finally:
         node.kill()
 
@@ -64,9 +115,11 @@ def test_a_cluster_opens_what_an_older_version_wrote(version: str, tmp_path: Pat
     cluster = Cluster(
         tmp_path, 3, place=lambda number, data: NodeProcess(data, port=PORTS[number - 1])
     )
+    ports = open_other_ports(cluster.nodes[2])
     cluster.start()
     try:
         addresses = cluster.addresses
         asyncio.run(check_content(ssgovern.connect(addresses, timeout=60.0), version))
+        check_other_protocols(ports, version)
     finally:
         cluster.kill()
