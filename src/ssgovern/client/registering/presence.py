@@ -8,17 +8,19 @@ is not registered again.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from logging import INFO, WARNING
 from types import TracebackType
 from typing import Self, TypedDict, Unpack
 
+from ssgovern.client import arguments
 from ssgovern.client.operating.subscribers import Delivery
 from ssgovern.client.registering.registration import Registration, checked
 from ssgovern.client.registry import Registry
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, Status, check_key
+from ssgovern.model.health import HealthCheck
 from ssgovern.runtime.tasks import cancelled
 
 DRAIN_S = 5.0
@@ -41,6 +43,7 @@ class Place(TypedDict, total=False):
     zone: str | None
     version: str
     metadata: Mapping[str, str] | None
+    checks: Sequence[HealthCheck]
 
 
 class Presence:
@@ -72,6 +75,7 @@ class Presence:
                 zone=place.get("zone") or "",
                 version=place.get("version", ""),
                 metadata=place.get("metadata") or {},
+                checks=arguments.checks("checks", place.get("checks", ())),
             )
         )
         self._registry = registry
