@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from places import PLACES, Run
+from processes import free_port
 
 from ssgovern.transport.listening import listen
 
@@ -38,7 +39,8 @@ def test_a_port_is_the_same_at_every_address(run: Run, hosts: str, answering: li
     """`::` listens on all addresses, including IPv4; otherwise only the named ones are bound."""
 
     async def body() -> Any:
-        found = await listen(asyncio.Protocol, hosts, 0, backlog=8)
+        # A port that the system chooses for IPv6 may be in use by an IPv4 client.
+        found = await listen(asyncio.Protocol, hosts, free_port(), backlog=8)
         port = found.address[1]
         at = [host for host in ("127.0.0.1", "127.0.0.2", "::1") if await reached(host, port)]
         found.close()

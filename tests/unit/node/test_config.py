@@ -69,6 +69,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "listen.insecure": True,
         "protection.share": 0.25,
         "session.ttl_ms": 4000,
+        "consul.session_ttl_ms_min": 4000,
         "session.heartbeat_interval_ms": 500,
         "storage.segment_bytes": 1 << 20,
         "log.file_bytes": 1 << 20,
