@@ -38,7 +38,8 @@ _LINES_MAX = 64
 _REST_BYTES_MAX = 64 << 10
 _REST_S = 0.2
 _ADDRESSES_MAX = 4
-_LOOKUP_THREADS = 4
+_LOOKUP_THREADS = 16
+_LOOKUP_QUEUED_S_MAX = 0.5
 _OUT_OF_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 _GRPC_STATUSES = {
     b"\x08\x01": "SERVING",
@@ -58,15 +59,23 @@ class NameLookups:
         self._threads: ThreadPoolExecutor | None = None
 
     async def resolve(self, host: str) -> list[str]:
-        """Return the addresses of a host name; none if it does not resolve."""
+        """Return a name's addresses, if it has any. Raises OSError if all threads stay busy."""
         if self._threads is None:
             self._threads = ThreadPoolExecutor(_LOOKUP_THREADS, "check lookups")
+        lookup = self._threads.submit(socket.getaddrinfo, host, None, 0, socket.SOCK_STREAM)
+        answer = asyncio.wrap_future(lookup)
         try:
-            found = await asyncio.get_running_loop().run_in_executor(
-                self._threads, socket.getaddrinfo, host, None, 0, socket.SOCK_STREAM
-            )
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_LOOKUP_QUEUED_S_MAX):
+                    await asyncio.shield(answer)
+            # Only a lookup that has not started can be cancelled.
+            if lookup.cancel():
+                raise OSError(errno.ENOBUFS, "every thread is busy with another name")
+            found = await answer
         except (socket.gaierror, UnicodeError):
             return []
+        finally:
+            answer.cancel()
         return list(dict.fromkeys(str(each[4][0]) for each in found))
 
     def close(self) -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import socket
 import ssl
+import threading
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
@@ -198,3 +200,25 @@ def test_any_response_gives_a_final_status_or_none(parts: list[bytes]) -> None:
         return await read_status(reader)
 
     assert asyncio.run(main()) in (0, *range(200, 600))
+
+
+def test_slow_lookups_of_other_names_fail_no_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A probe whose lookup gets no thread proves nothing; one whose own lookup hangs fails."""
+    released = threading.Event()
+
+    def hanging(*_: object) -> list[object]:
+        released.wait(60.0)
+        return []
+
+    async def main() -> list[object]:
+        lookups, check = NameLookups(), check_to_wire(HealthCheck.tcp("slow:1", timeout=1.5))
+        try:
+            probes = (probe(check, TargetPolicy(), lookups.resolve) for _ in range(100))
+            return [each and each.output for each in await asyncio.gather(*probes)]
+        finally:
+            released.set()
+            lookups.close()
+
+    monkeypatch.setattr(socket, "getaddrinfo", hanging)
+    outputs = asyncio.run(main())
+    assert (outputs[0], outputs[-1]) == ("no answer within 1.5 s", None)
