@@ -21,6 +21,7 @@ from importlib import import_module
 
 from ssgovern import limits
 from ssgovern.capabilities.checks.timetable import CheckResult
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.health import ProbeTarget, parse_target
 from ssgovern.model.hosts import Address
 from ssgovern.service.health import TargetPolicy, literal_addresses
@@ -94,7 +95,11 @@ async def probe(
     check: model_pb2.Check, policy: TargetPolicy, resolve: Resolve
 ) -> CheckResult | None:
     """Probe a check's target. Return None if this node lacks the resources to try."""
-    target = parse_target(check.kind, check.target)
+    try:
+        target = parse_target(check.kind, check.target)
+    except InvalidArgumentError as error:
+        # Another node accepted it, and versions of Python differ in the URLs that they parse.
+        return CheckResult(_CRITICAL, f"not probed: {error.message}")
     timeout_s = timeout_ms_of(check) / 1000.0
     if check.kind == model_pb2.CHECK_KIND_GRPC:
         await _load_grpc()

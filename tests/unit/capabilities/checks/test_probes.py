@@ -222,3 +222,10 @@ def test_slow_lookups_of_other_names_fail_no_check(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(socket, "getaddrinfo", hanging)
     outputs = asyncio.run(main())
     assert (outputs[0], outputs[-1]) == ("no answer within 1.5 s", None)
+
+
+def test_a_stored_target_that_no_longer_parses_is_critical() -> None:
+    """Older versions of Python accept this URL, so a node that ran on one may have stored it."""
+    state, output = asyncio.run(result_of(HealthCheck.http("http://[127.0.0.1]:1/")))
+    assert state is CheckState.CRITICAL
+    assert output.startswith("not probed: the target")
