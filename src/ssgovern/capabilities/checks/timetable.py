@@ -158,7 +158,9 @@ class Timetable:
         if check.kind == model_pb2.CHECK_KIND_TTL:
             grace_ms = limits.CHECK_TAKEOVER_MS if inherited else 0
             return max(interval_ms, grace_ms) + limits.CHECK_TTL_SLACK_MS
-        return self._random() * (interval_ms if inherited else _FIRST_PROBE_MS)
+        # Every probe leaves an output.
+        is_new = not inherited or (check.state == _CRITICAL and not check.output)
+        return self._random() * (_FIRST_PROBE_MS if is_new else interval_ms)
 
     def _set_due(self, timed: TimedCheck, due_ms: float) -> None:
         timed.due_ms = due_ms

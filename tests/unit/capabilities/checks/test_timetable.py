@@ -72,6 +72,14 @@ def test_inherited_probes_are_spread_over_their_interval() -> None:
     assert 50 < table.waiting < 150
 
 
+def test_an_inherited_check_without_a_result_is_probed_at_once() -> None:
+    """A failover just after a registration does not leave it critical for a whole interval."""
+    table = timetable()
+    table.follow((ORDERS, "a"), [check(state=0, interval_ms=3_600_000)], 0, inherited=True)
+    table.tick(1_000)
+    assert table.waiting == 1
+
+
 def test_a_report_ends_the_takeover_time_and_an_expiry_is_repeated() -> None:
     """After a report the check's own TTL applies; its expiry recurs until it is committed."""
     table, ttl = timetable(), check("TTL")
