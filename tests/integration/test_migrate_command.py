@@ -27,7 +27,7 @@ from ssgovern import Instance, Status
 from ssgovern.api.gateway import Gateway
 from ssgovern.capabilities.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.capabilities.migrate.copies import SideInstance, copy_of
-from ssgovern.capabilities.migrate.mirror import Mirror
+from ssgovern.capabilities.migrate.mirror import Mirror, PutCopy
 from ssgovern.capabilities.migrate.progress import BridgeProgress
 from ssgovern.capabilities.migrate.sides.consul import ConsulSide
 from ssgovern.capabilities.migrate.sides.eureka import EurekaSide
@@ -447,3 +447,34 @@ def test_a_running_bridge_renews_its_copies_and_notices_a_lost_one(
             await gateway.close()
 
     asyncio.run(renew())
+
+
+@pytest.mark.parametrize("keeps_marks", [True])
+def test_a_copy_follows_its_original_after_an_operator_replaced_its_metadata(
+    nodes: TwoNodes, keeps_marks: bool
+) -> None:
+    """The bridge undoes the change once, and then has nothing more to write."""
+    service = f"edited-{keeps_marks}"
+
+    async def edit() -> None:
+        gateway = Gateway(lambda: ssgovern.connect(nodes.ours.address, timeout=60))
+        side = OurSide(gateway, "default", "default", ttl_s=600, timeout_s=60)
+        inward, outward = (Mirror(name, side.traits, hold_s=0) for name in ("test", "ours"))
+        wanted = NameFilter((service,))
+        first, second = (SideInstance(service, Instance("i", HOST, 1, each)) for each in (1, 2))
+        try:
+            copy = copy_of(first, "test").instance
+            await side.put(SideInstance(service, copy), None)
+            metadata = {**(copy.metadata if keeps_marks else {}), "lane": "gray"}
+            registry = await gateway.registry("default")
+            await registry.update(service, copy.id, metadata=metadata, any_owner=True)
+            listed = await side.read(wanted)
+            assert outward.plan(listed, [], 0) == []
+            [change] = inward.plan([second], listed, 0)
+            assert isinstance(change, PutCopy)
+            await side.put(*change)
+            assert inward.plan([second], await side.read(wanted), 0) == []
+        finally:
+            await gateway.close()
+
+    asyncio.run(edit())

@@ -71,9 +71,10 @@ class OurSide:
             metadata = {**instance.metadata, DIGEST: ""}
             await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
             await self._registrar.update(target, native_pb2.InstanceChange(out_of_service=True))
-        await self._register(copy, instance)
-        if previous is not None and wanted.enabled and _may_be_overridden(previous, copy):
-            change = native_pb2.InstanceChange(out_of_service=False, reset=True)
+        before = (await self._register(copy, instance)).before
+        # An operator's decision would hide the new registration, perhaps also its digest.
+        if before.HasField("own") or (before.out_of_service and wanted.enabled):
+            change = native_pb2.InstanceChange(out_of_service=not wanted.enabled, reset=True)
             await self._registrar.update(target, change)
         return True
 
@@ -94,8 +95,8 @@ class OurSide:
                 raise outcome
         return [copy for copy in copies if not outcomes[copy.service]]
 
-    async def _register(self, copy: SideInstance, instance: Instance) -> None:
-        await self._registrar.register(
+    async def _register(self, copy: SideInstance, instance: Instance) -> native_pb2.RegisterResult:
+        return await self._registrar.register(
             self._key(copy), instance_to_wire(instance), self._lease(copy)
         )
 
@@ -106,8 +107,3 @@ class OurSide:
         name = "\0".join(("migrate", copy.origin, *self._key(copy)))
         secret = hashlib.sha256(name.encode()).digest()[:SESSION_SECRET_BYTES]
         return LeaseGrant(secret, self._ttl_ms)
-
-
-def _may_be_overridden(previous: SideInstance, copy: SideInstance) -> bool:
-    """Whether an operator's decision may hide the new registration."""
-    return not previous.instance.enabled or previous.digest == copy.digest
