@@ -449,7 +449,7 @@ def test_a_running_bridge_renews_its_copies_and_notices_a_lost_one(
     asyncio.run(renew())
 
 
-@pytest.mark.parametrize("keeps_marks", [True])
+@pytest.mark.parametrize("keeps_marks", [True, False])
 def test_a_copy_follows_its_original_after_an_operator_replaced_its_metadata(
     nodes: TwoNodes, keeps_marks: bool
 ) -> None:

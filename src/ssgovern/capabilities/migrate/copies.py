@@ -23,6 +23,9 @@ MARKS = (ORIGIN, ORIGINAL_ID, DIGEST)
 
 _ID_CHARS_MAX = 120
 _UNSAFE_IN_ID = re.compile(r"[^A-Za-z0-9.]")
+_COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
+_UNKNOWN_ORIGIN = "?"
+"""The origin of a copy whose marks an operator has removed. Its id still shows that it is one."""
 
 
 class ServiceAddress(NamedTuple):
@@ -48,7 +51,8 @@ class SideInstance:
     @property
     def origin(self) -> str:
         """The registry that has the original; empty if this is the original."""
-        return self.instance.metadata.get(ORIGIN, "")
+        origin = self.instance.metadata.get(ORIGIN, "")
+        return origin or (_UNKNOWN_ORIGIN if _COPY_ID.fullmatch(self.instance.id) else "")
 
     @property
     def digest(self) -> str:
@@ -71,10 +75,9 @@ def copy_of(original: SideInstance, origin: str) -> SideInstance:
         ORIGINAL_ID: original.original_id,
         DIGEST: _hash([*state, sorted(metadata.items())]),
     }
-    host = _UNSAFE_IN_ID.sub("-", old.host)[:_ID_CHARS_MAX]
     instance = replace(
         old,
-        id=f"copy-{host}-{old.port}-{_hash([origin, *original.key])}",
+        id=_copy_id(original.key, origin),
         metadata=metadata | marks,
         ephemeral=True,
         revision=0,
@@ -82,6 +85,20 @@ def copy_of(original: SideInstance, origin: str) -> SideInstance:
         lease_ms=0,
     )
     return SideInstance(original.service, instance)
+
+
+def own_copy(listed: SideInstance, origin: str) -> SideInstance | None:
+    """Return an instance if it is a copy from `origin`, with that mark even if it has lost it."""
+    instance = listed.instance
+    if listed.origin == _UNKNOWN_ORIGIN and instance.id == _copy_id(listed.key, origin):
+        marks = {ORIGIN: origin, DIGEST: ""}
+        return replace(listed, instance=replace(instance, metadata={**instance.metadata, **marks}))
+    return listed if listed.origin == origin else None
+
+
+def _copy_id(key: ServiceAddress, origin: str) -> str:
+    host = _UNSAFE_IN_ID.sub("-", key.host)[:_ID_CHARS_MAX]
+    return f"copy-{host}-{key.port}-{_hash([origin, *key])}"
 
 
 def metadata_for_export(instance: Instance) -> dict[str, str]:

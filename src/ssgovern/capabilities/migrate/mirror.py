@@ -13,7 +13,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple, TypeAlias
 
-from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance, copy_of
+from ssgovern.capabilities.migrate.copies import ServiceAddress, SideInstance, copy_of, own_copy
 
 MASS_LOSS_MIN = 5
 """If this many originals, and more than half, vanish at once, the source may have lost its data."""
@@ -119,7 +119,7 @@ class Mirror:
     def _own_copies(
         self, target: Sequence[SideInstance], now_s: float
     ) -> dict[ServiceAddress, SideInstance]:
-        copies = {each.key: each for each in target if each.origin == self.origin}
+        copies = {each.key: copy for each in target if (copy := own_copy(each, self.origin))}
         for key, (written, until_s) in list(self._written.items()):
             listed = copies.get(key)
             if now_s >= until_s or _digest(listed) == _digest(written):
