@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections import Counter
 from contextlib import suppress
 from typing import Any
@@ -137,3 +138,15 @@ def test_the_zone_default_is_no_zone() -> None:
     for sent, zone in (("default", ""), ("eu-1", "eu-1")):
         instance = read_registration("a", MINIMAL | {"metadata": {"zone": sent}}).instance
         assert (instance.zone, instance.metadata["zone"]) == (zone, sent)
+
+
+def test_a_deeply_nested_document_never_raises() -> None:
+    """A value that can just be parsed, but not encoded again, does not fail the view's listener."""
+    for depth in range(sys.getrecursionlimit() - 200, sys.getrecursionlimit()):
+        nested = b"[" * depth + b"]" * depth
+        instance = model_pb2.Instance(id="a")
+        instance.foreign.protocol = "eureka"
+        instance.foreign.document = (
+            b'{"dataCenterInfo":{"name":"Amazon","metadata":{"a":%b}}}' % nested
+        )
+        assert Listed("web", instance, "ADDED").status == "OUT_OF_SERVICE"
