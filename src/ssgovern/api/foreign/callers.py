@@ -89,21 +89,23 @@ class Callers:
         digest = hmac.digest(
             self._digest_key, f"{hashed}\0{password}".encode(errors="replace"), hashlib.sha256
         )
+        # Throttle first, or the digest would confirm guesses at any rate. A known user is throttled
+        # only per address, so that failures elsewhere cannot stop the renewals of its clients.
+        attempt = self._attempts.begin(
+            user, address, self._runtime.wall_ms(), is_known=user in self._verified
+        )
         if not hmac.compare_digest(self._verified.get(user, b""), digest):
-            await self._verify(user, hashed, password, address)
+            try:
+                is_right = await self._passwords.verify(hashed, password)
+            except OverloadedError:
+                self._attempts.take_back(attempt)
+                raise
+            # The password may have been changed during the wait.
+            if not is_right or hashed != self._access.password_hash(user):
+                raise self._access.refusal("name or password is wrong")
             self._verified[user] = digest
-        return Caller(self._access.user(user), address)
-
-    async def _verify(self, user: str, hashed: str, password: str, address: str) -> None:
-        attempt = self._attempts.begin(user, address, self._runtime.wall_ms())
-        try:
-            is_right = await self._passwords.verify(hashed, password)
-        except OverloadedError:
-            self._attempts.take_back(attempt)
-            raise
-        if not is_right:
-            raise self._access.refusal("name or password is wrong")
         self._attempts.was_right(attempt)
+        return Caller(self._access.user(user), address)
 
     # --- tickets ---------------------------------------------------------------------------
 

@@ -101,6 +101,45 @@ def test_tickets_and_passwords(tmp_path: Path) -> None:
     with_protocols(tmp_path, "", body, GUARDED)
 
 
+def test_a_remembered_password_is_throttled_too(tmp_path: Path) -> None:
+    """A throttled address cannot tell a right guess from a wrong one; other addresses go on."""
+
+    async def body(served: Served) -> None:
+        node, access = served.node, AccessAdministration(served.registry)
+        runtime = RealRuntime()
+        runtime.wall_ms = lambda: 1_000
+        callers = Callers("test", node.access, node.access_commands.passwords, runtime, "")
+        await access.set_user("ann", create=True, password="long enough", roles=["reader"])
+        await callers.by_password("ann", "long enough", "127.0.0.1")
+        for _ in range(limits.HTTP_LOGIN_FAILURES_MAX):
+            with pytest.raises(UnauthenticatedError):
+                await callers.by_password("ann", "wrong", "127.0.0.2")
+        with pytest.raises(TooManyAttemptsError):
+            await callers.by_password("ann", "long enough", "127.0.0.2")
+        assert (await callers.by_password("ann", "long enough", "127.0.0.3")).principal
+
+    with_protocols(tmp_path, "", body, GUARDED)
+
+
+def test_a_password_that_changes_during_a_log_in_gets_no_ticket(tmp_path: Path) -> None:
+    """The old password does not earn a ticket that is signed with the new one's hash."""
+
+    async def body(served: Served) -> None:
+        node, access = served.node, AccessAdministration(served.registry)
+
+        class SlowVerifier:
+            async def verify(self, hashed: str, password: str) -> bool:
+                await access.set_user("ann", password="another password")
+                return await node.access_commands.passwords.verify(hashed, password)
+
+        await access.set_user("ann", create=True, password="long enough", roles=["reader"])
+        callers = Callers("test", node.access, SlowVerifier(), RealRuntime(), "")
+        with pytest.raises(UnauthenticatedError):
+            await callers.log_in("ann", "long enough", "::1", 60_000)
+
+    with_protocols(tmp_path, "", body, GUARDED)
+
+
 def test_the_copy_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """At the limit, the least recently read service is dropped, but never one in use."""
     monkeypatch.setattr(limits, "FOREIGN_FOLLOWED_MAX", 2)
