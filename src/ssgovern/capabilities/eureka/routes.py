@@ -9,7 +9,7 @@ from __future__ import annotations
 import gzip
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
-from functools import partial
+from functools import lru_cache, partial
 from http import HTTPStatus
 from typing import NamedTuple
 
@@ -206,7 +206,7 @@ class EurekaRoutes:
 
     async def _named(self, call: _Call, action: str) -> Listed:
         """Return the instance in the path. Raises NotFoundError, also if it is out of reach."""
-        reach = self._context.access.reach(call.caller.principal, action)
+        reach = self._reach(call, action)
         app, instance_id = call.request.path["app"], call.request.path["id"]
         view = await self._views.quick(call.namespace)
         listed = view.applications.find(app, instance_id)
@@ -216,10 +216,19 @@ class EurekaRoutes:
             raise NotFoundError("no such instance")
         return listed
 
+    def _reach(self, call: _Call, action: str) -> Reach | None:
+        """Return the services that allow an action. Raises if the namespace has none of them."""
+        access, principal = self._context.access, call.caller.principal
+        reach = access.reach(principal, action)
+        # A node follows few namespaces, which a caller must not use up with arbitrary names.
+        if reach is not None and not _groups_of(reach).matches(call.key("*")):
+            access.check(principal, action, *call.key("*"))
+        return reach
+
     # --- reads -----------------------------------------------------------------------------
 
     async def _readable(self, call: _Call) -> tuple[NamespaceView, Reach | None]:
-        reach = self._context.access.reach(call.caller.principal, "read")
+        reach = self._reach(call, "read")
         return await self._views.current(call.namespace), reach
 
     async def _full(self, call: _Call) -> Response:
@@ -283,6 +292,11 @@ def _listing(
     if reach is None:
         view.responses[slot] = version, response
     return response
+
+
+@lru_cache(maxsize=1024)
+def _groups_of(reach: Reach) -> Reach:
+    return Reach(each._replace(service="*") for each in reach.patterns)
 
 
 def _within(call: _Call, reach: Reach | None, instances: Iterable[Listed]) -> list[Listed]:

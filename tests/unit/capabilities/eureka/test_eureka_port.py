@@ -199,6 +199,10 @@ def test_clients_see_and_change_only_what_their_roles_allow(tmp_path: Path) -> N
         ):
             response = await http.request(method, f"/eureka/apps/{path}", auth=ann)
             assert response.status_code == status, (method, path)
+        # Each namespace in use takes one of the node's few subscriptions to groups.
+        for method, path in (("GET", "apps"), ("PUT", "apps/WEB/a")):
+            response = await http.request(method, f"/eureka/ns/other/{path}", auth=ann)
+            assert response.status_code == 403, (method, path)
         await access.set_user("ann", password="another password")
         assert (await http.get("/eureka/apps", auth=ann)).status_code == 401
 
