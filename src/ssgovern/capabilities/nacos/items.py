@@ -130,7 +130,9 @@ class NacosItems:
         if wanted.if_md5:
             request.if_version = before.version
             if latest.present:
-                await self._compare(caller, key, before.version, wanted.if_md5)
+                # During a trial, the newest version is the one that only its audience has read.
+                number = before.version if wanted.addresses else latest.present
+                await self._compare(caller, key, number, wanted.if_md5)
         version = request.version
         version.content = wanted.content
         version.type = wanted.type if wanted.type != _TEXT else before.type or type_of(key.service)

@@ -270,6 +270,21 @@ def test_a_beta_reaches_only_its_addresses(tmp_path: Path) -> None:
     with_nacos(tmp_path, body)
 
 
+def test_cas_compares_the_present_version_during_a_beta(tmp_path: Path) -> None:
+    """A client outside a beta can publish with the MD5 of the content that it has read."""
+
+    async def body(served: Served) -> None:
+        item = {"dataId": "a", "group": "DEFAULT_GROUP"}
+        async with connected(served.ports["nacos"]) as client:
+            await client.ok("ConfigPublishRequest", content="old", **item)
+            beta = {"betaIps": "127.0.0.5"}
+            await client.ok("ConfigPublishRequest", content="beta", additionMap=beta, **item)
+            await client.ok("ConfigPublishRequest", content="new", casMd5=md5("old"), **item)
+            assert (await client.ok("ConfigQueryRequest", **item))["content"] == "new"
+
+    with_nacos(tmp_path, body)
+
+
 def test_a_lost_right_ends_the_connection(tmp_path: Path) -> None:
     """Every request needs its right, and a subscriber that loses one gets no more pushes."""
 
