@@ -40,7 +40,9 @@ _TEXT = "text"
 
 def md5_of(content: bytes) -> str:
     """Return the digest by which Nacos clients compare contents."""
-    return hashlib.md5(content, usedforsecurity=False).hexdigest()
+    # Clients hash the text that they decoded. With another digest, they would reread without end.
+    as_text = content if content.isascii() else content.decode(errors="replace").encode()
+    return hashlib.md5(as_text, usedforsecurity=False).hexdigest()
 
 
 class Publication(NamedTuple):

@@ -267,3 +267,18 @@ def test_the_centres_rules_hold_for_nacos_clients(tmp_path: Path) -> None:
         assert (await waiting).status_code == 403
 
     with_nacos(tmp_path, body, {**GUARDED, "config.keys": "0f" * 32})
+
+
+def test_a_listener_of_bytes_that_are_not_text_comes_to_rest(tmp_path: Path) -> None:
+    """The MD5 of the text that a client has received counts as unchanged."""
+
+    async def body(served: Served) -> None:
+        http = served.http["nacos"]
+        await served.registry.configuration.publish("latin", "Köln".encode("latin-1"))
+        text = (await get(http, "/nacos/v2/cs/config", item("latin")))["data"]
+        md5 = hashlib.md5(text.encode(), usedforsecurity=False).hexdigest()
+        listened = {"Listening-Configs": f"latin\x02DEFAULT_GROUP\x02{md5}\x01"}
+        response = await http.post(f"{CONFIGS}/listener", data=listened)
+        assert (response.status_code, response.text) == (200, "")
+
+    with_nacos(tmp_path, body)
