@@ -299,8 +299,6 @@ class ForeignApp:
                 self._audit.note(None, request.address, self._protocol, method, path, error=error)
             response = self._dialect.rejection(request, STATUSES[error.code], error)
         except ListenerLeft:
-            # The extensions refer back to the connection, and a node does not collect old cycles.
-            scope["extensions"].clear()
             return
         except Exception:
             # The outermost handler: a bug fails one request, not the node.

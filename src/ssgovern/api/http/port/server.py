@@ -288,6 +288,9 @@ class HttpConnection(HttpToolsProtocol):
         self._host.room.on_closed(self)
         self._hang_up()
         super().connection_lost(exc)
+        # Requests refer back to the connection, and a node does not collect old cycles.
+        self.pipeline.clear()
+        self._forget_request()
 
     def data_received(self, data: bytes) -> None:
         if self._discarded_bytes is not None:
@@ -360,9 +363,12 @@ class HttpConnection(HttpToolsProtocol):
         if self._is_receiving or not self._is_idle or not self._host.room.is_at_work(self):
             return
         if not self.transport.get_write_buffer_size():
-            self.cycle = self._answering = self.scope = self.headers = None  # type: ignore[assignment]
+            self._forget_request()
             self._host.room.on_answered(self)
             self._set_timeout(self._host.bounds.idle_ms)
+
+    def _forget_request(self) -> None:
+        self.cycle = self._answering = self.scope = self.headers = None  # type: ignore[assignment]
 
     # --- the parser ------------------------------------------------------------------------
 
