@@ -163,7 +163,8 @@ async def register(
     async with connected(target, connection.on_state_change) as registry:
         with connection.while_needed():
             place["group"], place["ephemeral"] = target.group_name, not persistent
-            registration = await registry.register(service, port=port, checks=checks, **place)
+            place["checks"] = checks
+            registration = await registry.register(service, port=port, **place)
             name = registration.instance.id
             async with stop_requested() as stop:
                 _print_event(target, "registered", service, name, "stays until Ctrl-C")
