@@ -661,6 +661,7 @@ CHECKS_PER_TICK_MAX = 2_000
 
 FOREIGN_PARAMETERS_MAX = 256
 """Pairs in one query or form."""
+FOREIGN_JSON_DEPTH_MAX = 32
 FOREIGN_TICKET_CHARS_MAX = 512
 FOREIGN_FOLLOWED_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
 """Services and groups that one node copies. Beyond it, the least recently read is dropped."""

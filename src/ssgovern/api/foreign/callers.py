@@ -31,7 +31,7 @@ class Caller(NamedTuple):
 
 
 class Callers:
-    """Turns credentials into a `Caller`. Every method raises UnauthenticatedError."""
+    """Turns credentials into a `Caller`. Invalid ones raise UnauthenticatedError."""
 
     def __init__(
         self,

@@ -69,12 +69,28 @@ def parse_json(text: bytes | str) -> object:
         if isinstance(text, bytes):
             text = text.decode(json.detect_encoding(text))
         value = json.loads(text, parse_constant=_reject_constant)
+        if text.count("[") + text.count("{") > limits.FOREIGN_JSON_DEPTH_MAX:
+            _check_depth(value)
         if "\\u" in text:
             # An escaped lone surrogate would fail later, wherever the text is encoded.
             json.dumps(value, ensure_ascii=False).encode()
     except (ValueError, RecursionError) as error:
         raise InvalidArgumentError(f"not valid JSON: {error}", field="body") from None
     return value
+
+
+def _check_depth(value: object) -> None:
+    """Reject deep nesting, which could overflow the stack wherever the value is encoded again."""
+    level = [value]
+    for _ in range(limits.FOREIGN_JSON_DEPTH_MAX):
+        parts = (
+            each.values() if isinstance(each, dict) else each
+            for each in level
+            if isinstance(each, dict | list)
+        )
+        level = [child for part in parts for child in part]
+    if level:
+        raise ValueError(f"nested deeper than {limits.FOREIGN_JSON_DEPTH_MAX} levels")
 
 
 def _reject_constant(name: str) -> None:

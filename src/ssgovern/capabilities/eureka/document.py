@@ -130,9 +130,9 @@ def extras_of(instance: model_pb2.Instance) -> Extras | None:
         return None
     try:
         stored = parse_json(instance.foreign.document)
-        return _extras(stored) if isinstance(stored, dict) else None
     except InvalidArgumentError:
         return None
+    return _extras(stored) if isinstance(stored, dict) else None
 
 
 def status_of(instance: model_pb2.Instance, extras: Extras | None) -> str:
@@ -258,11 +258,7 @@ def _stored(extras: Extras) -> Info:
 def _text(value: object) -> str:
     if isinstance(value, str):
         return value
-    try:
-        return "" if value is None else json.dumps(value, ensure_ascii=False)
-    except RecursionError:
-        # The parser ran higher in the stack, and so had room for a few more levels.
-        raise InvalidArgumentError("a value is nested too deeply", field="body") from None
+    return "" if value is None else json.dumps(value, ensure_ascii=False)
 
 
 def _number(value: object, default: int, most: int = _INT_MAX) -> int:
@@ -287,7 +283,7 @@ def _port_info(port: tuple[int, bool]) -> Info:
 
 
 def _pairs(value: object) -> dict[str, str]:
-    """Return flat metadata. Java marks an empty map with `@class`, which is no pair."""
+    """Return metadata as strings, without the key `@class` that Java adds to an empty map."""
     if not isinstance(value, dict):
         return {}
     return {key: _text(each) for key, each in value.items() if key and key != "@class"}

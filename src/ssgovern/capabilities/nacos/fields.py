@@ -101,15 +101,11 @@ class Fields:
             if not all(equals for _, equals, _ in split):
                 raise _invalid(name, "a JSON object or key=value,key=value")
             return {key: text for key, _, text in split}
-        try:
-            return {
-                key: each if isinstance(each, str) else json_bytes(each).decode()
-                for key, each in self.inner(name).values.items()
-                if each is not None
-            }
-        except RecursionError:
-            # The parser ran higher in the stack, and so had room for a few more levels.
-            raise _invalid(name, "nested less deeply") from None
+        return {
+            key: each if isinstance(each, str) else json_bytes(each).decode()
+            for key, each in self.inner(name).values.items()
+            if each is not None
+        }
 
     def _structure(self, name: str, default: object) -> object:
         value = self.values.get(name)
