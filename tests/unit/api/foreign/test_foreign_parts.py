@@ -60,6 +60,13 @@ def test_parsed_input_can_always_be_encoded(body: bytes) -> None:
             assert json.dumps(parse(body), ensure_ascii=False).encode()
 
 
+def test_json_is_not_nested_deeply() -> None:
+    """Many values side by side are accepted, but no nesting that could overflow the stack later."""
+    assert parse_json(json.dumps([[{}]] * 100)) == [[{}]] * 100
+    with pytest.raises(InvalidArgumentError, match="nested deeper"):
+        parse_json('{"a":[' * 20 + "]}" * 20)
+
+
 def test_the_change_clock_never_goes_back() -> None:
     """Numbers rise past the wall clock, earlier numbers and plausible numbers of other nodes."""
     wall = [1_000]

@@ -224,12 +224,3 @@ def test_no_request_fails_with_a_server_error(tmp_path: Path) -> None:
                 await asyncio.gather(*(send(*each) for each in numbered[at : at + 8]))
 
     with_nacos(tmp_path, body)
-
-
-def test_metadata_that_is_too_deep_to_encode_is_rejected() -> None:
-    """A value may be parsed higher in the stack than it is encoded; that is the caller's error."""
-    nested: list[object] = []
-    for _ in range(100_000):
-        nested = [nested]
-    with pytest.raises(InvalidArgumentError, match="nested"):
-        Fields({"metadata": {"a": nested}}).pairs("metadata")
