@@ -30,6 +30,7 @@ from programs import (
     as_table,
     config_views,
     instance_views,
+    is_listening,
     ports_in,
     ports_in_dns,
     until_all,
@@ -72,6 +73,9 @@ class Site:
     def until_whole(self) -> None:
         status = self.registry.cluster_status
         wait_until(lambda: is_whole(len(NODES))(status()), status, CHANGE_S_MAX)
+        # A node opens the protocols' ports after it has joined the cluster.
+        ports = [port for by_node in self.ports.values() for port in by_node.values()]
+        wait_until(lambda: all(map(is_listening, ports)))
 
     def assert_no_living_instance_was_missing(self) -> None:
         for example, program in self.programs.items():
@@ -119,7 +123,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
         yield site
 
 
-def _all_follow_changes(site: Site, dead: int, ports: set[int], web_port: int) -> dict[str, float]:
+def _all_follow_changes(site: Site, dead: int, web_port: int) -> dict[str, float]:
     """Make changes while a node is dead; return the seconds until each client printed the first."""
     began = time.monotonic()
     views = instance_views(site.programs)
@@ -130,11 +134,7 @@ def _all_follow_changes(site: Site, dead: int, ports: set[int], web_port: int) -
     new = 8000 + dead
     with site.registry.register("orders", host="127.0.0.1", port=new):
         registered_s = time.monotonic() - began
-        has_new = {
-            name: lambda view=view: view() >= ports | {new}  # type: ignore[operator]
-            for name, view in views.items()
-        }
-        needed = until_all(has_new, True)
+        needed = until_all(views, LIVING | {new})
     site.registry.configuration.publish("orders.properties", f"greeting=without {dead}")
     until_all(config_views(site.programs), f"greeting=without {dead}")
     if HAS_GATEWAY:
@@ -152,7 +152,7 @@ def test_every_client_recovers_from_the_loss_of_its_node(
     longest = dict.fromkeys(instance_views(site.programs), 0.0)
     for number, node in site.cluster.nodes.items():
         node.kill()
-        needed = _all_follow_changes(site, number, LIVING, web_port)
+        needed = _all_follow_changes(site, number, web_port)
         longest = {name: max(seconds, needed[name]) for name, seconds in longest.items()}
         node.start()
         site.until_whole()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shutil
-import socket
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -25,6 +24,7 @@ from programs import (
     as_table,
     config_views,
     instance_views,
+    is_listening,
     ports_in_dns,
     srv_ports,
     until_all,
@@ -64,19 +64,14 @@ class Floor:
         assert done.returncode == 0, done.stderr
 
 
-def _is_listening(port: int) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", port)) == 0
-
-
 @pytest.fixture(scope="module")
 def floor(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Floor]:
     ports = (7420, 8761, 8848, 9848, 8500, 8600)
-    taken = [port for port in ports if _is_listening(port)]
+    taken = [port for port in ports if is_listening(port)]
     assert not taken, f"the pages need these ports; stop the programs that use them: {taken}"
     with Terminals("side-by-side", tmp_path_factory.mktemp("floor")) as terminals:
         node = terminals.start("", "Start a node")
-        wait_until(lambda: all(map(_is_listening, ports)), node.log.read_text)
+        wait_until(lambda: all(map(is_listening, ports)), node.log.read_text)
         done = terminals.run(*commands("")["Publish the configuration"])
         assert done.returncode == 0, done.stderr
         programs = {each: terminals.start(each.folder, each.section) for each in PRESENT}
