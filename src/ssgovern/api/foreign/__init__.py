@@ -1,1 +1,1 @@
-"""The parts that the protocols of other registries share. They know no protocol's words."""
+"""Protocol-independent parts for serving the clients of other registries."""

@@ -49,13 +49,13 @@ class Callers:
         self._attempts = Attempts()
         self._digest_key = runtime.random_bytes(32)
         self._verified: dict[str, bytes] = {}
-        """By user, a digest of the last accepted password and its hash.
+        """Cache by user: one digest over the last accepted password and the stored hash.
 
         Clients send the password with every request, and argon2 takes tens of milliseconds.
         """
 
     def by_token(self, token: str, address: str) -> Caller:
-        """Authenticate a token or a ticket. An empty one stands for a client without either."""
+        """Authenticate a token or a ticket. An empty string means an anonymous client."""
         access = self._access
         if not access.enforced:
             return Caller(None, address)
@@ -89,8 +89,8 @@ class Callers:
         digest = hmac.digest(
             self._digest_key, f"{hashed}\0{password}".encode(errors="replace"), hashlib.sha256
         )
-        # Throttle first, or the digest would confirm guesses at any rate. A known user is throttled
-        # only per address, so that failures elsewhere cannot stop the renewals of its clients.
+        # Throttle first, or the cache would allow unlimited guessing. A cached user is throttled
+        # only per address, so that failures elsewhere cannot block its clients' renewals.
         attempt = self._attempts.begin(
             user, address, self._runtime.wall_ms(), is_known=user in self._verified
         )
@@ -133,7 +133,7 @@ class Callers:
         except (binascii.Error, ValueError):
             raise UnauthenticatedError(_BAD_TICKET) from None
         is_signed = hmac.compare_digest(signature, self._signature(claim, user))
-        # A user without a password has an empty hash, with which anybody could sign.
+        # A user without a password has an empty hash, so anybody could forge its tickets.
         if is_over or not is_signed or not self._access.password_hash(user):
             raise self._access.refusal(_BAD_TICKET)
         return user

@@ -3,8 +3,8 @@
 The copy is an ordinary subscription of the node's gateway. It starts with the first read of a
 service or group and ends when no client has used it for a while. Callers check access rights.
 
-Invariants: a list never goes back; an outage never empties one, so reads continue in a partition;
-a read that follows a write through this node includes that write.
+Invariants: a list never reverts to an older state; an outage never empties a list, so reads
+continue in a partition; a read that follows a write through this node includes that write.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ class ServiceCopy(ServiceView):
         self.revision = 0
         """The shard revision of the last change, which is the same on every node.
 
-        For a service that has long been empty, it is some later revision.
+        For a service that has long been empty, it may be later than the last change.
         """
         self.rendered: dict[object, Any] = {}
-        """A place for encoded responses, emptied by every change. Its users must bound it."""
+        """A cache of encoded responses, cleared on every change. Callers must limit its size."""
         self._pushed_revision = 0
 
     def messages(self) -> list[model_pb2.Instance]:
@@ -57,7 +57,7 @@ class ServiceCopy(ServiceView):
         return None if found is None else _decoded([found])[0]
 
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
-        """Decode only the ids."""
+        """Record the service's revision, and wrap the encoded instances with their ids."""
         self._pushed_revision = service_revision
         found = (ReceivedDocument(decode(model_pb2.Instance, each).id, each) for each in encoded)
         return cast("Iterable[Instance]", found)
@@ -80,10 +80,10 @@ def _decoded(documents: Iterable[Instance]) -> list[model_pb2.Instance]:
 
 
 class ChangeClock:
-    """Numbers for foreign notions of change that span shards, which share no revision.
+    """Issues change numbers that are comparable across shards, unlike revisions.
 
-    A hybrid logical clock in milliseconds: each number exceeds all that this node has issued or
-    observed, and numbers of different nodes are as close as their wall clocks.
+    A hybrid logical clock in milliseconds: it never falls below a number that this node has issued
+    or observed, and the numbers of different nodes are as close as their wall clocks.
     """
 
     def __init__(self, wall_ms: Callable[[], int]) -> None:
@@ -91,7 +91,7 @@ class ChangeClock:
         self._last = 0
 
     def now(self) -> int:
-        """Return a number for a response: at least that of every change so far."""
+        """Return a number for a response, no lower than any change number so far."""
         self._last = max(self._last, self._wall_ms())
         return self._last
 
@@ -101,7 +101,7 @@ class ChangeClock:
         return self._last
 
     def observe(self, number: int) -> bool:
-        """Advance to a number that a client has from another node; False if it is implausible."""
+        """Advance to a number that a client got from another node; False if it is too far ahead."""
         if number > max(self._last, self._wall_ms() + limits.FOREIGN_CLOCK_AHEAD_MS):
             return False
         self._last = max(self._last, number)
@@ -116,7 +116,7 @@ class Followed:
         self.changed_at = clock.tick()
         """The `ChangeClock` number of the last change, or of the subscription's start."""
         self.listeners: dict[OnChange, None] = {}
-        """Called after every change. Users add and remove their own."""
+        """Called after every change. Callers add and remove their listeners directly."""
         self.used_s = 0.0
         self._clock = clock
         self._waiters: dict[asyncio.Future[None], None] = {}
@@ -131,7 +131,7 @@ class Followed:
         return bool(self.listeners or self._waiters)
 
     def copy_of(self, key: ServiceKey) -> ServiceCopy:
-        """Return a service that the target covers. It is empty if there is no such service."""
+        """Return the copy of a service within the target; empty if the service does not exist."""
         found = self.watch.views.get(key)
         return ServiceCopy(key) if found is None else cast("ServiceCopy", found)
 
@@ -188,7 +188,7 @@ class Catalogue:
         return self.peek(key) or (await self.follow(key)).copy_of(key)
 
     def peek(self, key: ServiceKey) -> ServiceCopy | None:
-        """Return a service's list if that needs no waiting."""
+        """Return a service's list, or None if it is not loaded or lacks a recent write."""
         found = self._followed.get(key) or self._followed.get(Pattern(key.namespace, key.group, ""))
         if found is None or not found.watch.is_loaded or found.watch.error is not None:
             return None
@@ -200,7 +200,7 @@ class Catalogue:
         return await self.follow(Pattern(namespace, group, ""))
 
     async def follow(self, target: Target) -> Followed:
-        """Return the subscription to a target once it has its lists.
+        """Subscribe to a target if necessary, and return the subscription once it has loaded.
 
         Raises InvalidArgumentError for an invalid name, UnavailableError and OverloadedError.
         """

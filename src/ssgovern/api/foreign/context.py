@@ -24,7 +24,7 @@ from ssgovern.transport.tls import TlsListener
 
 
 class PortTls(NamedTuple):
-    """The node's TLS: a listener for our servers, and file names for those of libraries."""
+    """The node's TLS: a ready listener, and file names for ports that need their own listener."""
 
     listener: TlsListener
     cert: str
@@ -51,7 +51,7 @@ class ProtocolContext:
     start: Callable[[Coroutine[None, None, None], str], object]
     """Runs a named task until the ports have closed. If it raises, the node stops."""
     responses: Counter[str] = field(default_factory=Counter)
-    """Responses by outcome, for the metrics. The protocol must keep the outcomes few."""
+    """Responses by outcome, for the metrics. Use only a few distinct outcomes."""
 
     def check_read(self, caller: Caller, key: ServiceKey) -> None:
         """Raise unless the caller may read a service."""

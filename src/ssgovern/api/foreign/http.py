@@ -45,7 +45,7 @@ _ON_EVERY_RESPONSE = [
 
 
 class Response(NamedTuple):
-    """A complete response. Header values must not contain client input that is not escaped."""
+    """A complete response. Client input in header values must be escaped."""
 
     status: int = 200
     body: bytes = b""
@@ -114,7 +114,7 @@ def parse_pairs(encoded: bytes) -> list[tuple[str, str]]:
 
 
 class RejectedError(Exception):
-    """Ends a request with a response in the protocol's own words."""
+    """Ends a request with a ready-made response in the protocol's own format."""
 
     def __init__(self, response: Response) -> None:
         super().__init__(response.status)
@@ -141,15 +141,15 @@ class Request:
         self.path: dict[str, str] = {}
         """The decoded values of the route's placeholders."""
         self.pairs: list[tuple[str, str]] = []
-        """The query in order, with repeated names."""
+        """The query parameters in order, including repeated names."""
         self.query: dict[str, str] = {}
         """The first value of each name in the query."""
         self.body = b""
         self.is_answered = False
-        """Whether `answer_together` has sent the response; the handler's own is then dropped."""
+        """Whether `answer_together` has responded; if so, the handler's response is dropped."""
 
     def waiting(self, time_ms: int, check: Callable[[], None]) -> AbstractAsyncContextManager[None]:
-        """Allow a block to wait that long; it is cancelled if the client leaves or the node stops.
+        """Let a block wait `time_ms`; cancel it if the client disconnects or the node stops.
 
         `check` is called when rights change, and raises if the caller has lost its right.
         """
@@ -168,8 +168,8 @@ class Request:
 def answer_together(requests: Iterable[Request], response: Response) -> None:
     """Send one response to waiting GET requests now, with one write each, and end their waits.
 
-    That is several times faster than resuming each handler first. A request whose connection needs
-    more than a write is left to its handler.
+    That is several times faster than resuming each handler first. A request is left to its handler
+    if a plain write is not enough, for example under backpressure or without keep-alive.
     """
     encoded, answered = b"", []
     for request in requests:
@@ -264,9 +264,9 @@ class Dialect(NamedTuple):
 
     routes: Router
     rejection: Callable[[Request, int, SsGovernError | None], Response] = plain_rejection
-    """Receives the status that our own API would use."""
+    """Builds an error response, given the status that our own API would use."""
     body_bytes_max: Callable[[str, str], int] = lambda _method, _path: limits.HTTP_BODY_BYTES_MAX
-    """Receives the method and the raw path."""
+    """Returns the body size limit, given the method and the raw path."""
 
 
 class ForeignApp:
@@ -344,7 +344,7 @@ class ForeignApp:
         if not is_of_browser(headers):
             return
         host = headers.get("host", "").rpartition(":")[0] or headers.get("host", "")
-        # A page can point its own DNS name at this node, and is then of the same origin.
+        # DNS rebinding: a page that points its own name at this node counts as same-origin.
         is_rebound = may_be_of_anybody(host.strip("[]")) and not self._access.enforced
         is_of_page = "origin" in headers or headers.get("sec-fetch-site", "none") != "none"
         if is_of_page or is_rebound:

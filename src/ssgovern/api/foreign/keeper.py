@@ -1,8 +1,8 @@
 """Registers and renews instances by name, for clients that hold no lease token.
 
 The lease's secret is derived from the protocol and the instance's name, so any node can renew it
-and no node keeps state. The secret is therefore no proof of ownership: every method checks the
-caller's right to the service instead. Expiry, protection and failover are those of any lease.
+and no node keeps state. The secret is therefore no proof of ownership: a caller's right to the
+service is checked instead. Expiry, protection and failover work as for any other lease.
 
 Invariant: an instance that a protocol registered can be renewed through that protocol only.
 """
@@ -66,7 +66,7 @@ class Keeper:
         self._audit = audit
 
     def document_of(self, instance: model_pb2.Instance) -> bytes | None:
-        """Return an instance's foreign document; None if it is not of this protocol."""
+        """Return an instance's foreign document; None unless this protocol registered it."""
         foreign = instance.foreign
         return foreign.document if foreign.protocol == self._protocol else None
 
@@ -110,7 +110,7 @@ class Keeper:
         if await self._registrar.renew(name.key, self._lease(name)):
             return True
         found = await self._registrar.find(name.key, name.id) if revive_ms else None
-        # Readers do not get the full definitions of checks, so only the client can restore those.
+        # Reads omit parts of check definitions, so an instance with checks must register again.
         if found is None or found.checks or not found.unhealthy or self.document_of(found) is None:
             return False
         try:
@@ -148,7 +148,7 @@ class Keeper:
         """Remove an instance; return whether it existed.
 
         Without a holder, a caller with the right `write` acts as an operator: it removes any
-        instance, and with it the operators' decisions, as other registries do.
+        instance together with its operator overrides, as other registries do.
         """
         self._check(caller, "register", name)
         as_operator = not name.holder and self._access.allows(caller.principal, "write", name.key)
@@ -159,7 +159,7 @@ class Keeper:
             if name.holder:
                 return False
             raise
-        # If another holder remains, subscribers may see no change that a read could wait for.
+        # If another holder remains, the list may not change, and reads would wait in vain.
         if response.removed and not name.holder:
             self._catalogue.note_write(name.key, response.revision)
         if response.removed and self.document_of(response.before) is None:
