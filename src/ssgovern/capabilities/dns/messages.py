@@ -1,7 +1,7 @@
 """Reads DNS queries and packs responses (RFC 1035, 2782, 3596 and 6891). Pure.
 
-A general library answers about 2,000 SRV queries a second; records packed once and joined here
-answer ten times as many. Invariant: a response never exceeds the size that its query allows.
+A general DNS library answers about 2,000 SRV queries a second; joining pre-packed records is ten
+times faster. Invariant: a response never exceeds the size that its query allows.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ A, CNAME, SOA, AAAA, SRV, OPT, ANY = 1, 5, 6, 28, 33, 41, 255
 INTERNET = 1
 TCP_BYTES_MAX = 65_535
 UDP_BYTES_MAX = 4_096
-"""The most that is sent in one datagram, whatever a client offers."""
+"""The largest datagram that we send, even if the client accepts more."""
 THE_QUESTION = b"\xc0\x0c"
-"""A name that points to the one in the question."""
+"""A compression pointer to the name in the question section."""
 
 _UDP_BYTES_MIN = 512
 _NAME_BYTES_MAX, _LABEL_BYTES_MAX = 255, 63
@@ -47,7 +47,7 @@ class DnsQuery(NamedTuple):
     id: int
     flags: int
     question: bytes = b""
-    """As it was sent, because resolvers verify their own mix of upper and lower case."""
+    """Kept verbatim, because resolvers randomize the case and verify it in the response."""
     name: bytes = b""
     """In wire form and lower case."""
     type: int = 0
@@ -80,7 +80,7 @@ def read_query(packet: bytes) -> DnsQuery | None:
         fault = Rcode.BADVERS
     elif class_ not in (INTERNET, ANY):
         fault = Rcode.REFUSED
-    # No length byte is a letter, because a label has at most 63 bytes.
+    # lower() cannot alter a length byte: those are at most 63, below every ASCII letter.
     name = packet[_HEADER.size : name_end].lower()
     return DnsQuery(id_, flags, packet[_HEADER.size : end], name, type_, udp_bytes, fault)
 
@@ -135,7 +135,7 @@ def response(
     authority: bytes = b"",
     additional: Iterable[bytes] = (),
 ) -> bytes:
-    """Pack a response with as many records as fit; missing answers mark it as truncated."""
+    """Pack a response with as many records as fit; set the TC flag if answers were left out."""
     flags = _RESPONSE | query.flags & (_OPCODE | _RECURSION_DESIRED) | rcode & 0xF
     if rcode in (Rcode.NOERROR, Rcode.NXDOMAIN):
         flags |= _AUTHORITATIVE

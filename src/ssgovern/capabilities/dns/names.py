@@ -16,12 +16,12 @@ class ServiceName(NamedTuple):
 
     domain: str
     namespace: str
-    """Empty for the configured one."""
+    """Empty for the port's configured namespace."""
     group: str
     service: str
-    """It may begin with a zone or a tag and a dot; only the existing services can tell."""
+    """May have a `zone.` or `tag.` prefix; the resolver decides by looking at existing services."""
     is_also_parent: bool = False
-    """Whether longer names may end in this one. Then it must never be reported as missing."""
+    """Whether this name may have subdomains. If so, it must never get NXDOMAIN."""
 
 
 class OtherName(NamedTuple):
@@ -29,7 +29,7 @@ class OtherName(NamedTuple):
 
     domain: str
     exists: bool
-    """Resolvers ask for a name label by label, and stop at the first that does not exist."""
+    """True also for parent names, because resolvers query label by label and stop at NXDOMAIN."""
     address: IPv4Address | IPv6Address | None = None
 
 

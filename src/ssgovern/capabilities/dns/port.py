@@ -21,13 +21,13 @@ from ssgovern.capabilities.dns.settings import DnsSettings
 from ssgovern.transport.listening import listen
 
 _WAITING_MAX = 1_024
-"""Queries that wait for a group to be followed. Further ones get SERVFAIL."""
+"""How many queries may wait for a group to load. Further queries get SERVFAIL."""
 _WORKERS = 16
 _CONNECTIONS_MAX = 512
-"""Beyond it, the connection that has been silent longest is closed."""
+"""At this limit, a new connection evicts the one that has been idle longest."""
 _IDLE_S = 10.0
 _UNSENT_BYTES_MAX = 256 << 10
-"""Beyond it, datagrams are dropped, and a connection is closed."""
+"""Send buffer limit: above it, UDP responses are dropped and a TCP connection is closed."""
 
 _Send = Callable[[bytes], None]
 
@@ -161,7 +161,7 @@ def _udp_socket(host: str, port: int) -> socket.socket:
     bound = socket.socket(socket.AF_INET6 if is_v6 else socket.AF_INET, socket.SOCK_DGRAM)
     try:
         if is_v6:
-            # IPv4 has a socket of its own, as it has for TCP.
+            # IPv4 gets a separate socket, as with TCP.
             bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
         bound.bind((host, port))
     except OSError:

@@ -21,12 +21,12 @@ _WEIGHT_MAX = 65_535
 
 
 class RecordSet:
-    """The records of one type, of which a weighted choice comes first."""
+    """The records of one type. Each response starts with a record chosen randomly by weight."""
 
     __slots__ = ("_additional", "_answers", "_sums")
 
     def __init__(self, weights: dict[tuple[bytes, bytes], float]) -> None:
-        """`weights` is by answer and additional record; the second may be empty."""
+        """`weights` is keyed by (answer, additional record); the additional record may be empty."""
         self._answers = [answer for answer, _ in weights]
         self._additional = [additional for _, additional in weights]
         self._sums = list(accumulate(weights.values()))

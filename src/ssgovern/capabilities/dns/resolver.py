@@ -81,7 +81,7 @@ class Resolver:
         self._listings: dict[str, _Listing] = {}
 
     def answer_now(self, query: DnsQuery, *, over_tcp: bool) -> bytes | None:
-        """Return the response, or None if it takes `answer_later`."""
+        """Return the response, or None if the caller must use `answer_later`."""
         if query.fault:
             return self.failure(query, query.fault, over_tcp=over_tcp)
         name = _meaning_of(query.name)
@@ -101,7 +101,7 @@ class Resolver:
         if service not in group.spellings:
             selector, _, service = service.partition(".")
         keys = group.spellings.get(service)
-        # Spellings share their records, so all of them must be readable.
+        # Services that differ only in case share their records, so all must be readable.
         if not keys or not all(self._context.access.allows(principal, "read", key) for key in keys):
             return self._negative(query, name.domain, name.is_also_parent, over_tcp=over_tcp)
         records = self._records(group, service, selector, query.type, name.domain)
@@ -153,7 +153,7 @@ class Resolver:
         return self._namespace if is_configured else name.namespace, name.group
 
     async def _spelling_of(self, namespace: str, folded: str) -> str | None:
-        """Return the name of an existing group, given in lower case."""
+        """Return a group's real spelling, given its lower-case name; None if it does not exist."""
         if (namespace, folded) == (self._namespace, DEFAULT_GROUP):
             return folded
         loop = asyncio.get_running_loop()
@@ -179,7 +179,7 @@ class Resolver:
                 for instance in group.followed.copy_of(key).messages()
                 if not selector or selector in selectors_of(instance, domain)
             ]
-            # A selector that matches nothing is not kept, because there is no end of those.
+            # Do not cache selectors that match nothing, or the cache would grow without bound.
             if instances:
                 found = records_of(instances, type_, domain, self._ttl_s)
                 packed[type_, domain, selector] = found
