@@ -1,6 +1,6 @@
 """A node's live copy of the configuration items that its Nacos clients read or listen to.
 
-The copy is a subscription of the gateway, so reads continue while the item's primary is away. Long
+The copy is a subscription of the gateway, so reads continue while the item's primary is down. Long
 and secret contents are not copied: they are read from the primary, and only their MD5 is kept.
 
 Invariants: a client in a trial's audience gets the trial version; a read that follows a change
@@ -34,12 +34,12 @@ from ssgovern.model.topics import topic_of
 def identity_of(
     address: str, claimed_ip: str = "", app: str = "", labels: Mapping[str, str] | None = None
 ) -> AudienceIdentity:
-    """Return the attributes of a client that the audience of a trial selects on."""
+    """Return the client attributes that are matched against a trial's audience."""
     return AudienceIdentity(claimed_ip or address, (address, app), "", labels or {})
 
 
 class _ItemView(ServiceView):
-    """A view class of its own gives the items their own client and limit of subscriptions."""
+    """A separate class, so that items get their own gateway client and subscription limit."""
 
     __slots__ = ()
 
@@ -52,9 +52,9 @@ class ItemCopy:
         self.listeners: dict[Callable[[], None], None] = {}
         """Called after every change, and when the subscription fails. They must not raise."""
         self.md5s: dict[int, str] = {}
-        """By version, for the present one and the one on trial."""
+        """Cached MD5s by version number, for the current version and the trial version."""
         self.fetching = asyncio.Lock()
-        """Makes the listeners of a long item share one read for its MD5."""
+        """Ensures that a long item is fetched only once to compute its MD5."""
         self.used_s = 0.0
         self.written = 0, 0.0
         """The revision of a change through this node, and until when reads wait for it."""
@@ -64,7 +64,7 @@ class ItemCopy:
 
     @property
     def lacks_write(self) -> bool:
-        """Whether a change through this node has not arrived yet."""
+        """Whether this copy still lacks a change made through this node."""
         return self.watch.views[self._topic].position.revision < self.written[0]
 
     def version_for(self, identity: AudienceIdentity) -> ConfigVersion | None:
@@ -137,9 +137,9 @@ class ItemCopies:
         return md5s[version.version]
 
     async def note_write(self, key: ServiceKey, revision: int) -> None:
-        """Make the next reads of an item wait for a revision; 0 stands for no change."""
+        """Make the next reads of an item wait for a revision. Does nothing for revision 0."""
         if revision:
-            # Without room for a copy, there is no copy that could be stale.
+            # At the subscription limit the item has no copy, so nothing can be stale.
             with suppress(OverloadedError):
                 copy = await self._open(key)
                 until_s = self._loop.time() + limits.FOREIGN_OWN_WRITE_MS / 1000.0

@@ -1,7 +1,7 @@
 """Converts between Nacos's instances and ours. Pure.
 
-Invariants: no JSON null is written, because the Python client rejects it; a foreign document of any
-content can be read, because any client may have written it.
+Invariants: no JSON null is written, because the Python client rejects it; a malformed foreign
+document never causes an error, because any client can write that field.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _WEIGHT_FACTOR = 100.0
 """Nacos's default weight is 1, and ours is 100."""
 _NACOS_WEIGHT_MAX = 10_000.0
 _NO_PORT = 1
-"""Stands in for port 0, with which Dubbo registers consumers and which our model rejects."""
+"""Replaces port 0: Dubbo registers consumers with port 0, but our model rejects it."""
 
 
 class NacosExtras(NamedTuple):
@@ -86,7 +86,7 @@ def is_enabled_in(fields: Fields) -> bool:
 def read_instance(fields: Fields, holder: str = "") -> model_pb2.Instance:
     """Return the instance of a registration. Raises InvalidArgumentError.
 
-    The shard's primary checks our limits on it.
+    Our limits are checked later, by the shard's primary.
     """
     host, port = address_in(fields)
     metadata = fields.pairs("metadata")
@@ -97,7 +97,7 @@ def read_instance(fields: Fields, holder: str = "") -> model_pb2.Instance:
         host=host,
         port=port or _NO_PORT,
         weight=weight if port else 0.0,
-        # The Python client sends its missing cluster as the text "None".
+        # The Python client sends the string "None" if no cluster is set.
         zone="" if cluster in (DEFAULT_CLUSTER, "None") else cluster,
     )
     if metadata:
@@ -126,14 +126,14 @@ def _document(holder: str, weight: float, *, is_portless: bool) -> bytes:
 
 
 class Beating(NamedTuple):
-    """The times of an instance that sends beats."""
+    """The heartbeat interval and timeouts of an instance."""
 
     interval_ms: int = 5_000
     lifetime: Lifetime = Lifetime(15_000, 30_000)
 
 
 def beating_of(metadata: Mapping[str, str]) -> Beating:
-    """Return the times that an instance's metadata set. Raises InvalidArgumentError."""
+    """Read the heartbeat settings from an instance's metadata. Raises InvalidArgumentError."""
     fields, usual = Fields(metadata), Beating()
     interval_ms = fields.whole("preserved.heart.beat.interval", 0) or usual.interval_ms
     unhealthy_ms = fields.whole("preserved.heart.beat.timeout", 0)
@@ -162,12 +162,12 @@ def is_at(instance: model_pb2.Instance, host: str, port: int) -> bool:
 
 
 def is_enabled(instance: model_pb2.Instance) -> bool:
-    """Whether an instance appears in the lists of clients."""
+    """Whether an instance appears in the lists that clients receive."""
     return not instance.out_of_service and instance.status != model_pb2.STATUS_STOPPING
 
 
 def is_healthy(instance: model_pb2.Instance) -> bool:
-    """Whether Nacos calls an instance healthy, which is independent of being enabled."""
+    """Whether an instance is healthy in Nacos's terms. A disabled instance can be healthy."""
     is_up = instance.status in (model_pb2.STATUS_UP, model_pb2.STATUS_STOPPING)
     return is_up and not instance.unhealthy
 

@@ -1,4 +1,4 @@
-"""Reads the parameters of a request, whether they came as JSON or as the texts of a form. Pure.
+"""Reads the parameters of a request, whether they came as JSON or as form fields. Pure.
 
 Null and empty values count as absent. Methods raise InvalidArgumentError.
 """
@@ -27,7 +27,7 @@ class Fields:
         return self.values.get(name) not in (None, "")
 
     def text(self, name: str, other_name: str = "") -> str:
-        """Return a text, or "" if it is absent under both names."""
+        """Return a string parameter, falling back to `other_name`; "" if both are absent."""
         value = self.values.get(name)
         if value is None or value == "":
             return self.text(other_name) if other_name else ""
@@ -36,14 +36,14 @@ class Fields:
         return value
 
     def required(self, name: str, other_name: str = "") -> str:
-        """Return a text that must be present."""
+        """Return a required string parameter."""
         value = self.text(name, other_name)
         if not value:
             raise InvalidArgumentError(f"the parameter {name} is required", field=name, missing=1)
         return value
 
     def flag(self, name: str, *, default: bool) -> bool:
-        """Return a boolean, written in any case."""
+        """Return a boolean parameter, parsed case-insensitively."""
         value = self.values.get(name)
         if isinstance(value, bool):
             return value
@@ -74,14 +74,14 @@ class Fields:
         return int(number)
 
     def inner(self, name: str) -> Fields:
-        """Return an object, which may be written as JSON text; empty if it is absent."""
+        """Return a nested object, given directly or as a JSON string; empty if it is absent."""
         value = self._structure(name, {})
         if not isinstance(value, dict):
             raise _invalid(name, "an object")
         return Fields(value)
 
     def each(self, name: str, count_max: int) -> list[Fields]:
-        """Return a list of objects, which may be written as JSON text."""
+        """Return a list of objects, given directly or as a JSON string."""
         value = self._structure(name, [])
         if not isinstance(value, list) or not all(isinstance(each, dict) for each in value):
             raise _invalid(name, "a list of objects")
@@ -94,7 +94,7 @@ class Fields:
         return [Fields(each) for each in value]
 
     def pairs(self, name: str) -> dict[str, str]:
-        """Return texts by name, from an object or from `key=value,key=value`."""
+        """Return a map of strings, from an object or from `key=value,key=value`."""
         value = self.values.get(name)
         if isinstance(value, str) and value and not value.lstrip().startswith("{"):
             split = [each.partition("=") for each in value.split(",")]

@@ -1,9 +1,9 @@
 """Reads and publishes items of the configuration centre on behalf of Nacos clients.
 
-The gateway acts with a node's rights, so this module does what the centre does for its own clients.
-Invariants: every method checks the caller's right; a version names the caller as its author and
-every change is audited; secret content crosses the network encrypted, and neither it nor its MD5
-reaches a caller without `config-read-secret`.
+The gateway acts with a node's rights, so this module must authorize and audit callers itself.
+Invariants: every read or change for a caller checks its right; a version names the caller as its
+author and every change is audited; secret content crosses the network encrypted, and neither it nor
+its MD5 reaches a caller without `config-read-secret`.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _TEXT = "text"
 
 def md5_of(content: bytes) -> str:
     """Return the digest by which Nacos clients compare contents."""
-    # Clients hash the text that they decoded. With another digest, they would reread without end.
+    # Clients hash the decoded text, and would reread forever if our digest differed.
     as_text = content if content.isascii() else content.decode(errors="replace").encode()
     return hashlib.md5(as_text, usedforsecurity=False).hexdigest()
 
@@ -50,11 +50,11 @@ class Publication(NamedTuple):
 
     content: bytes
     type: str
-    """Our type; `text` also stands for none, because Java clients send it by default."""
+    """Our content type; `text` also means unspecified, because Java clients send it by default."""
     description: str
     labels: Mapping[str, str]
     addresses: list[str]
-    """The clients of a beta release; empty: all."""
+    """The client addresses of a beta release; empty for a release to all clients."""
     if_md5: str
 
 
@@ -132,14 +132,14 @@ class NacosItems:
         if wanted.if_md5:
             request.if_version = before.version
             if latest.present:
-                # During a trial, the newest version is the one that only its audience has read.
+                # A beta release compares with the newest version; others ignore a trial version.
                 number = before.version if wanted.addresses else latest.present
                 await self._compare(caller, key, number, wanted.if_md5)
         version = request.version
         version.content = wanted.content
         version.type = wanted.type if wanted.type != _TEXT else before.type or type_of(key.service)
         version.description = wanted.description or before.description
-        # The key belongs to the content that it encrypted.
+        # Drop the old data key, which is valid only for the old content.
         kept = {name: value for name, value in before.labels.items() if name != KEY_LABEL}
         version.labels.update({**kept, **wanted.labels})
         if wanted.addresses:
@@ -206,7 +206,7 @@ class NacosItems:
             changes = [(each.name, each.before, each.after) for each in response.changes]
             self._note(caller, "propose" if is_proposal else action, key, changes)
         if is_proposal:
-            # Success would make the client believe that programs use the version.
+            # Reporting success would make the client believe that the version is live.
             number = response.version.proposal
             raise RevisionConflictError(
                 f"{key.service} requires approval: the change waits as proposal {number}, until "
@@ -216,7 +216,7 @@ class NacosItems:
         return 0 if response.unchanged else response.revision
 
     async def _latest(self, key: ServiceKey) -> pb.ReadConfigResponse:
-        """Return an item's newest versions without contents; nothing if it never existed."""
+        """Return an item's newest versions without contents; empty if it never existed."""
         try:
             return await self._read(key, before=_NEWEST)
         except NotFoundError:

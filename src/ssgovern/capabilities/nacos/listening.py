@@ -1,7 +1,7 @@
 """Compares the items that a client listens to with the node's copies, for both ports.
 
-Invariant: an item that the client may not read never counts as changed, so it does not keep the
-client from following its other items.
+Invariant: an item that the client may not read never counts as changed, so the client can still
+follow its other items.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ async def open_readable(
     known: Mapping[Spelled, str],
     listen: Callable[[Spelled, ItemCopy], None],
 ) -> dict[Spelled, ItemCopy]:
-    """Call `listen` for each readable item. Raises PermissionDeniedError if there is none."""
+    """Open each readable item and call `listen`. Raises PermissionDeniedError if all are denied."""
     found: dict[Spelled, ItemCopy] = {}
     denied = None
     for item in known:

@@ -1,6 +1,6 @@
 """Maps Nacos's names of namespaces, groups, services and items to ours. Pure.
 
-Invariant: a client gets its own spelling back, because that is the key of its cache.
+Invariant: responses spell names as the client did, because the client uses them as cache keys.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Spelled(NamedTuple):
 
 
 class NacosNames(NamedTuple):
-    """The mapping of one port. Methods that return a name raise InvalidArgumentError."""
+    """The name mapping of one port. Methods that return a name raise InvalidArgumentError."""
 
     public: str
     """Our namespace for Nacos's `public`."""
@@ -42,7 +42,7 @@ class NacosNames(NamedTuple):
         return Spelled(key, namespace, group or NACOS_GROUP)
 
     def service(self, namespace: str, group: str, name: str) -> Spelled:
-        """Return the name of a service. A group inside `name` wins over the parameter."""
+        """Return the name of a service. A `GROUP@@` prefix in `name` overrides `group`."""
         inner_group, joint, service = name.partition("@@")
         if joint:
             group, name = inner_group, service

@@ -1,4 +1,4 @@
-"""Reads and changes services for both ports. Instances of connections are in `grpc.holdings`.
+"""Reads and changes services for both ports. `grpc.holdings` handles connection-bound instances.
 
 Invariant: Nacos names an instance by its address, so requests reach the instances of every
 protocol, whatever their ids.
@@ -120,7 +120,7 @@ class Naming:
     async def instances_at(
         self, caller: Caller, action: str, key: ServiceKey, address: tuple[str, int]
     ) -> list[model_pb2.Instance]:
-        """Return a service's instances at an address, if the caller has the right `action`."""
+        """Check the caller's right `action`, then return a service's instances at an address."""
         self._context.access.check(caller.principal, action, *key)
         copy = await self._context.catalogue.service(key)
         return [each for each in copy.messages() if document.is_at(each, *address)]
@@ -130,13 +130,13 @@ class Naming:
     async def register(
         self, caller: Caller, key: ServiceKey, fields: Fields, *, is_ephemeral: bool
     ) -> None:
-        """Register an instance that sends beats, or a persistent one."""
+        """Register an ephemeral instance, kept alive by heartbeats, or a persistent one."""
         instance = document.read_instance(fields)
         lifetime = Lifetime()
         if is_ephemeral:
             lifetime = document.beating_of(instance.metadata).lifetime
             if instance.status == model_pb2.STATUS_DOWN:
-                # The beats decide its health, and a beat cannot change the status.
+                # Heartbeats decide its health, but could never clear a DOWN status.
                 instance.status = model_pb2.STATUS_UP
         await self._keeper.register(caller, key, instance, lifetime)
 
@@ -184,8 +184,8 @@ def no_instance(key: ServiceKey, address: tuple[str, int]) -> NotFoundError:
 def requested_change(fields: Fields, instance: model_pb2.Instance) -> native_pb2.InstanceChange:
     """Return the change that an update asks for.
 
-    Clients send the whole instance to change one field. Unchanged fields are left out, because an
-    operator's values would hide those of later registrations.
+    Clients send the whole instance to change one field. Unchanged fields are left out, because they
+    would become operator overrides and hide the values of later registrations.
     """
     change = native_pb2.InstanceChange()
     if fields.has("enabled") or fields.has("enable"):

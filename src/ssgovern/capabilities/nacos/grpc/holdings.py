@@ -1,11 +1,11 @@
 """The instances that gRPC connections have registered.
 
-Each has a lease in the name of its connection, which this node renews. If the node dies, the lease
-outlasts the time that the client needs to register at another node. The instance's document names
-its holder, so the next connection ends that lease at once.
+Each has a lease that belongs to its connection and is renewed by this node. If the node dies, the
+lease lasts long enough for the client to register at another node. The instance's document names
+the connection that holds it, so the client's next connection can end the old lease at once.
 
 Invariants: the writes of one connection to one service happen in order; an open connection's
-instance returns within one renewal interval if it is removed; a stopping node removes nothing.
+instance is restored within one renewal interval if it is removed; a stopping node removes nothing.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ T = TypeVar("T")
 
 # Java and Go register again within 3 s of reconnecting, and Python within 30 s.
 GRACE_S, PYTHON_GRACE_S = 5.0, 35.0
-"""How long the instances of a lost connection stay."""
+"""How long the instances of a lost connection stay registered."""
 _LIFETIME, _PYTHON_LIFETIME = Lifetime(0, 40_000), Lifetime(0, 60_000)
-"""Also covers the time in which a client notices that its node has gone silent."""
+"""Lease times: the grace period plus the time a client needs to notice a dead node."""
 _WRITES_AT_ONCE = 64
 _RENEWALS_AT_ONCE = 500
 
@@ -59,7 +59,7 @@ class _Holder:
     services: dict[ServiceKey, _Published] = field(default_factory=dict)
     """Includes services that were deregistered."""
     count: int = 0
-    """The instances in all services."""
+    """The number of instances across all services."""
 
 
 class NacosHoldings:
@@ -73,14 +73,14 @@ class NacosHoldings:
         self._loop = asyncio.get_running_loop()
         self._holders: dict[NacosSession, _Holder] = {}
         self._leaving: dict[NacosSession, float] = {}
-        """The lost connections, each with the end of its grace."""
+        """The lost connections, each with the time at which its grace period ends."""
 
     # --- requests --------------------------------------------------------------------------
 
     async def replace(
         self, session: NacosSession, caller: Caller, key: ServiceKey, wanted: Sequence[Fields]
     ) -> None:
-        """Make these the connection's only instances in a service. Raises `SsGovernError`s."""
+        """Set the connection's instances in a service to `wanted`. Raises `SsGovernError`s."""
         self._access.check(caller.principal, "register", *key)
         instances = _instances_of(wanted, session.id)
         if not session.is_open:
@@ -118,7 +118,7 @@ class NacosHoldings:
         """Remove the connection's instances from a service. Raises `SsGovernError`s."""
         holder = self._holders.get(session)
         if (holder is None or key not in holder.services) and instance.has("ip"):
-            # The client registered through an earlier connection, and has not repeated that yet.
+            # The client registered on an earlier connection, and not yet on this one.
             address = document.address_in(instance)
             for each in await self._naming.instances_at(caller, "register", key, address):
                 await self._take_over(session, caller, key, each)
@@ -140,7 +140,7 @@ class NacosHoldings:
     async def _take_over(
         self, session: NacosSession, caller: Caller, key: ServiceKey, instance: model_pb2.Instance
     ) -> None:
-        """End the lease of another connection. If that is still open, it joins again."""
+        """End another connection's lease on an instance. If still open, it registers again."""
         other = document.extras_of(instance).holder
         if other and other != session.id:
             await self._keeper.deregister(caller, LeaseName(key, instance.id, other))
@@ -156,13 +156,13 @@ class NacosHoldings:
     # --- connections -----------------------------------------------------------------------
 
     def on_closed(self, session: NacosSession) -> None:
-        """Start the grace of a lost connection."""
+        """Start the grace period of a lost connection."""
         if session in self._holders:
             grace_s = PYTHON_GRACE_S if session.is_python else GRACE_S
             self._leaving[session] = self._loop.time() + grace_s
 
     def _on_failed(self, session: NacosSession) -> None:
-        """Make a client move on if this node is cut off: the client would never notice that."""
+        """Close the connection if this node is not ready, or the client would never fail over."""
         if self._backend.not_ready():
             session.close()
 
@@ -174,7 +174,7 @@ class NacosHoldings:
                 self._access.check(published.caller.principal, "register", *key)
 
     async def remove_lost(self) -> None:
-        """Remove the instances of connections whose grace is over, until cancelled."""
+        """Remove the instances of connections whose grace period is over, until cancelled."""
         while True:
             await asyncio.sleep(GRACE_S / 10)
             now_s = self._loop.time()
@@ -206,7 +206,7 @@ class NacosHoldings:
                     if session.is_open
                 )
                 while some := list(islice(held, _RENEWALS_AT_ONCE)):
-                    # Each part has a task, so that an unavailable shard does not delay the others.
+                    # One task per batch, so that an unavailable shard does not delay the others.
                     tasks.create_task(self._renew(some))
                     await asyncio.sleep(0)
 
@@ -215,7 +215,7 @@ class NacosHoldings:
         ended = []
         for each, outcome in zip(held, outcomes, strict=True):
             if isinstance(outcome, SsGovernError):
-                # If the connection stays, the next round repeats the renewal.
+                # If the connection stays open, the next round retries the renewal.
                 self._on_failed(each[0])
             elif not outcome:
                 ended.append(each)

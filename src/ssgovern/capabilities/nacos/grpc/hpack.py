@@ -57,7 +57,7 @@ _SYMBOLS_BY_BITS = {
     28: bytes.fromhex("020304050607080b0c0e0f1011121314151718191a1b1c1d1e1f7fdcf9"),
     30: bytes.fromhex("0a0d16"),
 }
-"""Appendix B. The Huffman code is canonical, so the lengths determine it."""
+"""Appendix B. The Huffman code is canonical, so the code lengths fully define it."""
 
 
 def _symbols_by_code() -> dict[str, int]:

@@ -37,7 +37,7 @@ _WINDOW_MAX = (1 << 31) - 1
 _OUR_WINDOW = 1 << 20
 _FIXED_SIZES = {_RESET: 4, _PING: 8, WINDOW: 4}
 
-# The first byte empties the table that we never use, which is valid whatever size the client set.
+# The first byte sets our unused HPACK table to size 0, which satisfies any limit of the client.
 _RESPONSE_HEADERS = b"\x20\x88" + literal(b"content-type", b"application/grpc")
 
 
@@ -75,10 +75,10 @@ class GrpcCall:
         self.id = id_
         self.path = path
         self.credit = 0
-        """The client's window for this call, less its initial window, which settings may change."""
+        """The call's send window minus the initial window size, which SETTINGS may change."""
         self.input = bytearray()
         self.unreturned = 0
-        """Received bytes that were not yet added to the client's window again."""
+        """Received bytes not yet credited back to the client with a WINDOW_UPDATE."""
         self.output: deque[bytes | memoryview] | None = None
         """Messages that wait for the client's window."""
         self.status: CallStatus | None = None
@@ -105,7 +105,7 @@ class Http2Server:
         self._has_preface = False
         self._decoder = HeaderDecoder()
         self._block: tuple[int, int, bytes] | None = None
-        """The stream, flags and start of a header block that continues."""
+        """The stream, flags and bytes so far of a header block that awaits CONTINUATION."""
         self._calls: dict[int, GrpcCall] = {}
         self._blocked: dict[GrpcCall, None] = {}
         self._last_id = 0
@@ -149,7 +149,7 @@ class Http2Server:
             self._on_frame(first & 0xFF, flags, stream & _WINDOW_MAX, payload, inputs)
             at = end
         self._input = pending[at:]
-        # Once for all frames, so that a flood of tiny window updates stays cheap.
+        # Drain once per read, not per frame, so that a flood of tiny window updates stays cheap.
         for call in list(self._blocked):
             self._drain(call)
         return inputs
@@ -222,7 +222,7 @@ class Http2Server:
             call.unreturned = self._returned(stream, call.unreturned + len(payload))
 
     def _returned(self, stream: int, unreturned: int) -> int:
-        """Refill the client's window once half of it is used; return what is still used."""
+        """Refill the client's window once half is used; return the bytes not yet credited."""
         if unreturned < _OUR_WINDOW // 2:
             return unreturned
         self._output.append(frame(WINDOW, 0, stream, unreturned.to_bytes(4)))
@@ -286,7 +286,7 @@ class Http2Server:
         self._drain(call)
 
     def end(self, call: GrpcCall, status: CallStatus) -> None:
-        """End a call after its messages. Only the first status counts."""
+        """End a call once its queued messages are sent. Only the first status counts."""
         if call.status is None:
             call.status = status
             self._drain(call)

@@ -24,7 +24,7 @@ _MESSAGES: dict[str, dict[str, tuple[int, str]]] = {
 
 
 def _payload_class() -> Any:
-    """Build the message class in a private pool, because Nacos's own has no package name."""
+    """Build the message class in a private pool, because Nacos's schema has no package name."""
     file = descriptor_pb2.FileDescriptorProto(name="nacos.proto", syntax="proto3")
     scalars = {"string": _Field.TYPE_STRING, "bytes": _Field.TYPE_BYTES}
     for message_name, fields in _MESSAGES.items():

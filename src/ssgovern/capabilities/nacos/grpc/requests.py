@@ -45,7 +45,7 @@ class _GrpcRequest(NamedTuple):
 
 
 _Handler = Callable[[_GrpcRequest], Awaitable[bytes]]
-"""Returns the response's own members as JSON, each after a comma."""
+"""Returns the JSON members specific to the response, each preceded by a comma."""
 
 
 def _members(values: Mapping[str, object]) -> bytes:

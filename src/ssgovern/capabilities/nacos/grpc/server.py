@@ -1,8 +1,8 @@
 """The gRPC port: accepts connections, drives their HTTP/2 state, and closes the dead ones.
 
 Invariants: a session ends together with its TCP connection, because some clients treat a connection
-without a session as healthy; the stream of pushes never ends with the status OK, after which the
-Python client would not reconnect.
+without a session as healthy; the stream of pushes never ends with the status OK, because the
+Python client would then not reconnect.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ class GrpcPort:
         self._connections: dict[GrpcConnection, None] = {}
         self._shares: Shares[str] = Shares(self.context.connections_max)
         self._calls: TaskGroup | None = None
-        """None unless the port serves."""
+        """None while the port is not serving."""
         self._running: set[asyncio.Task[None]] = set()
 
     @asynccontextmanager
@@ -124,7 +124,7 @@ class GrpcPort:
             self.holdings.on_closed(connection.session)
 
     def _check_rights(self, _changed: object) -> None:
-        """Close the connections that lost a right. Their clients repeat what is still allowed."""
+        """Close connections that lost a right; clients reconnect and redo the allowed requests."""
         for connection in list(self._connections):
             if connection.session is not None:
                 try:
@@ -225,7 +225,7 @@ class GrpcConnection(asyncio.Protocol):
                 if self._transport is None:
                     return
                 if self.session is not None:
-                    # Only calls count: a library answers HTTP/2 pings even if its program hangs.
+                    # Only calls prove liveness: gRPC answers pings even if the application hangs.
                     self._received_s = self._port.loop.time()
                 if call.path == _STREAM:
                     self._on_stream(call, message)
@@ -278,7 +278,7 @@ class GrpcConnection(asyncio.Protocol):
         version = body.text("clientVersion")
         self.session = NacosSession(self._id, version, identity, self._push, self.close)
         self._received_s = self._port.loop.time()
-        # Clients without a table cannot parse the acknowledgement; the others wait for it.
+        # Clients that send an ability table wait for this acknowledgement; others cannot parse it.
         if body.has("abilityTable"):
             fields = {"abilityTable": _ABILITIES}
             self._push(self._port.subscriptions.new_push("SetupAckRequest", fields).message)

@@ -1,6 +1,6 @@
 """A client that has set up its gRPC connection, and the pushes that it has not acknowledged. Pure.
 
-Invariants: at most one push per topic is in flight, and newer ones replace each other meanwhile, so
+Invariants: at most one push per topic is in flight, and only the newest one waits behind it, so
 a slow client gets the latest state and costs bounded memory; a push is repeated until it is
 acknowledged.
 """

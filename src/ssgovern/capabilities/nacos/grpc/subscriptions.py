@@ -67,7 +67,7 @@ class NacosSubscriptions:
         self._has_due = asyncio.Event()
 
     def new_push(self, type_: str, fields: Mapping[str, object], more: bytes = b"") -> NacosPush:
-        """Encode a request to clients. `more` holds encoded members, each after a comma."""
+        """Encode a request to clients. `more` holds JSON members, each preceded by a comma."""
         request_id = str(next(self._ids))
         head = json_bytes({"requestId": request_id, "headers": {}, **fields})
         return NacosPush(request_id, write_payload(type_, b"%b%b}" % (head[:-1], more)))
@@ -90,7 +90,7 @@ class NacosSubscriptions:
                 listener = partial(self._on_change, selection)
                 selected = self._selected[selection] = _Selected(followed, listener)
                 followed.listeners[listener] = None
-            # A client that subscribes again after reconnecting ignores the response.
+            # Push the list too: a client that resubscribes after reconnecting ignores the response.
             selected.sessions[session] = selected.newcomers[session] = None
             self._make_due(selection)
         return selection.service_info(followed.copy_of(key), catalogue.clock.now())
@@ -147,7 +147,7 @@ class NacosSubscriptions:
     async def listen(
         self, session: NacosSession, caller: Caller, known: Mapping[Spelled, str]
     ) -> list[Spelled]:
-        """Listen to items, given the MD5 that the client knows; return those that differ."""
+        """Listen to items; return those whose MD5 differs from the client's MD5 in `known`."""
 
         def add(item: Spelled, copy: ItemCopy) -> None:
             if session.is_open:
@@ -170,7 +170,7 @@ class NacosSubscriptions:
                 session.forget(item)
 
     def _notify(self, session: NacosSession, item: Spelled) -> None:
-        # The client then listens again, which compares its MD5 with the version meant for it.
+        # The client responds with a new listen request, and only then are the MD5s compared.
         push = self.new_push("ConfigChangeNotifyRequest", item_fields(item))
         session.push(item, push, self._loop.time())
 
@@ -192,7 +192,7 @@ class NacosSubscriptions:
             self._context.access.check(listened.caller.principal, READ, *item.key)
 
     def close_unfed(self) -> None:
-        """Close the connections whose service is no longer fed, so that they subscribe again."""
+        """Close connections whose upstream subscription failed, so that clients resubscribe."""
         failed = [each for each in self._selected.values() if each.followed.watch.error is not None]
         for session in [session for each in failed for session in each.sessions]:
             session.close()

@@ -18,7 +18,7 @@ log = logging.getLogger("ssgovern.tls")
 
 
 def listener_for(tls: PortTls) -> TlsListener:
-    """Return a listener that loads changed files when it accepts the next connection."""
+    """Return a listener that reloads changed certificate files on the next connection."""
     paths = [path for path in (tls.cert, tls.key, tls.ca) if path]
     mode = ssl.CERT_REQUIRED if tls.requires_client_certificate else ssl.CERT_NONE
 

@@ -156,7 +156,7 @@ async def history(call: NacosCall) -> Response:
 
 
 async def previous(call: NacosCall) -> Response:
-    """Return the version that was published to all clients before the newest such version."""
+    """Return an item's second newest version, not counting trial versions."""
     item, items = call.item(), call.parts.items
     versions = [each for each in await items.history(call.caller, item.key) if not each.audience]
     if len(versions) < 2:

@@ -46,17 +46,17 @@ class NacosCall(NamedTuple):
         return self.parts.names.item(self.written_namespace, group, name)
 
     def encoded(self, body: bytes) -> Response:
-        """Return JSON, inside the envelope of versions 2 and 3."""
+        """Return a response from encoded JSON, wrapped in an envelope for versions 2 and 3."""
         if self.version > 1:
             body = b'{"code":0,"message":"success","data":%b}' % body
         return Response(200, body, JSON)
 
     def json(self, value: object) -> Response:
-        """Like `encoded`, for a value."""
+        """Encode a value as JSON and return it as `encoded` does."""
         return self.encoded(json_bytes(value))
 
     def ok(self) -> Response:
-        """Return the response to a change of a service."""
+        """Return the success response to a naming write."""
         return text_response("ok") if self.version == 1 else self.json("ok")
 
 
@@ -64,5 +64,5 @@ NacosHandler: TypeAlias = Callable[[NacosCall], Awaitable[Response]]
 
 
 def coded(status: int, code: int, message: str, detail: str) -> Response:
-    """Return an error of versions 2 and 3."""
+    """Return an error response in the format of API versions 2 and 3."""
     return Response(status, json_bytes({"code": code, "message": message, "data": detail}), JSON)

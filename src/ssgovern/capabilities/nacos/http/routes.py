@@ -34,7 +34,7 @@ from ssgovern.errors import InvalidArgumentError, SsGovernError
 
 _TICKET_S = 18_000
 _OPEN_TICKET_S = 60
-"""While access control is off, so that clients log in again soon after it is switched on."""
+"""Ticket lifetime while access control is off: short, so clients log in soon after it is on."""
 
 _NAMING: tuple[tuple[str, str, NacosHandler], ...] = (
     ("POST", "instance", services.register),
@@ -103,7 +103,7 @@ def _body_bytes_max(method: str, path: str) -> int:
 
 
 def _fields_of(request: Request) -> Fields:
-    """Merge the query and the form. The media type is ignored, because clients send any."""
+    """Merge the query and the form. Any media type but multipart is accepted, as clients vary."""
     if not request.body:
         return Fields(request.query)
     if request.headers.get("content-type", "").startswith("multipart/"):

@@ -37,7 +37,7 @@ async def deregister(call: NacosCall) -> Response:
 
 
 async def beat(call: NacosCall) -> Response:
-    """Renew an instance. A beat that describes its instance also registers it."""
+    """Renew an instance. If it is unknown and the beat carries its details, register it."""
     key, naming = call.service().key, call.parts.naming
     described = call.fields.inner("beat")
     fields = Fields({**call.fields.values, **described.values})
@@ -51,7 +51,7 @@ async def beat(call: NacosCall) -> Response:
     answer = {
         "clientBeatInterval": beating.interval_ms,
         "code": _BEAT_OK if is_known else _BEAT_UNKNOWN,
-        # A light beat has no metadata, and so would lose times that are not the usual ones.
+        # A light beat has no metadata, so custom heartbeat settings would be lost.
         "lightBeatEnabled": beating == document.Beating(),
     }
     return call._replace(version=1).json(answer)
@@ -76,7 +76,7 @@ async def set_health(call: NacosCall) -> Response:
 
 
 async def change_metadata(call: NacosCall) -> Response:
-    """Set or, with DELETE, remove metadata of the listed instances; by default of all."""
+    """Set metadata (DELETE: remove it) on the listed instances, or on all if none is listed."""
     key, parts = call.service().key, call.parts
     pairs = call.fields.pairs("metadata")
     listed = call.fields.each("instances", limits.NACOS_BATCH_MAX)
@@ -118,7 +118,7 @@ async def instances(call: NacosCall) -> Response:
 
 
 async def all_instances(call: NacosCall) -> Response:
-    """Return a page of a service's instances, with the disabled ones."""
+    """Return a page of a service's instances, including the disabled ones."""
     service, cluster = call.service(), call.fields.text("clusterName")
     size = call.fields.whole("pageSize", 20)
     start = max(call.fields.whole("pageNo", 1) - 1, 0) * size
@@ -160,7 +160,7 @@ async def service(call: NacosCall) -> Response:
 
 
 async def declare_service(call: NacosCall) -> Response:
-    """Accept a service without settings: here, a service exists through its instances."""
+    """Reject service settings and store nothing: a service exists only while it has instances."""
     fields = call.fields
     call.parts.context.access.check(call.caller.principal, "register", *call.service().key)
     selects = fields.inner("selector").text("type") not in ("", "none")
@@ -173,7 +173,7 @@ async def declare_service(call: NacosCall) -> Response:
 
 
 async def delete_service(call: NacosCall) -> Response:
-    """Confirm that a service has no instances, and so does not exist."""
+    """Succeed if the service has no instances; there is nothing else to delete."""
     named, context = call.service(), call.parts.context
     context.access.check(call.caller.principal, "register", *named.key)
     if not (await context.catalogue.service(named.key)).is_empty:
