@@ -1,7 +1,7 @@
 """One namespace as Eureka clients see it: applications, their hash, and recent changes. Pure.
 
 Invariant: every response is rendered from one state, so a client that applies a delta to any list
-of the last minutes arrives at the delta's hash.
+fetched within the delta window computes the hash that the delta carries.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Listed:
         self._encoded: dict[Format, bytes] = {}
 
     def has_vip(self, field: str, vip: str) -> bool:
-        """Whether `vipAddress` or `secureVipAddress`, a list with commas, contains an address."""
+        """Whether the comma-separated `field` (`vipAddress` or `secureVipAddress`) has `vip`."""
         vips = self.service if self.extras is None else self.extras.texts.get(field, "")
         return vip.upper() in vips.upper().split(",")
 
@@ -74,7 +74,7 @@ class Applications:
     def __init__(self) -> None:
         self._apps: dict[str, dict[str, Listed]] = {}
         self._hidden: dict[tuple[str, str], dict[str, Listed]] = {}
-        """By service, instances whose id is also in another spelling of the same application."""
+        """Instances shadowed by the same id in a service whose name differs only in case."""
         self._statuses: Counter[str] = Counter()
         self._recent: OrderedDict[tuple[str, str], tuple[int, Listed]] = OrderedDict()
         """The last change of each instance and its time, oldest first."""
@@ -85,7 +85,7 @@ class Applications:
     # --- changes ---------------------------------------------------------------------------
 
     def put(self, service: str, instance: model_pb2.Instance, now_ms: int | None) -> None:
-        """Add or replace an instance. Without a time, it is no part of any delta."""
+        """Add or replace an instance. If `now_ms` is None, deltas omit the change."""
         old = self.find(service, instance.id)
         is_new = old is None or old.instance.registered_at_ms != instance.registered_at_ms
         listed = Listed(service, instance, ADDED if is_new else MODIFIED)
@@ -135,7 +135,7 @@ class Applications:
     # --- reads -----------------------------------------------------------------------------
 
     def find(self, app: str, instance_id: str) -> Listed | None:
-        """Return an instance of an application, whose name may be in any case."""
+        """Return an instance of an application. `app` is matched case-insensitively."""
         return self._apps.get(app.upper(), {}).get(instance_id)
 
     def find_anywhere(self, instance_id: str) -> list[Listed]:
@@ -162,7 +162,7 @@ class Applications:
 
 
 def hash_of(statuses: Counter[str]) -> str:
-    """Return `apps__hashcode`, which clients compute, too, to verify their copy."""
+    """Return `apps__hashcode`. Clients compute the same hash to verify their copy."""
     return "".join(f"{status}_{count}_" for status, count in sorted(statuses.items()) if count)
 
 

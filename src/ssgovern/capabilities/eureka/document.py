@@ -29,7 +29,7 @@ NATIVE_STATUS = {
 }
 
 OVERRIDE_KEY = "eureka.overridden-status"
-"""The metadata key for the status with which an instance was taken out of service, if unusual."""
+"""The metadata key that stores a status override other than OUT_OF_SERVICE."""
 
 Info = dict[str, Any]
 """An InstanceInfo in the form of its JSON."""
@@ -106,7 +106,7 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
         port=port,
         weight=_WEIGHT,
         status=NATIVE_STATUS[extras.status],
-        # py-eureka-client sends "default" for no zone, which would be a Nacos cluster of its own.
+        # py-eureka-client sends "default" for no zone; Nacos would show that as a separate cluster.
         zone="" if zone == "default" else zone,
         metadata=metadata,
     )
@@ -117,7 +117,7 @@ def read_registration(app: str, info: object) -> EurekaRegistration:
         # Eureka folds case. Spring's own spelling of the name survives only in the VIP address.
         vip if vip.upper() == named.upper() else named.lower(),
         instance,
-        # One more interval, because a client that renews just in time must never expire.
+        # Add one renewal interval, so that a client that renews just in time never expires.
         (extras.duration_s + extras.renewal_s) * 1000,
         overridden == OUT_OF_SERVICE,
         extras.dirty_ms,
@@ -194,7 +194,7 @@ def info_of(service: str, instance: model_pb2.Instance, extras: Extras | None) -
 
 
 def _assumed(service: str, instance: model_pb2.Instance) -> Extras:
-    """Return the Eureka fields of an instance that was registered in another way."""
+    """Return default Eureka fields for an instance that was not registered through Eureka."""
     is_secure = instance.metadata.get("secure", "").lower() == "true"
     scheme = "https" if is_secure else "http"
     return Extras(
@@ -237,7 +237,7 @@ def _extras(info: Mapping[str, object]) -> Extras:
 
 
 def _stored(extras: Extras) -> Info:
-    """Return the part of an InstanceInfo from which `_extras` reads the same again."""
+    """Return the extras as a partial InstanceInfo for storage; the inverse of `_extras`."""
     is_usual = extras.data_center["name"] == "MyOwn"
     return {
         "hostName": extras.host_name,
@@ -290,7 +290,7 @@ def _pairs(value: object) -> dict[str, str]:
 
 
 def _data_center(value: object) -> Info:
-    """Return one of the two shapes that Java clients can read."""
+    """Normalize `dataCenterInfo` to Amazon or MyOwn, the two forms that Java clients can read."""
     if isinstance(value, dict) and value.get("name") == "Amazon":
         return {"@class": _AMAZON, "name": "Amazon", "metadata": _pairs(value.get("metadata"))}
     return {"@class": _OWN_DATA_CENTER, "name": "MyOwn"}

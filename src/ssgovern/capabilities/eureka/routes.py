@@ -44,7 +44,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 _BASES = ("/eureka", "/eureka/v2", "/eureka/ns/{namespace}", "/eureka/ns/{namespace}/v2")
 _GZIP_BYTES_MIN = 2048
 _GZIP_LEVEL = 1
-"""The lists repeat themselves so much that the fastest level is enough."""
+"""The lists are so repetitive that the fastest level is enough."""
 _FULL_VERSION, _VIP_VERSION = 1, -1
 """Eureka's own constants: only a delta has a version that changes."""
 
@@ -150,7 +150,7 @@ class EurekaRoutes:
         if listed.extras is None or not (dirty.isascii() and dirty.isdigit() and len(dirty) < 20):
             dirty = "0"
         known_ms = 0 if listed.extras is None else listed.extras.dirty_ms
-        # A client that sent no timestamp with its registration cannot be ahead of it.
+        # If the registration had no timestamp, there is nothing to compare with.
         if 0 < known_ms < int(dirty):
             raise NotFoundError("the client has a newer registration")
         return Response()
@@ -171,7 +171,7 @@ class EurekaRoutes:
         else:
             change.metadata_set[document.OVERRIDE_KEY] = value
         if value == document.UP and listed.instance.status == model_pb2.STATUS_STOPPING:
-            # The client has registered the override as its own status meanwhile.
+            # The client has since adopted the override as its own status, so reset that too.
             change.status = model_pb2.STATUS_UP
         return await self._change(call, listed, change)
 
@@ -205,7 +205,7 @@ class EurekaRoutes:
         return value
 
     async def _named(self, call: _Call, action: str) -> Listed:
-        """Return the instance in the path. Raises NotFoundError, also if it is out of reach."""
+        """Return the instance in the path. Raises NotFoundError if it is missing or forbidden."""
         reach = self._reach(call, action)
         app, instance_id = call.request.path["app"], call.request.path["id"]
         view = await self._views.quick(call.namespace)
@@ -217,10 +217,10 @@ class EurekaRoutes:
         return listed
 
     def _reach(self, call: _Call, action: str) -> Reach | None:
-        """Return the services that allow an action. Raises if the namespace has none of them."""
+        """Return the permitted services (None: all). Raises if none is in the namespace."""
         access, principal = self._context.access, call.caller.principal
         reach = access.reach(principal, action)
-        # A node follows few namespaces, which a caller must not use up with arbitrary names.
+        # Reject early, or arbitrary namespace names could exhaust the node's subscriptions.
         if reach is not None and not _groups_of(reach).matches(call.key("*")):
             access.check(principal, action, *call.key("*"))
         return reach
@@ -238,7 +238,7 @@ class EurekaRoutes:
     async def _delta(self, call: _Call) -> Response:
         view, reach = await self._readable(call)
         now_ms = self._context.backend.runtime.wall_ms()
-        # Every node has the same version unless a change came in this second.
+        # Rounded to the second, so that nodes agree unless something changed within this second.
         version = max(view.followed.changed_at, now_ms - now_ms % 1000)
         return _listing(call, view, reach, version, lambda: view.applications.recent(now_ms))
 
@@ -277,7 +277,7 @@ def _listing(
     version: int,
     select: Callable[[], list[Listed]],
 ) -> Response:
-    """Return a full list or a delta. Callers that may read everything share its bytes."""
+    """Return a full list or a delta. It is cached for callers that may read everything."""
     slot = version == _FULL_VERSION, call.form, call.accepts_gzip
     known_version, response = view.responses.get(slot, (0, None))
     if response is not None and known_version == version and reach is None:
@@ -310,7 +310,7 @@ def _hash(instances: Iterable[Listed]) -> str:
 
 
 def _body_of(request: Request) -> dict[str, object]:
-    """Parse a body by its first character, because clients do not all send a media type."""
+    """Parse XML or JSON, detected by the first character: some clients send no media type."""
     is_xml = request.body.lstrip(b"\xef\xbb\xbf\xff\xfe\0 \t\r\n").startswith(b"<")
     try:
         body = read_xml(request.body) if is_xml else parse_json(request.body)

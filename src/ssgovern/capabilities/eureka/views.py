@@ -14,7 +14,7 @@ from ssgovern.wire.pb import model_pb2
 
 
 class NamespaceView:
-    """The applications of one namespace, and its responses since the last change."""
+    """The applications of one namespace, and the responses cached since the last change."""
 
     def __init__(self, followed: Followed, wall_ms: Callable[[], int]) -> None:
         self.followed = followed
@@ -22,7 +22,7 @@ class NamespaceView:
         self.used_ms = wall_ms()
         self._wall_ms = wall_ms
         self.responses: dict[tuple[bool, Format, bool], tuple[int, Response]] = {}
-        """Version and response, by whether it is full, its format and whether it is compressed."""
+        """Version and cached response, keyed by (is full list, format, client accepts gzip)."""
         for service in followed.services():
             for instance in service.messages():
                 # A client that moves here from another node may lack the newest registrations.
@@ -64,7 +64,7 @@ class Views:
         return view
 
     async def quick(self, namespace: str) -> NamespaceView:
-        """Return a view without waiting for the writes of the last moments."""
+        """Return a view without waiting for recent writes through this node."""
         view = self._views.get(namespace)
         if view is None or view.followed.watch.error is not None:
             return await self.current(namespace)

@@ -1,4 +1,4 @@
-"""Reads and writes Eureka's XML, as the same values as its JSON. Pure.
+"""Converts between Eureka's XML and the dicts that its JSON form parses to. Pure.
 
 An attribute is a key that begins with `@`, and the text beside attributes is `$`. Invariants: input
 with a document type is rejected, so no entity is ever expanded or fetched; output is well-formed
@@ -20,7 +20,7 @@ _ESCAPES = {"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "\r": "&#13;"
 
 
 def read_xml(body: bytes) -> dict[str, Any]:
-    """Return a document's root element by its name. Raises InvalidArgumentError."""
+    """Parse a document into `{root name: content}`. Raises InvalidArgumentError."""
     stack: list[tuple[dict[str, Any], list[str]]] = [({}, [])]
 
     def start(_name: str, attributes: dict[str, str]) -> None:
@@ -46,7 +46,7 @@ def read_xml(body: bytes) -> dict[str, Any]:
     try:
         parser.Parse(body, True)  # noqa: FBT003 - expat takes no keywords
     except (expat.ExpatError, LookupError, ValueError) as error:
-        # The last two stand for an encoding that expat does not support.
+        # LookupError and ValueError mean an encoding that expat does not support.
         raise InvalidArgumentError(f"not valid XML: {error}") from None
     return stack[0][0]
 
@@ -56,7 +56,7 @@ def element(name: str, value: object) -> str:
     if not isinstance(value, dict):
         return f"<{name}>{escaped(str(value))}</{name}>"
     if name == "metadata":
-        # Its keys are the users', so `@` and `$` have no meaning there.
+        # Metadata keys are user-defined, so `@` and `$` are not special there.
         return f"<{name}>{children(value)}</{name}>"
     attributes = "".join(
         f' {key[1:]}="{escaped(each)}"' for key, each in value.items() if key.startswith("@")
