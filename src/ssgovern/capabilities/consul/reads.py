@@ -125,7 +125,8 @@ class ServiceReads:
             reach = access.reach(principal, "read")
             variant = call.variant(), None if reach is None else tuple(reach.patterns)
             body = cached(directory.rendered, variant, render_all)
-            kind, is_first = (variant, index.digest), known is None
+            # Rights may change during the wait, so only one principal's queries stay equal.
+            kind, is_first = (call.variant(), index.digest, principal), known is None
             if is_first and index.is_known(body):
                 known = body
             changed_at = followed.changed_at if is_first else 0
@@ -135,7 +136,7 @@ class ServiceReads:
             if is_new or query.is_over:
                 number = index.of(body, index.mark()) if is_new else query.index
                 response = self._response(followed, body, number)
-                is_shared = is_new and not is_first and reach is None
+                is_shared = is_new and not is_first
                 return self._equals.answer(kind, query, response) if is_shared else response
             await self._equals.wait(kind, query, _next_change(followed, pause=not is_first))
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
-from foreign import GUARDED, Served, with_protocols
+from foreign import ADMIN, GUARDED, Served, with_protocols
 
 from ssgovern.client.operating.access import AccessAdministration
 
@@ -274,6 +274,27 @@ def test_service_rights(tmp_path: Path) -> None:
             assert (response.status_code, response.text[:17]) == (403, "Permission denied")
         await put(http, "agent/service/deregister/web")
         assert await get(http, "catalog/services") == {}
+
+    with_protocols(tmp_path, "consul", body, GUARDED)
+
+
+def test_waiting_query_follows_narrowed_rights(tmp_path: Path) -> None:
+    """A token that loses rights while it waits does not get the response of an equal query."""
+
+    async def body(served: Served) -> None:
+        http, access = served.http["consul"], AccessAdministration(served.registry)
+        await access.set_role("wide", [("*", "*", ["read"])])
+        token = (await access.create_token(roles=["wide"])).token
+        http.headers["x-consul-token"] = ADMIN.text
+        url = "/v1/catalog/services"
+        url += f"?index={index_of(await http.get(url))}&wait=5m"
+        waiting = []
+        for each in (ADMIN.text, token):
+            waiting.append(asyncio.create_task(http.get(f"{url}&token={each}")))
+            await http.get(f"{url.removesuffix('5m')}50ms")
+        await access.set_role("wide", [("default", "web", ["read"])])
+        await put(http, "agent/service/register", {"Name": "hidden"})
+        assert [(await each).json() for each in waiting] == [{"hidden": []}, {}]
 
     with_protocols(tmp_path, "consul", body, GUARDED)
 
