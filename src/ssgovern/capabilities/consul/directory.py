@@ -31,8 +31,8 @@ class NodeDirectory:
         self._followed: Followed | None = None
         self._entries: dict[tuple[str, str], ConsulEntry] = {}
         """By service and instance id."""
-        self._nodes: dict[str, dict[str, dict[str, ConsulEntry]]] = {}
-        """By node, Consul's ID and service: other protocols reuse an id in several services."""
+        self._nodes: dict[str, dict[str, dict[tuple[str, str], ConsulEntry]]] = {}
+        """By node, Consul's ID, and the key of `_entries`: other protocols may reuse an ID."""
         self._expected: OrderedDict[tuple[str, str], None] = OrderedDict()
         """The nodes and IDs of new registrations that the copy does not show yet."""
         self.registered_at = 0
@@ -122,7 +122,7 @@ class NodeDirectory:
             self._entries[key.service, instance.id] = entry
             self._expected.pop((entry.extras.node, entry.extras.id), None)
             by_id = self._nodes.setdefault(entry.extras.node, {})
-            by_id.setdefault(entry.extras.id, {})[key.service] = entry
+            by_id.setdefault(entry.extras.id, {})[key.service, instance.id] = entry
             is_listing_changed = is_listing_changed or old is None or old.tags != entry.tags
         self.rendered.clear()
         if is_listing_changed and self._followed is not None:
@@ -133,7 +133,7 @@ class NodeDirectory:
         if old is not None:
             by_id = self._nodes.get(old.extras.node, {})
             named = by_id.get(old.extras.id, {})
-            named.pop(service, None)
+            named.pop((service, instance_id), None)
             if not named:
                 by_id.pop(old.extras.id, None)
             if not by_id:

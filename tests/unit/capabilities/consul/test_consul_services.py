@@ -133,6 +133,26 @@ def test_other_protocols_and_maintenance(tmp_path: Path) -> None:
     with_protocols(tmp_path, "consul", body)
 
 
+def test_namesake_of_another_protocol(tmp_path: Path) -> None:
+    """An instance with the same service, host and ID does not hide an agent's own service."""
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        await put(http, "agent/service/register", WEB | {"Check": {"TTL": "1h"}})
+        namesake = await served.registry.register(
+            "web", host="127.0.0.1", port=80, instance_id="web"
+        )
+        while len(await get(http, "health/service/web")) < 2:
+            await asyncio.sleep(0.01)
+        await put(http, "agent/check/pass/service:web")
+        await namesake.deregister()
+        while len(await get(http, "health/service/web")) > 1:
+            await asyncio.sleep(0.01)
+        assert list(await get(http, "agent/services")) == ["web"]
+
+    with_protocols(tmp_path, "consul", body)
+
+
 def test_checks_come_and_go(tmp_path: Path) -> None:
     """Checks are added, run, kept by a new registration, and replaced on request."""
 
