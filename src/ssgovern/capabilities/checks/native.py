@@ -1,4 +1,4 @@
-"""The native operations of checks: reporting a TTL check, and trying checks before registering."""
+"""Native operations: report a TTL check's result, and validate checks before registering."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 Invariants: a probe connects only to addresses that the policy permits, and never resolves a name
 twice; it follows no redirect and uses no proxy; its time and the bytes that it reads are bounded;
-no text from the target reaches the output, which every reader of the service can see.
+no text from the target reaches the output, because every reader of the service can see the output.
 """
 
 from __future__ import annotations
@@ -47,14 +47,14 @@ _GRPC_STATUSES = {
     b"\x08\x02": "NOT_SERVING",
     b"\x08\x03": "SERVICE_UNKNOWN",
 }
-"""By encoded `grpc.health.v1.HealthCheckResponse`."""
+"""Status names, keyed by the encoded `grpc.health.v1.HealthCheckResponse`."""
 
 Resolve = Callable[[str], Awaitable[list[str]]]
 """Returns the addresses of a host name; none if it does not resolve."""
 
 
 class NameLookups:
-    """Resolves names in threads of its own, so that slow lookups delay nothing else."""
+    """Resolves names in a dedicated thread pool, so that slow lookups delay nothing else."""
 
     def __init__(self) -> None:
         self._threads: ThreadPoolExecutor | None = None
@@ -80,7 +80,7 @@ class NameLookups:
         return list(dict.fromkeys(str(each[4][0]) for each in found))
 
     def close(self) -> None:
-        """Let the threads end."""
+        """Shut down the thread pool without waiting for it."""
         if self._threads is not None:
             self._threads.shutdown(wait=False, cancel_futures=True)
             self._threads = None
@@ -98,7 +98,7 @@ async def probe(
     try:
         target = parse_target(check.kind, check.target)
     except InvalidArgumentError as error:
-        # Another node accepted it, and versions of Python differ in the URLs that they parse.
+        # The node that accepted this target may run a Python version that parses URLs differently.
         return CheckResult(_CRITICAL, f"not probed: {error.message}")
     timeout_s = timeout_ms_of(check) / 1000.0
     if check.kind == model_pb2.CHECK_KIND_GRPC:

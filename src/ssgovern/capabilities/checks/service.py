@@ -1,7 +1,7 @@
-"""Drives the timetable: runs the checks of the shards that this node leads, and logs changes.
+"""Drives the timetable: runs the checks of the shards this node leads, and proposes new results.
 
-Invariants: a shard's checks run only while this node may answer as its primary, and are taken over
-afresh after any interruption; a node without checks has no timer.
+Invariants: a shard's checks run only while this node may answer as its primary, and restart as on a
+takeover after any interruption; a node without checks has no timer.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class CheckService:
         self.probes = 0
         self._led: dict[ShardId, None] = {}
         self._arriving: dict[ShardId, None] = {}
-        """Led shards whose checks are not in the timetable yet."""
+        """Shards that this node leads, but whose checks are not in the timetable yet."""
         self._in_flight: Counter[_CheckName] = Counter()
         self._has_checks = asyncio.Event()
 
@@ -99,7 +99,7 @@ class CheckService:
         self.timetable.drop_shard(shard)
 
     def follow(self, state: ShardState) -> None:
-        """Handle the changes of the instances in `state.rechecked`."""
+        """Update the timetable for the changed instances listed in `state.rechecked`."""
         if state.shard not in self._led or state.shard in self._arriving:
             return
         now_ms = self._now_ms()
@@ -136,7 +136,7 @@ class CheckService:
     async def admit(self, instance: model_pb2.Instance, origin: str) -> None:
         """Validate a client's checks and record their origin. Raises if a target is not allowed.
 
-        A name that does not resolve now is accepted: every probe resolves and judges it again.
+        A name that does not resolve now is accepted: each probe resolves and checks it again.
         """
         policy = self._registry.check_policy
         admit_checks(instance, origin, policy, self._registry.placement.rules)
@@ -240,7 +240,7 @@ class CheckService:
         stalled_ms = self._clock.stalled_ms(_real_ms()) - stalled_ms
         has_stalled = stalled_ms > timeout_ms_of(timed.check) / 4
         if has_stalled and result is not None and result.output.startswith(TIMED_OUT):
-            # The response may have been waiting in the socket.
+            # Our own stall may have caused the timeout, so discard the result.
             result = None
         change = self.timetable.on_probed(timed, result, self._now_ms())
         if change is not None:
@@ -253,7 +253,7 @@ class CheckService:
         try:
             self.propose(change, NO_WAITER)
         except SsGovernError as error:
-            # The timetable produces the change again for as long as it is not committed.
+            # The timetable produces the change again until it is committed.
             _logger.debug("check %r of %s: %s", change.check_id, change.instance_id, error)
 
     def _now_ms(self) -> float:

@@ -36,7 +36,7 @@ class CheckResult(NamedTuple):
 
 
 class CheckChange(NamedTuple):
-    """A result to log. `revision` is that of the check it was found for, or 0 for a report."""
+    """A result to log. `revision` identifies the check's definition; it is 0 for a report."""
 
     key: ServiceKey
     instance_id: str
@@ -65,10 +65,10 @@ class TimedCheck:
         """The definition, with the committed result."""
         self.due_ms = 0.0
         self.queued_ms: float | None = None
-        """The time of its valid item in the heap; None while it waits for or runs a probe."""
+        """The time of its current heap item; None while its probe is queued or running."""
         self.failures = self.passes = 0
         self.output_ms = float("-inf")
-        """When its allowance for changes of the output alone is full again."""
+        """Rate limit for output-only changes: the time at which its token bucket is full again."""
         self.is_dropped = False
 
     def __repr__(self) -> str:
@@ -89,7 +89,7 @@ class Timetable:
         self._heap: list[tuple[float, int, TimedCheck]] = []
         self._order = count()
         self._ready: dict[str, deque[TimedCheck]] = {}
-        """Due probes by origin. Origins take turns, so that slow targets of one delay no other."""
+        """Due probes by origin, served round-robin so that one slow origin cannot delay others."""
         self._running: Counter[str] = Counter()
 
     def __len__(self) -> int:
@@ -158,13 +158,13 @@ class Timetable:
         if check.kind == model_pb2.CHECK_KIND_TTL:
             grace_ms = limits.CHECK_TAKEOVER_MS if inherited else 0
             return max(interval_ms, grace_ms) + limits.CHECK_TTL_SLACK_MS
-        # Every probe leaves an output.
+        # Every probe sets an output, so a critical check without one was never probed.
         is_new = not inherited or (check.state == _CRITICAL and not check.output)
         return self._random() * (_FIRST_PROBE_MS if is_new else interval_ms)
 
     def _set_due(self, timed: TimedCheck, due_ms: float) -> None:
         timed.due_ms = due_ms
-        # A later time needs no new item: the old one is pushed again when it comes up.
+        # A later time needs no new item: `tick` requeues the old one when it pops it.
         if timed.queued_ms is None or due_ms < timed.queued_ms:
             timed.queued_ms = due_ms
             heapq.heappush(self._heap, (due_ms, next(self._order), timed))
@@ -222,7 +222,7 @@ class Timetable:
     def on_probed(
         self, timed: TimedCheck, result: CheckResult | None, now_ms: float
     ) -> CheckChange | None:
-        """End a probe; return the change to log, if any. None is a probe that proved nothing."""
+        """End a probe; return the change to log, if any. `result` is None if inconclusive."""
         check = timed.check
         self._running[check.origin] -= 1
         if not self._running[check.origin]:
@@ -248,7 +248,7 @@ class Timetable:
         """Restart the timer of a committed TTL check; return whether to log the result."""
         timed = self._shards.get(shard_of(*place[0]), {}).get(place, {}).get(check.id)
         if timed is None:
-            # The shard is still being taken over, which will start the timer.
+            # The shard's takeover is still pending, and will start the timer.
             return result.state != check.state
         self._set_due(timed, now_ms + check.interval_ms + limits.CHECK_TTL_SLACK_MS)
         return _is_worth_logging(timed, result, now_ms)
@@ -259,7 +259,7 @@ def _is_valid(queued_ms: float, timed: TimedCheck) -> bool:
 
 
 def _is_worth_logging(timed: TimedCheck, result: CheckResult, now_ms: float) -> bool:
-    """Whether the state changed, or the output did and the check has allowance left for that."""
+    """Whether the state changed, or the output changed within its rate limit (uses a token)."""
     if result.state != timed.check.state:
         return True
     full_ms = max(timed.output_ms, now_ms) + limits.CHECK_OUTPUT_EVERY_MS
