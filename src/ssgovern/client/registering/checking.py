@@ -1,4 +1,4 @@
-"""The client's part in health checks: validating them, trying them on a node, and reporting."""
+"""The client's part in health checks: local validation, validation by a node, and reporting."""
 
 from __future__ import annotations
 
@@ -66,10 +66,10 @@ def _address_of(instance: Instance) -> Address:
 async def refused_checks(
     session: ClientSession, wanted: Sequence[tuple[ServiceKey, Instance]], deadline: float
 ) -> dict[int, SsGovernError]:
-    """Try the instances' checks on a node; return the errors by index in `wanted`.
+    """Have a node validate the instances' checks; return the errors by index in `wanted`.
 
-    A registration alone is not enough: a node of an older release would ignore its checks, and a
-    node does not resolve host names while it registers.
+    This needs a separate request: an older node would silently ignore checks in a registration, and
+    no node resolves host names during a registration.
     """
     errors: dict[int, SsGovernError] = {}
     accepted: set[tuple[str, ...]] = set()

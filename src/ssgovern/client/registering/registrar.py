@@ -44,7 +44,7 @@ RenewLocally = Callable[[ServiceKey, native_pb2.RenewRequest], native_pb2.RenewR
 """Renews leases in this process if it is the primary of the key's shard; otherwise returns None."""
 
 AdmitChecks = Callable[[model_pb2.Instance, str], Awaitable[None]]
-"""Validates an instance's checks and records in them the address of the client that sent them."""
+"""Validates an instance's checks and sets their origin to the given client address."""
 
 
 class PrimaryCaller(Protocol):
@@ -209,7 +209,7 @@ class Registrar:
         """Set the result of a TTL check and restart its timer; return the instance.
 
         Raises NotFoundError for an unknown instance or check, and InvalidArgumentError for a check
-        of another kind. If only the output changes, and does so often, it is stored later.
+        of another kind. Output-only changes are rate-limited, so some are not stored.
         """
         request = report_request(key, instance_id, check_id, state, output)
         return await self._call(key, MessageType.CAPABILITY, request, model_pb2.Instance)
