@@ -70,7 +70,7 @@ class CheckedInstance(StoredInstance):
 
 
 def with_definitions(entry: StoredInstance, definitions: bytes) -> StoredInstance:
-    """Return an instance with the definitions of its checks, if it has any."""
+    """Return a copy of `entry` with check definitions attached; `entry` if there are none."""
     if not definitions:
         return entry
     checked = CheckedInstance(

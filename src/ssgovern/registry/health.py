@@ -1,7 +1,7 @@
 """How the results of an instance's checks decide its health. Pure.
 
-`unhealthy` has two causes: the last owner is gone, or a check is critical. `failing` is set if only
-the second holds. A check's headers, body and origin are kept apart from the instance, in its
+`unhealthy` has two causes: the last owner is gone, or a check is critical. `failing` is set if a
+check is the only cause. A check's headers, body and origin are stored outside the instance, in its
 *definitions*, so that subscribers never receive them.
 """
 

@@ -420,7 +420,7 @@ class ShardState(Topics[Service]):
         """Recompute an instance from its owners' registrations (oldest first) and return it.
 
         If subscribers would see no difference, bytes and revision are kept, unless `always` is set.
-        The checks get their results from `results`, by default from `old`.
+        Check results are copied from `results` if given, otherwise from `old`.
         """
         visible = visible_owner(owners)
         document = own_document(visible)
@@ -478,7 +478,7 @@ class ShardState(Topics[Service]):
             service.decisions[entry.id] = decision._replace(left_ms=time_ms)
 
     def _index_checks(self, named: StoredInstance, now: StoredInstance | None) -> None:
-        """Update `checked` for the id of `named`, which is now stored as `now`."""
+        """Update `checked` and `rechecked` after `named` was replaced by `now` (None: removed)."""
         place = named.key, named.id
         if now is not None and now.definitions:
             self.checked[place] = now
@@ -625,7 +625,7 @@ class ShardState(Topics[Service]):
 def _with_checks(
     entry: StoredInstance, old: StoredInstance | None, revision: int, time_ms: int
 ) -> StoredInstance:
-    """Return a new registration with the results of the checks that it shares with `old`."""
+    """Split off a new registration's check definitions, and carry over results from `old`."""
     document = model_pb2.Instance.FromString(entry.encoded)
     definitions = split_definitions(document)
     before = model_pb2.Instance.FromString(b"" if old is None else old.encoded)
