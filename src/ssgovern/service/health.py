@@ -1,8 +1,8 @@
 """Validates the checks of a registration, and decides which addresses a check may probe. Pure.
 
 Invariant: a node connects only to the address from which the check was registered (its origin), or
-to a network or host name that the configuration allows. A name is judged by the addresses that it
-resolves to, at every probe.
+to a network or host name that the configuration allows. Any other name is resolved at every
+probe, and its addresses are checked.
 """
 
 from __future__ import annotations
@@ -40,10 +40,10 @@ class CheckRunner(Protocol):
         """Stop running a shard's checks."""
 
     def follow(self, state: ShardState) -> None:
-        """Handle the changes of the instances in `state.rechecked`."""
+        """Reschedule the checks of the changed instances listed in `state.rechecked`."""
 
     async def admit(self, instance: model_pb2.Instance, origin: str) -> None:
-        """Prepare a client's checks for forwarding, as `admit_checks` does; also resolve names."""
+        """Run `admit_checks` before forwarding, and also resolve and check the host names."""
 
 
 class TargetPolicy:
@@ -100,7 +100,7 @@ class TargetPolicy:
 
 
 def literal_addresses(host: str) -> list[str]:
-    """Return a host's addresses if they are known without a lookup; otherwise none."""
+    """Return the addresses of an IP literal or `localhost`; empty if a lookup is needed."""
     if folded(host) == "localhost":
         return [str(each) for each in _THIS_MACHINE]
     return [] if address_in(host) is None else [host]

@@ -1,8 +1,8 @@
 """Removes persistent instances that have been unhealthy for a configured time.
 
 A persistent instance outlives its process, marked unhealthy, and would otherwise stay for ever. The
-time is the instance's own `remove_after_ms`, or else that of the node's configuration. An instance
-that only fails a check is removed by its own `remove_after_ms` alone.
+time is the instance's `remove_after_ms`, or else the node's configured retention. An instance that
+is unhealthy only because of a check is removed only if it sets `remove_after_ms`.
 
 Invariants: removal is conditional on the revision, so an instance that came back stays; only a
 shard's primary removes, and only a bounded number per pass.
