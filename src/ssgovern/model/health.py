@@ -25,7 +25,7 @@ _FRAMING_HEADERS = ("connection", "content-length", "transfer-encoding")
 
 
 class CheckKind(IntEnum):
-    """How a check finds its result."""
+    """How a check gets its result."""
 
     TTL = 0
     HTTP = 1
@@ -162,7 +162,7 @@ class ProbeTarget(NamedTuple):
 
 
 def full_target(kind: int, target: str, instance: Address) -> str:
-    """Complete a target that names no address with the address of its instance."""
+    """Prefix a target with its instance's address, unless the target has an address."""
     if kind == CheckKind.TTL or target[:1] not in ("", "/"):
         return target
     return f"http://{instance}{target}" if kind == CheckKind.HTTP else f"{instance}{target}"
@@ -273,7 +273,7 @@ def bounded_output(output: str) -> str:
 
 
 def why_checks_wait() -> UnsupportedTypeError:
-    """Return the error for a registration with checks while some node is of an older release."""
+    """Return the error that rejects checks while some node still runs an older release."""
     return UnsupportedTypeError(
         "not every node of the cluster supports checks yet: upgrade all nodes, or register "
         "without checks"
