@@ -646,14 +646,14 @@ CHECK_STREAK_MAX = 100
 """The most consecutive results that a check may require before its state changes."""
 CHECK_OUTPUT_EVERY_MS = 60_000
 CHECK_OUTPUT_BURST = 5
-"""A check whose output changes but not its state is logged at this rate, after such a burst."""
+"""Output-only changes logged in a burst; after that, one per `CHECK_OUTPUT_EVERY_MS`."""
 CHECK_TAKEOVER_MS = 35_000
-"""The least time that a new primary waits for a report, since clients must find it first."""
+"""Minimum wait of a new primary for a TTL report, since clients must first find the primary."""
 CHECK_TTL_SLACK_MS = 400
 """Added to a time to live, so that a report that has arrived is read before the check expires."""
 CHECK_PROBES_MAX = 256
 CHECK_PROBES_PER_ORIGIN_MAX = 64
-"""Concurrent probes of one node, in all and for one registering address. Further ones wait."""
+"""Concurrent probes per node: in total, and per registering address. Further probes wait."""
 CHECKS_PER_TICK_MAX = 2_000
 """Due checks that one tick handles. Further ones wait for the next."""
 
@@ -664,9 +664,9 @@ FOREIGN_PARAMETERS_MAX = 256
 FOREIGN_JSON_DEPTH_MAX = 32
 FOREIGN_TICKET_CHARS_MAX = 512
 FOREIGN_FOLLOWED_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
-"""Services and groups that one node copies. Beyond it, the least recently read is dropped."""
+"""Services and groups that one node copies. At the limit, the longest unused one is dropped."""
 FOREIGN_GROUPS_MAX = 256
-"""Whole groups among them. Each costs a subscription on every node."""
+"""Whole groups that one node copies. Each costs a subscription on every node."""
 FOREIGN_UNUSED_MS = 240_000
 """How long a copy is kept without a read."""
 FOREIGN_LOAD_MS = 4_000
@@ -682,7 +682,7 @@ CONSUL_WAIT_MS_MAX = 600_000
 CONSUL_LAG_MS = 250
 """How long a request waits for this node's copy to show a change made through another node."""
 CONSUL_PAUSE_MS = 100
-"""Pause of a waiting query of all services after a change that left its response as it was."""
+"""Pause of a blocking query on all services after a change that did not affect its response."""
 CONSUL_RENDERED_MAX = 16
 """Encoded responses, for different queries, that are kept per service or list."""
 CONSUL_ENTRIES_CACHED = 8_192
@@ -695,13 +695,13 @@ CONSUL_KEY_CHANGES_KEPT = 4_096
 """Recently changed keys. A blocking query with an older index is answered at once."""
 CONSUL_WOKEN_AT_ONCE_MAX = 8
 CONSUL_HEAD_START_MS = 15
-"""If more queries wait for one key, the first gets this much time to answer for the others."""
+"""If over `CONSUL_WOKEN_AT_ONCE_MAX` queries wait for a key, one wakes this early to answer all."""
 CONSUL_LISTING_BYTES_MAX = 64 << 20
 """Total size of the values in one recursive read."""
 CONSUL_ATTEMPTS_MAX = 64
-"""Attempts of a write or a read that other writers keep overtaking."""
+"""Attempts of a write or a read that keeps conflicting with concurrent writes."""
 CONSUL_SWEEP_MS = 1_000
-"""Interval at which locks are checked for ended sessions, besides when a session ends."""
+"""How often locks are checked for ended sessions. A session's end also triggers a check."""
 
 # --- Nacos -------------------------------------------------------------------------------------
 
@@ -729,10 +729,10 @@ NACOS_BATCH_MAX = 1_000
 NACOS_HELD_MAX = 10_000
 """Instances of one connection."""
 NACOS_SUBSCRIPTIONS_MAX = 10_000
-"""Subscribed services of one connection, and separately its items or those of one long poll."""
+"""Applies separately to a connection's services, its items, and the items of one long poll."""
 NACOS_RENDERINGS_MAX = 8
 """Encoded variants of one service's list that a node keeps."""
 NACOS_PAGE_MAX = 500
 """Items or versions on one page."""
 NACOS_PAGE_BYTES_MAX = 32 << 20
-"""The contents on one page of items."""
+"""Total content size of one page of items."""
