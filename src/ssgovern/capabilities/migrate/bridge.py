@@ -25,7 +25,7 @@ from ssgovern.runtime.tasks import TaskGroup
 
 
 class BridgeDirection(NamedTuple):
-    """The copies of `source` in `target`."""
+    """One direction of a bridge: instances are copied from `source` to `target`."""
 
     source: RegistrySide
     target: RegistrySide
@@ -33,7 +33,7 @@ class BridgeDirection(NamedTuple):
 
 
 def is_outage(error: Exception) -> bool:
-    """Whether an error concerns a whole registry and may end by itself."""
+    """Whether an error affects a whole registry and may be temporary."""
     if isinstance(error, SsGovernError):
         return error.retry is not Retry.NEVER
     return isinstance(error, OldRegistryDownError)
@@ -67,7 +67,7 @@ class Bridge:
     async def step(self, *, must_read: bool = False, is_first: bool = False) -> None:
         """Compare both registries once and apply the difference.
 
-        A failed read is raised with `must_read`, and with `is_first` unless it is an outage.
+        `must_read` raises every read error; `is_first` raises read errors other than outages.
         """
         lists = await self._read_both(must_read=must_read, is_first=is_first)
         now_s = asyncio.get_running_loop().time()
@@ -78,7 +78,7 @@ class Bridge:
                 tasks.create_task(self._apply(each, changes))
 
     async def remove_copies(self) -> None:
-        """Remove the copies from the targets. The sources need not answer."""
+        """Remove the copies from the targets. This works even if the sources are down."""
         for each in self._directions:
             listed = await each.target.read(self._wanted)
             changes = each.mirror.plan([], listed, asyncio.get_running_loop().time())
@@ -104,7 +104,7 @@ class Bridge:
         while True:
             has_copies = bool(direction.mirror.copies)
             await self.renew(direction)
-            # After a restart, the copies are found by the first read and may be about to expire.
+            # Poll quickly at first: copies found after a restart may be about to expire.
             await asyncio.sleep(every_s if has_copies else min(every_s, 0.2))
 
     async def _read_both(

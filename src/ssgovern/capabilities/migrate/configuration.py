@@ -17,7 +17,7 @@ from ssgovern.errors import (
 
 _TEXT = "text"
 _ADOPTED = "ssg-adopted"
-"""A label that makes an adopted version differ from its predecessor, so that it is published."""
+"""A label that forces a new version on adoption, although the content is unchanged."""
 
 
 class ItemCopier:
@@ -40,7 +40,7 @@ class ItemCopier:
         self._progress = progress
         self._is_dry = is_dry
         self._settled: dict[tuple[str, str], tuple[str, int]] = {}
-        """The old checksum and our version for which each item was last handled."""
+        """By item, the old registry's checksum and our version number when it was last handled."""
 
     async def step(self) -> None:
         """Compare both sides once, and publish the items that may be copied."""
@@ -86,7 +86,7 @@ class ItemCopier:
     async def _copy(self, old: OldItem, listed: ConfigItem | None) -> None:
         ours = await self._newest(old) if listed is None else listed.version
         if ours is not None and ours.secret and not ours.deleted:
-            # A list hides the checksum of a secret.
+            # Listings omit a secret's checksum, so read the item itself.
             ours = await self._ours.get(old.name, group=old.group)
         on_trial = bool(listed and listed.trial) or bool(ours and ours.audience)
         step = step_for(old, ours, self._origin, on_trial=on_trial)
@@ -109,7 +109,7 @@ class ItemCopier:
             self._progress.item("add" if ours is None else "change", old.group, old.name, detail)
 
     async def _newest(self, old: OldItem) -> ConfigVersion | None:
-        """Return the newest version of an unlisted item, which may be its deletion."""
+        """Return the newest version of an item missing from our listing; it may be a deletion."""
         try:
             return next(iter(await self._ours.history(old.name, group=old.group)), None)
         except NotFoundError:
@@ -141,5 +141,5 @@ class ItemCopier:
             is_parsed_here = ours is not None and ours.type != _TEXT
             if is_parsed_here or not error.message.startswith("not valid"):
                 raise
-            # The old registry accepts any syntax, and its clients must find the item.
+            # Fall back to text: the old registry accepts any syntax, and clients need the item.
             return await publish_as(_TEXT)

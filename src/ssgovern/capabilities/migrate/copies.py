@@ -1,7 +1,7 @@
 """Originals, and the copies that a bridge makes of them in another registry. Pure.
 
 Invariant: a copy's id differs from its original's. An instance that moves to the other registry
-therefore neither replaces nor joins its own copy, and inherits no operator's decision from it.
+therefore neither replaces nor joins its own copy, and inherits no operator override from it.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from typing import NamedTuple
 from ssgovern.model import Instance
 
 ORIGIN = "ssg-origin"
-"""The metadata key that marks a copy. All three keys are valid in every registry."""
+"""The metadata key that marks a copy. All keys in `MARKS` are valid in every registry."""
 ORIGINAL_ID = "ssg-id"
 DIGEST = "ssg-digest"
-"""A hash of the original. Registries store copies with losses, so fields cannot be compared."""
+"""Holds the original's hash. Registries store copies lossily, so fields cannot be compared."""
 MARKS = (ORIGIN, ORIGINAL_ID, DIGEST)
 
 _ID_CHARS_MAX = 120
 _UNSAFE_IN_ID = re.compile(r"[^A-Za-z0-9.]")
 _COPY_ID = re.compile(r"copy-.*-[0-9]+-[0-9a-f]{12}")
 _UNKNOWN_ORIGIN = "?"
-"""The origin of a copy whose marks an operator has removed. Its id still shows that it is one."""
+"""The origin of a copy that is recognized only by its id, because an operator removed its marks."""
 
 
 class ServiceAddress(NamedTuple):
@@ -66,7 +66,7 @@ class SideInstance:
 
 
 def copy_of(original: SideInstance, origin: str) -> SideInstance:
-    """Return the copy of an original. Every bridge makes the same one."""
+    """Return the copy of an original. It is deterministic, so all bridges agree."""
     old = original.instance
     metadata = {key: value for key, value in old.metadata.items() if key not in MARKS}
     state = [old.id, old.weight, old.status, old.healthy, old.enabled, old.zone, old.version]
@@ -88,7 +88,7 @@ def copy_of(original: SideInstance, origin: str) -> SideInstance:
 
 
 def own_copy(listed: SideInstance, origin: str) -> SideInstance | None:
-    """Return an instance if it is a copy from `origin`, with that mark even if it has lost it."""
+    """Return the instance if it is a copy from `origin`, restoring a lost origin mark."""
     instance = listed.instance
     if listed.origin == _UNKNOWN_ORIGIN and instance.id == _copy_id(listed.key, origin):
         marks = {ORIGIN: origin, DIGEST: ""}
@@ -102,7 +102,7 @@ def _copy_id(key: ServiceAddress, origin: str) -> str:
 
 
 def metadata_for_export(instance: Instance) -> dict[str, str]:
-    """Return the metadata, with the zone and version that other registries keep there."""
+    """Return the metadata plus zone and version, which other registries store as metadata."""
     fields = {"zone": instance.zone, "version": instance.version}
     return {key: value for key, value in fields.items() if value} | dict(instance.metadata)
 

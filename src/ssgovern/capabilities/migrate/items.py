@@ -26,7 +26,7 @@ class OldItem:
 
     @property
     def checksum(self) -> str:
-        """The hash that our versions carry."""
+        """The content's SHA-256, comparable with `ConfigVersion.checksum`."""
         return hashlib.sha256(self.content).hexdigest()
 
 
@@ -37,7 +37,7 @@ class ItemStep(Enum):
     CREATE = "create"
     UPDATE = "update"
     ADOPT = "adopt"
-    """Both sides are equal again: mark our version as a copy, so that later changes travel."""
+    """Both sides are equal again: mark our version as a copy, so that later changes are copied."""
     CONFLICT = "conflict"
 
 

@@ -1,4 +1,4 @@
-"""Decides which copies one registry, the target, should hold of another, the source.
+"""Decides which instances of a source registry should have copies in a target registry.
 
 Pure: two lists and the time come in, changes go out. A bridge has one mirror for each direction.
 
@@ -40,7 +40,7 @@ class TargetTraits(NamedTuple):
     """How a registry behaves as a target."""
 
     lag_s: float = 0.0
-    """How long its list may lack a change."""
+    """How long a write may take to appear in its list."""
     one_per_address: bool = False
     """Whether a registration replaces the service's instance at the same address."""
 
@@ -62,10 +62,10 @@ class Mirror:
         self.copies: dict[ServiceAddress, SideInstance] = {}
         """The copies to keep alive."""
         self.held = 0
-        """The number of copies that stay although the source no longer lists their originals."""
+        """The number of copies kept although the source no longer lists their originals."""
         self._written: dict[ServiceAddress, _Written] = {}
         self._held_until_s: dict[ServiceAddress, float] = {}
-        """Copies whose originals may still have to register again after an outage of the source."""
+        """Until when each copy is kept, so that its original can re-register after an outage."""
 
     def __repr__(self) -> str:
         return f"<Mirror {self.origin} copies={len(self.copies)} held={self.held}>"
@@ -138,7 +138,7 @@ class Mirror:
             return {each.key for each in target if each.origin != self.origin}
         occupied = set()
         for each in target:
-            # An instance that moved away may leave a dead registration behind, for ever in Consul.
+            # Ignore the dead registration of an instance that moved away: Consul never removes it.
             living = originals.get(each.key) or self.copies.get(each.key)
             is_leftover = not each.instance.healthy and living and living.instance.healthy
             if not each.origin and not is_leftover:
@@ -165,7 +165,7 @@ class Mirror:
 
 
 def _best_by_address(originals: Iterable[SideInstance]) -> dict[ServiceAddress, SideInstance]:
-    """Choose one original for each address: a restarted process may have left an older one."""
+    """Choose one original for each address: a restart may have left a stale registration."""
     ranked = sorted(
         originals,
         key=lambda it: (it.key, it.instance.available, it.instance.healthy, it.instance.id),

@@ -17,7 +17,7 @@ _PROBLEMS_MAX = 10_000
 
 
 class BridgeProgress:
-    """One line for each change. A problem is printed when it begins, and not again."""
+    """One line for each change. A problem is printed only once, when it begins."""
 
     def __init__(self, *, as_json: bool, with_time: bool) -> None:
         self._as_json = as_json
@@ -27,7 +27,7 @@ class BridgeProgress:
 
     @property
     def problems(self) -> int:
-        """The number of problems that have not ended."""
+        """The number of unresolved problems."""
         return len(self._problems)
 
     def instance(self, target: str, change: CopyChange, why_removed: str = "") -> None:

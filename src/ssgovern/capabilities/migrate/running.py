@@ -35,7 +35,7 @@ from ssgovern.runtime.tasks import TaskGroup
 
 _RENEWAL_S_MAX = 15.0
 _ITEM_INTERVALS = 3
-"""Configuration is read with its content, and therefore only every few intervals."""
+"""Intervals between configuration reads, which are costly because they fetch all content."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +59,7 @@ class BridgeOptions:
 
 @dataclass(frozen=True, slots=True)
 class OldEnd:
-    """The connection to the old registry, and the name under which its copies are marked."""
+    """The connection to the old registry, and the origin that marks copies made from it."""
 
     http: OldRegistryHttp
     origin: str
@@ -181,7 +181,7 @@ async def _repeat(step: Callable[[], Awaitable[None]], pause_s: float) -> NoRetu
 
 
 def _fail(error: OldRegistryError, *, as_json: bool) -> int:
-    """Print an error of the old registry, for which the usual advice would be wrong."""
+    """Print an error of the old registry, without the CLI's usual advice about ss-govern."""
     is_down = isinstance(error, OldRegistryDownError)
     if as_json:
         code = "UNAVAILABLE" if is_down else "PEER_REFUSED"

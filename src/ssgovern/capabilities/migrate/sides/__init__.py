@@ -1,1 +1,1 @@
-"""The registries between which a bridge copies. Each module alone knows its registry's words."""
+"""One adapter for each registry. Registry-specific details stay inside its module."""

@@ -1,7 +1,7 @@
 """A Consul agent as one side of a bridge. Names and fields map as on our own Consul port.
 
 Copies are services of that agent. One TTL check is their lease; a second check, which is always
-critical, exists while the original takes no traffic.
+critical, exists while the original must receive no traffic.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ class ConsulSide:
         return await lost_among(copies, self._pass)
 
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
-        """Read the KV store. Only the keys below each pattern's plain start are fetched."""
+        """Read the KV store. Only keys under each pattern's literal prefix are fetched."""
         found: dict[str, OldItem] = {}
         for pattern in wanted.patterns:
             prefix = _PLAIN_PREFIX.findall(pattern)[0]
@@ -135,7 +135,7 @@ class ConsulSide:
 
 
 def read_consul(service: str, entries: object, own_node: str) -> list[SideInstance]:
-    """Return a service's instances, without the copies that only another agent can change."""
+    """Return a service's instances, except copies on other agents, which we cannot change."""
     found = []
     for entry in objects_in(entries, "health entries"):
         node = object_in(entry.get("Node"), "node")
@@ -195,7 +195,7 @@ def consul_definition(copy: SideInstance, ttl_s: int) -> dict[str, Any]:
 
 
 def _meta(metadata: Mapping[str, str]) -> dict[str, str]:
-    """Return the pairs that Consul accepts, the marks first."""
+    """Return the metadata that Consul accepts. If there is too much, the marks take priority."""
     keys = sorted(metadata, key=lambda key: (key not in MARKS, key))
     pairs = [(_NOT_IN_KEY.sub("_", key), metadata[key]) for key in keys]
     allowed = [
@@ -203,7 +203,7 @@ def _meta(metadata: Mapping[str, str]) -> dict[str, str]:
         for key, value in pairs
         if not key.startswith("consul-") and len(value.encode()) <= _META_VALUE_BYTES_MAX
     ]
-    # Reversed, so that a key that only resembles a mark cannot replace it.
+    # Reversed, so that a mark wins if sanitizing gives another key the same name.
     return dict(reversed(allowed[:_META_PAIRS_MAX]))
 
 

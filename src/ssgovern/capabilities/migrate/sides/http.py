@@ -48,7 +48,7 @@ class OldServer:
 
 
 def parse_servers(urls: str, default_port: int, default_path: str) -> list[OldServer]:
-    """Parse URLs separated by commas. Raises ValueError, whose text never quotes them."""
+    """Parse URLs separated by commas. Raises ValueError, whose message never quotes a URL."""
     servers = []
     for url in map(str.strip, urls.split(",")):
         try:
@@ -69,7 +69,7 @@ def parse_servers(urls: str, default_port: int, default_path: str) -> list[OldSe
 
 
 class OldAnswer(NamedTuple):
-    """A response, and the request as it may be shown."""
+    """A response, and a description of its request that is safe to print."""
 
     status: int
     body: bytes
@@ -129,7 +129,7 @@ class OldRegistryHttp:
         if 200 <= answer.status < 300:
             return answer
         text = answer.body[: 64 * _EXCERPT_CHARS].decode(errors="replace")
-        # Masking a secret would reveal one that is a common word, so the whole text is dropped.
+        # Drop the whole text: masking would reveal a secret that is a common word.
         is_shown = not text.lstrip().startswith("<") and not self._has_secret(text)
         excerpt = " ".join(text.split())[:_EXCERPT_CHARS] if is_shown else ""
         message = f"{self._title} answered {answer.status} to {answer.request}"
@@ -138,7 +138,7 @@ class OldRegistryHttp:
             message += "; give credentials with enough rights, for example with --credentials-file"
         elif answer.status in (404, 405, 410) or 300 <= answer.status < 400:
             message += "; check the URL, with its scheme and path, and the kind of registry"
-        # A failed read is an outage, but registries also answer 500 to one instance they dislike.
+        # Only reads indicate an outage: registries also answer 500 to writes of a bad instance.
         is_outage = answer.request.startswith("GET") and answer.status in (429, *range(500, 600))
         raise (OldRegistryDownError if is_outage else OldRegistryError)(message)
 

@@ -84,7 +84,7 @@ class NacosSide:
         self._token = ""
         self._logging_in = asyncio.Lock()
         self._known: dict[_NacosPlace, None] = {}
-        """The instances seen so far. Lists omit a disabled one, which must be read by itself."""
+        """The instances seen so far. Lists omit disabled ones, so those are read individually."""
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List every wanted service, and look up the known instances that the lists omit."""
@@ -107,18 +107,18 @@ class NacosSide:
         form = self._names(place) | nacos_fields(copy, self._ttl_ms)
         self._http.checked(await self._send("POST", _INSTANCE, form=form))
         if previous is not None and previous.digest == copy.digest and previous.instance.healthy:
-            # Only an update undoes an operator's change, but it would outlast the copy and apply to
-            # an original that moves back to this address.
+            # Undoing the operator's change needs an update, which Nacos would keep after the copy
+            # is gone and apply to an original that moves back to this address.
             raise OldRegistryError("an operator has changed this copy in Nacos; undo that there")
         return True
 
     async def remove(self, copy: SideInstance) -> None:
-        """Deregister a copy, unless an original has its address: then the copy expires."""
+        """Deregister a copy. If an original has its address, leave the copy to expire."""
         if not await self._is_taken(copy):
             await self._deregister(copy)
 
     async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
-        """Send beats without a body, which cannot register or change an instance."""
+        """Send heartbeats. They have no body, so they cannot register or change an instance."""
 
         async def beat(copy: SideInstance) -> bool:
             answer = await self._send("PUT", f"{_INSTANCE}/beat", self._names(_place(copy)))
@@ -154,7 +154,7 @@ class NacosSide:
             if not isinstance(more, list):
                 break
             rows += more
-            # Some versions count only the rows of the page, so a full first page proves nothing.
+            # Some versions report the page's size as the total, so trust only a larger total.
             total = number_in(page.get(total_key), 0)
             if len(more) < _PAGE_SIZE or _PAGE_SIZE < total <= len(rows):
                 return rows

@@ -1,7 +1,7 @@
 """ss-govern as one side of a bridge.
 
 Copies are held by leases instead of the client's session, which would end with the bridge. A
-lease's secret follows from the origin and the service, so a restarted or a second bridge owns the
+lease's secret is derived from the origin and the service, so a restarted or second bridge owns the
 same copies. The secret proves nothing: nodes check the bridge's right to the service.
 """
 
@@ -41,7 +41,7 @@ class OurSide:
         self._group = group
         self._ttl_ms = round(ttl_s * 1000)
         self._unchanged: dict[ServiceSummary, list[SideInstance]] = {}
-        """The last list of each service. A summary includes the service's revision."""
+        """Cached lists by summary. The summary has the revision, so a change misses the cache."""
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """List the services, and read the ones that changed."""
@@ -60,28 +60,28 @@ class OurSide:
         return [each for found in self._unchanged.values() for each in found]
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
-        """Register a copy. The digest is written last, so an interrupted change is repeated."""
+        """Register a copy. The digest is written last, so an interrupted write is retried."""
         wanted = copy.instance
         status = wanted.status if wanted.healthy else Status.DOWN
         instance = checked(replace(wanted, status=status, healthy=True, enabled=True))
         key, lease = self._key(copy), self._lease(copy)
         target = InstanceRef(key, instance.id, lease)
         if not wanted.enabled and (previous is None or previous.instance.enabled):
-            # Only an existing instance can be taken out of service, and it must get no traffic.
+            # It must exist to be taken out of service; STOPPING keeps traffic away until then.
             metadata = {**instance.metadata, DIGEST: ""}
             await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
             await self._registrar.update(target, native_pb2.InstanceChange(out_of_service=True))
         before = (await self._register(copy, instance)).before
-        # An operator's decision would hide the new registration, perhaps also its digest.
+        # Reset operator overrides, which would hide the new values and perhaps the digest.
         if before.HasField("own") or (before.out_of_service and wanted.enabled):
             change = native_pb2.InstanceChange(out_of_service=not wanted.enabled, reset=True)
             await self._registrar.update(target, change)
         return True
 
     async def remove(self, copy: SideInstance) -> None:
-        """Remove a copy as its owner, which cannot affect another owner's instance."""
+        """Deregister a copy using its own lease, so other owners' registrations are untouched."""
         target = InstanceRef(self._key(copy), copy.instance.id, self._lease(copy))
-        # A client has registered an instance with a copy's mark, and keeps it alive itself.
+        # NotOwnerError means that another client owns an instance that is marked as a copy.
         with suppress(NotOwnerError):
             await self._registrar.deregister(target)
 

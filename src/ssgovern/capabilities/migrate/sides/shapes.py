@@ -13,7 +13,7 @@ from ssgovern import limits
 from ssgovern.capabilities.migrate.sides.side import OldRegistryError
 
 OUR_WEIGHT_OF_ONE = 100.0
-"""Our weight for the weight 1 of Nacos, Consul and Spring."""
+"""Our equivalent of weight 1 in Nacos, Consul and Spring."""
 
 
 def unexpected(what: str) -> OldRegistryError:
@@ -59,5 +59,5 @@ def number_in(value: object, default: float) -> float:
 
 
 def weight_in(value: object) -> float:
-    """Return our weight for a weight whose default is 1."""
+    """Convert a weight from a scale whose default is 1 to our scale."""
     return min(round(number_in(value, 1.0) * OUR_WEIGHT_OF_ONE, 6), limits.WEIGHT_MAX)

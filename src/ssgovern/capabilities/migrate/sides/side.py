@@ -33,7 +33,7 @@ FAILURES = (OldRegistryError, SsGovernError)
 
 @dataclass(frozen=True, slots=True)
 class NameFilter:
-    """Shell patterns, compared without case because Eureka ignores it."""
+    """Shell patterns, matched case-insensitively because Eureka ignores case."""
 
     patterns: tuple[str, ...] = ("*",)
     skipped: tuple[str, ...] = ()
@@ -54,7 +54,7 @@ class RegistrySide(Protocol):
     traits: TargetTraits
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
-        """Return all instances of the wanted services, or raise; never a part of them."""
+        """Return all instances of the wanted services, or raise; never a partial list."""
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Create or replace a copy; return False if an original has taken its place."""
@@ -70,11 +70,11 @@ class OldItemSource(Protocol):
     """A registry that also stores configuration."""
 
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
-        """Return the items whose names in the old registry are wanted."""
+        """Return the items that match `wanted` by their name in the old registry."""
 
 
 async def for_each(items: Iterable[T], call: Callable[[T], Awaitable[R]]) -> list[R]:
-    """Call a function for a few items at once; return the results in the order of the items.
+    """Call a function for each item, a few at a time; return the results in item order.
 
     The first failure is raised after the running calls have ended, and no further call starts.
     """
@@ -102,7 +102,7 @@ async def for_each(items: Iterable[T], call: Callable[[T], Awaitable[R]]) -> lis
 async def lost_among(
     copies: Sequence[SideInstance], renew: Callable[[SideInstance], Awaitable[bool]]
 ) -> list[SideInstance]:
-    """Renew copies one by one. A refusal is raised last, so that it expires no other copy."""
+    """Renew each copy; return the lost ones. A rejection is raised only after all were tried."""
     refusals: list[OldRegistryError] = []
 
     async def is_lost(copy: SideInstance) -> bool:
