@@ -340,14 +340,19 @@ def test_odd_requests(tmp_path: Path) -> None:
             return {name: value(depth - 1) for name in rng.sample(FIELDS.split(), 2)}
         return rng.choice(["web", "web", "", "10s", "\x00", -1, 1 << 70, 1.5, None, True, [[]]])
 
+    async def send(http: httpx.AsyncClient, request: httpx.Request) -> None:
+        assert "internal error" not in (await http.send(request)).text, (request, request.content)
+
     async def body(served: Served) -> None:
         http = served.http["consul"]
         await put(http, "agent/service/register", WEB | {"Check": {"TTL": "1h"}})
-        for path in PATHS.split() * 12:
-            query = {name: str(value(0)) for name in rng.sample(PARAMETERS.split(), 2)}
+        for path in PATHS.split():
             allowed = (await http.options(f"/v1/{path}")).headers.get("allow", "OPTIONS,GET")
-            method = rng.choice(allowed.split(",")[1:])
-            response = await http.request(method, f"/v1/{path}", params=query, json=value(2))
-            assert "internal error" not in response.text, (method, path, query)
+            # Concurrently, because each unknown ID waits in case the node's copy lags.
+            async with asyncio.TaskGroup() as tasks:
+                for method in rng.choices(allowed.split(",")[1:], k=8):
+                    query = {name: str(value(0)) for name in rng.sample(PARAMETERS.split(), 2)}
+                    request = http.build_request(method, f"/v1/{path}", params=query, json=value(2))
+                    tasks.create_task(send(http, request))
 
     with_protocols(tmp_path, "consul", body)
