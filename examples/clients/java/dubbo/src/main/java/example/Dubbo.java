@@ -29,6 +29,7 @@ public class Dubbo {
         ServiceConfig<Greeter> service = new ServiceConfig<>();
         service.setInterface(Greeter.class);
         service.setRef(name -> "hello " + name + " from port " + port);
+        service.setWarmup(0); // Otherwise a new provider gets few calls in its first ten minutes.
         dubbo.protocol(new ProtocolConfig("dubbo", port)).service(service).start().await();
     }
 
