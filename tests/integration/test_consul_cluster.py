@@ -81,6 +81,15 @@ async def follow_index(ports: Ports, path: str, contest: Contest) -> None:
         index = int(response.headers["x-consul-index"])
 
 
+async def destroy_and_read(ports: Ports, key: str) -> None:
+    """A session that one node has destroyed holds no lock at the next node."""
+    for _ in range(8):
+        session = await ports.session(LockDelay="0s")
+        assert (await ports.ask("PUT", f"kv/{key}?acquire={session}")).json()
+        await ports.ask("PUT", f"session/destroy/{session}")
+        assert "Session" not in (await ports.ask("GET", f"kv/{key}")).text
+
+
 @pytest.mark.timeout(180)
 def test_one_holder_across_nodes_and_a_failover(tmp_path: Path) -> None:
     """A lock never has two holders and no index falls, while the lock's primary is killed."""
@@ -93,6 +102,9 @@ def test_one_holder_across_nodes_and_a_failover(tmp_path: Path) -> None:
     async def program(ports: Ports, primary: int) -> None:
         service = {"Name": "web", "Port": 80, "Check": {"TTL": "10m"}}
         await ports.ask("PUT", "agent/service/register", json=service)
+        async with asyncio.TaskGroup() as tasks:
+            for name in "abcd":
+                tasks.create_task(destroy_and_read(ports, name))
         contest = Contest(ports)
         async with asyncio.TaskGroup() as tasks:
             for _ in range(4):

@@ -90,16 +90,19 @@ class KeyStore:
         """Read a key, first freeing it if its holder has ended."""
         for _ in range(limits.CONSUL_ATTEMPTS_MAX):
             found = await self._fetch(key)
-            if not await self._is_abandoned(key, found.state.session):
+            session = found.state.session
+            # Ask the primary: the copy may lack a destroy that another node has acknowledged.
+            if not self._may_free(key, session) or await self._sessions.find(session) is not None:
                 return found
             change = locks.decide_session_end(found.state, self._context.backend.runtime.wall_ms())
             await self._publish(_NOBODY, found, change)
         raise _too_busy(key)
 
     async def _is_abandoned(self, key: str, session: str) -> bool:
-        if not session or self._is_protected(key):
-            return False
-        return await self._sessions.has_ended(session)
+        return self._may_free(key, session) and await self._sessions.has_ended(session)
+
+    def _may_free(self, key: str, session: str) -> bool:
+        return bool(session) and not self._is_protected(key)
 
     def _is_protected(self, key: str) -> bool:
         return self._context.access.is_granted("config-approve", self.item_of(key))
