@@ -90,6 +90,14 @@ async def destroy_and_read(ports: Ports, key: str) -> None:
         assert "Session" not in (await ports.ask("GET", f"kv/{key}")).text
 
 
+async def register_and_deregister(ports: Ports, name: str) -> None:
+    """A service that one node has registered is deregistered by the next node."""
+    for number in range(8):
+        node = {"Node": f"{name}{number}", "Address": "127.0.0.2"}
+        await ports.ask("PUT", "catalog/register", json=node | {"Service": {"Service": name}})
+        await ports.ask("PUT", "catalog/deregister", json=node | {"ServiceID": name})
+
+
 @pytest.mark.timeout(180)
 def test_one_holder_across_nodes_and_a_failover(tmp_path: Path) -> None:
     """A lock never has two holders and no index falls, while the lock's primary is killed."""
@@ -105,6 +113,9 @@ def test_one_holder_across_nodes_and_a_failover(tmp_path: Path) -> None:
         async with asyncio.TaskGroup() as tasks:
             for name in "abcd":
                 tasks.create_task(destroy_and_read(ports, name))
+                tasks.create_task(register_and_deregister(ports, name))
+        while list((await ports.ask("GET", "catalog/services")).json()) != ["web"]:
+            await asyncio.sleep(0.05)
         contest = Contest(ports)
         async with asyncio.TaskGroup() as tasks:
             for _ in range(4):

@@ -332,14 +332,17 @@ class AgentRoutes:
         node, check_id = sent.get("node", str), sent.get("checkid", str)
         if not node:
             raise InvalidArgumentError("Must provide node", field="Node")
-        await directory.current()
-        if service_id := sent.get("serviceid", str):
-            for entry in directory.named(node, service_id):
+        service_id = sent.get("serviceid", str)
+
+        def services() -> list[ConsulEntry] | None:
+            if service_id:
+                return directory.named(node, service_id) or None
+            return [each for each in directory.on_node(node) if each.is_of_consul] or None
+
+        if service_id or not check_id:
+            for entry in await directory.awaited(services) or ():
                 await self._remove(call, entry)
-        elif not check_id:
-            for entry in [each for each in directory.on_node(node) if each.is_of_consul]:
-                await self._remove(call, entry)
-        elif (found := directory.with_check(node, check_id)) is not None:
+        elif found := await directory.awaited(partial(directory.with_check, node, check_id)):
             await self._edit(call, found, lambda wanted: wanted.remove_check(check_id))
         return TRUE
 
