@@ -1,7 +1,7 @@
 """The routes of the caller's virtual agent, and the writes to the catalog.
 
-Invariant: an ID names a service of the caller's own agent only, so hosts that use the same ID
-never change each other's registrations.
+Invariant: the agent's routes register and deregister only the services of the caller's own agent,
+so several hosts can use the same ID.
 """
 
 from __future__ import annotations
@@ -261,7 +261,7 @@ class AgentRoutes:
     # --- reads -----------------------------------------------------------------------------
 
     async def _listed(self, call: ConsulCall) -> list[ConsulEntry]:
-        """Return the agent's own services only, because some tools remove all unknown ones."""
+        """List only Consul's services, because some tools deregister any that they do not know."""
         self._context.access.check_somewhere(call.caller.principal, "read")
         await self._directory.current()
         entries = self._directory.on_node(self._node(call))
@@ -348,7 +348,7 @@ class AgentRoutes:
 
 
 def _check_complete(wanted: Definition) -> None:
-    """Raise rather than register a check again without the headers and body that readers lack."""
+    """Raise if a check would lose its headers or body, which this node's copy does not have."""
     for check in wanted.instance.checks:
         if check.id in wanted.extras.private_checks and not (check.headers or check.body):
             raise InvalidArgumentError(

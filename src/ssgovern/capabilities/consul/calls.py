@@ -69,7 +69,7 @@ class ConsulCall(NamedTuple):
     caller: Caller
 
     def flag(self, name: str) -> bool:
-        """Return a parameter that is true if it has no value."""
+        """Return a boolean parameter. A name without a value means true."""
         value = _TRUTH.get(self.request.query.get(name, "0").lower())
         if value is None:
             raise InvalidArgumentError(f"Invalid value for ?{name}", field=name)
@@ -119,7 +119,7 @@ class BlockingQuery:
     __slots__ = ("_check", "_loop", "_request", "_until_s", "index", "is_over")
 
     def __init__(self, call: ConsulCall, check: Callable[[], None], jitter: float) -> None:
-        """Call `check`, which raises if the caller may not read; it runs again if rights change.
+        """`check` raises if the caller may not read. It runs now and whenever rights change.
 
         `jitter`, from 0 to 1, extends the wait by up to a sixteenth, to spread clients out.
         """
@@ -166,7 +166,7 @@ class BlockingQuery:
 
 
 class EqualQueries:
-    """Waiting queries by what they ask, so that the first to see a change answers them all."""
+    """Groups equal waiting queries, so that the first to see a change answers them all."""
 
     def __init__(self) -> None:
         self._waiting: dict[object, dict[BlockingQuery, None]] = {}
@@ -174,7 +174,7 @@ class EqualQueries:
     async def wait(
         self, kind: object, query: BlockingQuery, change: Callable[[], Awaitable[object]]
     ) -> None:
-        """Wait as `BlockingQuery.wait`. Queries of one kind have, and will get, equal responses."""
+        """Wait as `BlockingQuery.wait`. One response must suit all queries of the same `kind`."""
         equals = self._waiting.setdefault(kind, {})
         equals[query] = None
         try:
@@ -196,8 +196,8 @@ class EqualQueries:
 class SpanningIndex:
     """The index of a list that spans shards: a `ChangeClock` number and a digest of the response.
 
-    The digest reveals a change that the client's previous node had not received when it answered,
-    which the numbers alone would hide until the next change.
+    A lagging node may return an old list with a recent clock number. The digest lets the next node
+    see that the client's list is out of date.
     """
 
     __slots__ = ("_clock", "digest", "since")
@@ -214,7 +214,7 @@ class SpanningIndex:
         return self.since > 0 and zlib.crc32(body) % _DIGESTS == self.digest
 
     def mark(self) -> int:
-        """Return the clock number for a response that is read from now on."""
+        """Return the clock number for a new response. Call it before reading the list."""
         now = self._clock.now()
         return now if now > self.since else self._clock.tick()
 

@@ -68,7 +68,7 @@ class CheckNotes(NamedTuple):
     name: str = ""
     notes: str = ""
     status: str = ""
-    """Set for a check of the catalog, which nothing runs: its client writes status and output."""
+    """Set only for a check of the catalog. No node runs such a check; the client sets it."""
     output: str = ""
 
 
@@ -81,7 +81,7 @@ class ConsulExtras:
     node_address: str = ""
     node_meta: dict[str, str] = field(default_factory=dict)
     tags: list[str] = field(default_factory=list)
-    """The exact list, if splitting the metadata at commas would not give it."""
+    """The tags as sent; set only if one is empty or contains a comma."""
     meta_tags: str = ""
     """The client's own `Meta.tags`."""
     lacks_address: bool = False
@@ -92,7 +92,7 @@ class ConsulExtras:
     tagged_addresses: dict[str, dict[str, object]] = field(default_factory=dict)
     checks: dict[str, CheckNotes] = field(default_factory=dict)
     private_checks: list[str] = field(default_factory=list)
-    """Checks with headers or a body. No reader gets those, so only the client can repeat them."""
+    """Ids of the checks with headers or a body, which reads omit and so cannot be copied."""
 
     def encode(self) -> bytes:
         """Encode the fields that are set."""
@@ -146,7 +146,7 @@ def weight_of(passing: int) -> float:
 
 
 class Definition(NamedTuple):
-    """A service of a node, on its way to being registered."""
+    """A service of a node that is about to be registered."""
 
     service: str
     instance: model_pb2.Instance
@@ -192,7 +192,7 @@ class Definition(NamedTuple):
             self.extras.private_checks.remove(check_id)
 
     def keep_checks(self, old: model_pb2.Instance, old_extras: ConsulExtras) -> None:
-        """Take over an earlier registration's checks, unless they are replaced or private."""
+        """Keep an earlier registration's checks, unless they are replaced or private."""
         own = {each.id for each in self.instance.checks} | self.extras.checks.keys()
         own.update(old_extras.private_checks)
         kept = [each for each in old.checks if each.id not in own]
@@ -335,7 +335,7 @@ def _invalid_check(reason: str) -> InvalidArgumentError:
 
 
 def seen_from_agent(target: str, agent_address: str) -> str:
-    """Replace `localhost` in a check's target by the agent's address, where Consul would run it."""
+    """Replace `localhost` in a check's target by the agent's address: Consul checks from there."""
     local = _LOCAL_TARGET.match(target)
     if local is None:
         return target

@@ -36,7 +36,7 @@ class NodeDirectory:
         self._expected: OrderedDict[tuple[str, str], None] = OrderedDict()
         """The nodes and IDs of new registrations that the copy does not show yet."""
         self.registered_at = 0
-        """The `ChangeClock` number at which an instance last came, went or got other tags."""
+        """The `ChangeClock` number of the last added or removed instance, or change of tags."""
         self.rendered: dict[object, bytes] = {}
         """Encoded responses, emptied by every change."""
 
@@ -53,7 +53,7 @@ class NodeDirectory:
         return followed
 
     async def before_registering(self, node: str, service_id: str) -> ConsulEntry | None:
-        """Return the entry that a registration replaces. A new ID waits for no other write."""
+        """Return the entry that a registration replaces. Only a known ID waits for the copy."""
         name = node, service_id
         if self._followed is None or name in self._expected or self.registered(*name):
             await self.current()
@@ -65,7 +65,7 @@ class NodeDirectory:
         return found
 
     async def awaited(self, find: Callable[[], T | None]) -> T | None:
-        """Return what `find` returns, allowing for a write through another node to arrive."""
+        """Return the result of `find`; while it is None, wait briefly in case the copy lags."""
         followed = await self.current()
         found = find()
         if found is None:
@@ -80,7 +80,7 @@ class NodeDirectory:
         return [self._entries[name] for name in sorted(self._entries)]
 
     def with_instance_id(self, instance_id: str) -> list[ConsulEntry]:
-        """Return the entries that have this id of ours, on any node."""
+        """Return the entries of all nodes that have this ss-govern instance id."""
         return [each for name, each in self._entries.items() if name[1] == instance_id]
 
     def on_node(self, node: str) -> Iterator[ConsulEntry]:

@@ -1,6 +1,6 @@
 """Shows an instance of any protocol in Consul's documents. Pure.
 
-Invariant: all of an entry's checks are passing only if our own callers would use the instance.
+Invariant: an instance that is down, unhealthy or out of service has a critical check.
 """
 
 from __future__ import annotations

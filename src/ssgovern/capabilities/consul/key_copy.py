@@ -1,7 +1,7 @@
 """This node's copy of the items that are Consul's keys, and the queries that wait for them.
 
-The copy may lag, so it only wakes queries, saves fetching values, and serves `stale` reads. It
-starts with the first use of a key and stays until the port closes.
+The copy may lag. It is used only to wake queries, to find held locks, to serve `stale` reads, and
+as a cache of values. It starts when first needed and stays until the port closes.
 """
 
 from __future__ import annotations
@@ -117,6 +117,7 @@ class KeyCopy:
     def _wake(self, name: tuple[str, bool]) -> None:
         waiters = list(self._waiters.get(name, ()))
         if len(waiters) > limits.CONSUL_WOKEN_AT_ONCE_MAX:
+            # Wake one query first, which usually answers the rest through `EqualQueries`.
             delay_s = limits.CONSUL_HEAD_START_MS / 1000.0
             asyncio.get_running_loop().call_later(delay_s, _resume, waiters[1:])
             del waiters[1:]

@@ -57,7 +57,7 @@ class KeyRoutes:
         self._store = store
         self._equals = EqualQueries()
         self._joinable: dict[_KeyQuery, asyncio.Future[_KeyListing | SsGovernError]] = {}
-        """Reads that have not started yet, so their result is fresh for whoever joins."""
+        """Reads that have not started yet, so a request that joins one misses no earlier write."""
 
     def routes(self) -> list[ConsulRoute]:
         """Return the routes."""
@@ -187,6 +187,7 @@ class KeyRoutes:
             outcome: _KeyListing | SsGovernError = UnavailableError("the read failed: try again")
             try:
                 try:
+                    # Let the requests that the same change has woken join this read.
                     await asyncio.sleep(0)
                 finally:
                     del self._joinable[wanted]

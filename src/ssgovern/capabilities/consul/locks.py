@@ -45,7 +45,7 @@ class KeyState(NamedTuple):
     comment: str = ""
 
     def number(self, label: str) -> int:
-        """Return the number in a label; 0 if there is none, since anybody can write labels."""
+        """Return the number in a label; 0 if it is absent or invalid."""
         return parse_unsigned(self.labels.get(label, "")) or 0
 
     @property

@@ -75,7 +75,7 @@ async def _authenticated(
 
 async def _unsupported(part: str, _request: Request) -> Response:
     if part == "acl":
-        # Clients take exactly this answer to mean that they need not look their token up.
+        # Clients skip looking up their token only if they get exactly this response.
         return text_response("ACL support disabled", 401)
     return text_response(f"/v1/{part} is not supported by ss-govern", 501)
 

@@ -1,7 +1,7 @@
 """Answers blocking queries of services from this node's copies.
 
 Invariants: a response is encoded once for all its waiters; the index of a service is the same on
-every node; an index never decreases, unless the client's cannot have come from this cluster.
+every node; a client's index decreases only if it is from another cluster or this node's copy lags.
 """
 
 from __future__ import annotations
@@ -106,8 +106,8 @@ class ServiceReads:
     ) -> Response:
         """Answer a query of all services, or of those on one node.
 
-        With `on_registration`, the query also ends when an instance comes or goes and the response
-        stays the same, because gateways reload their routes on that signal.
+        With `on_registration`, adding or removing an instance ends the query even if the response
+        is unchanged, because gateways reload their routes on that signal.
         """
         access, principal, directory = self._context.access, call.caller.principal, self._directory
         query = BlockingQuery(
@@ -141,7 +141,7 @@ class ServiceReads:
             await self._equals.wait(kind, query, _next_change(followed, pause=not is_first))
 
     def _response(self, followed: Followed, body: bytes, index: int) -> Response:
-        # A subscription is also stale for a moment when it starts or moves.
+        # Ignore brief staleness, which also occurs when a subscription starts or moves.
         since_ms = followed.watch.stale_since_ms
         stale_ms = 0 if since_ms is None else self._context.backend.runtime.wall_ms() - since_ms
         is_current = stale_ms < limits.FOREIGN_LOAD_MS
@@ -149,7 +149,7 @@ class ServiceReads:
 
 
 def _next_change(followed: Followed, *, pause: bool) -> Callable[[], Awaitable[None]]:
-    """Return a wait for a change after the present one."""
+    """Return a function that waits for any change made after this call."""
     seen = followed.changed_at
 
     async def changed() -> None:

@@ -1,7 +1,7 @@
 """Consul sessions, stored as instances with a lease in the group `consul-sessions`.
 
 Expiry and failover are therefore those of any lease. Invariants: an id is random and registered
-once, so a session that has ended never returns; only the shard's primary says that it has ended.
+once, so a session that has ended never returns; only its primary can confirm that it has ended.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class ConsulSessions:
         principal.everywhere = ("register", "write")
         self._self = Caller(principal, "")
         self.ended = asyncio.Event()
-        """Set when the copy loses a session. The user clears it."""
+        """Set when a session leaves the copy; cleared by `KeyStore.free_abandoned`."""
 
     def _key(self, session_id: str) -> ServiceKey:
         # Sixteen services spread the sessions over shards and keep each list short.
@@ -91,7 +91,7 @@ class ConsulSessions:
         return await self._registrar.find(self._key(session_id), session_id)
 
     async def has_ended(self, session_id: str) -> bool:
-        """Whether a session has certainly ended. A lagging copy only delays the answer True."""
+        """Whether a session has certainly ended. False may be out of date if the copy lags."""
         followed = await self.copy()
         if followed.watch.is_current and followed.copy_of(self._key(session_id)).find(session_id):
             return False
@@ -111,7 +111,7 @@ class ConsulSessions:
         if found is None or not found.metadata.get("ttl"):
             return found
         lifetime = _lifetime(found.metadata["ttl"])
-        # A session whose TTL exceeds the longest lease outlives its lease, and gets a new one.
+        # A very long TTL exceeds the longest lease, so an expired lease must be replaced.
         revive_ms = lifetime.unhealthy_after_ms if found.persistent else 0
         name = LeaseName(self._key(session_id), session_id)
         if await self._context.keeper.renew(self._self, name, revive_ms=revive_ms):

@@ -1,7 +1,7 @@
 """Reads and writes Consul's keys as items of the configuration centre.
 
-It sends the centre's own requests with the node's rights, so callers check the client's. The SDK
-cannot be used for writes: they must name the client as their author, and must not be retried.
+Requests use the node's rights, so callers must check the client's. Writes do not go through the
+SDK, because they must name the client as their author and must not be retried.
 
 Invariants: reads come from the primaries and never show the lock of a session that is known to have
 ended; every write is conditional on the version it was decided for; a write whose outcome is
@@ -122,7 +122,7 @@ class KeyStore:
             deletion = int(error.fields.get("newest", 0))
             if not deletion:
                 return StoredKey(key, KeyState())
-            # The deletion has the key's index and lock delay; start over if it was trimmed.
+            # Read the deletion for the key's index and lock delay; start over if it was trimmed.
             return await self._fetch(key, 0 if number else deletion)
         [version] = response.versions
         if version.key_id:
@@ -170,7 +170,7 @@ class KeyStore:
         return _stored(key, pushed, pushed.version)
 
     async def read_stale(self, prefix: str) -> list[StoredKey]:
-        """Read the keys with a prefix from the copy; only long and secret values need a primary."""
+        """Read the keys with a prefix from the copy; fetch long and secret values."""
         pushed = {key: each for key, each in self.copy.versions.items() if key.startswith(prefix)}
         _check_size(prefix, sum(each.size_bytes for each in pushed.values()))
         found = [await self.read_copied(key) for key in sorted(pushed)]
@@ -190,14 +190,14 @@ class KeyStore:
         if acquirer:
             if self._is_protected(key):
                 raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
-            # The copy tells `free_abandoned` about the lock.
+            # `free_abandoned` finds held locks in the copy.
             await self.copy.load()
         queue = self._writing.setdefault(key, asyncio.Lock())
         async with queue:
             for _ in range(limits.CONSUL_ATTEMPTS_MAX):
                 found = await self.read(key)
                 if acquirer:
-                    # After the key, so that the session is alive at a moment when the key is free.
+                    # Read the session after the key, so that it was alive while the key was free.
                     session = await self._sessions.find(acquirer)
                     if session is None:
                         raise UnknownSessionError
@@ -257,7 +257,7 @@ class KeyStore:
         return True
 
     async def free_abandoned(self) -> None:
-        """Free the keys of ended sessions, until cancelled. Nodes that race here agree."""
+        """Free the keys of ended sessions, until cancelled. Several nodes may do so at once."""
         ended = self._sessions.ended
         while True:
             with suppress(TimeoutError):
