@@ -12,6 +12,7 @@ import pytest
 from ssgovern.api.foreign.callers import Caller
 from ssgovern.api.foreign.catalogue import Catalogue, Followed
 from ssgovern.api.foreign.keeper import Keeper, LeaseName, Lifetime
+from ssgovern.api.foreign.shortcut import Shortcut
 from ssgovern.client.registering.registrar import Registrar
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
@@ -62,7 +63,8 @@ class Fronts:
             tasks.create_task(node.run())
             await ready.wait()
             catalogue = Catalogue(node.gateway, runtime.wall_ms)
-            keeper = Keeper("test", Registrar(node.gateway), catalogue, node.access, node.audit)
+            registrar = Registrar(Shortcut(node.server, node.gateway))
+            keeper = Keeper("test", registrar, catalogue, node.access, node.audit)
             for name in NAMES:
                 tasks.create_task(self._beat(number, name, keeper, catalogue))
             while True:

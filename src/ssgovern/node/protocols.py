@@ -13,6 +13,7 @@ from ssgovern.api.foreign.callers import Callers
 from ssgovern.api.foreign.catalogue import Catalogue
 from ssgovern.api.foreign.context import PortTls, ProtocolContext
 from ssgovern.api.foreign.keeper import Keeper
+from ssgovern.api.foreign.shortcut import Shortcut
 from ssgovern.api.http.endpoints.leases import registrar_of
 from ssgovern.api.http.port.proxies import ProxySettings
 from ssgovern.capability import capabilities
@@ -51,6 +52,7 @@ def _context(
 ) -> ProtocolContext:
     backend = NodeBackend(node, node.gateway, runtime)
     roles = config.protocols[name].anonymous_roles
+    registrar = registrar_of(backend, Shortcut(node.server, node.gateway))
     tls = None
     if node.tls is not None:
         files = config.tls
@@ -63,7 +65,7 @@ def _context(
         node.audit,
         Callers(name, node.access, node.access_commands.passwords, runtime, roles),
         catalogue,
-        Keeper(name, registrar_of(backend), catalogue, node.access, node.audit),
+        Keeper(name, registrar, catalogue, node.access, node.audit),
         ProxySettings("", config.http.trusted_proxies),
         connections_max(config, node.descriptors.most),
         node.descriptors,

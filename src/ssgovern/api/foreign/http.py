@@ -60,7 +60,7 @@ def text_response(text: str, status: int = 200) -> Response:
 
 def json_bytes(value: object) -> bytes:
     """Encode compact JSON."""
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
+    return _ENCODER.encode(value).encode(errors="replace")
 
 
 def parse_json(text: bytes | str) -> object:
@@ -68,7 +68,7 @@ def parse_json(text: bytes | str) -> object:
     try:
         if isinstance(text, bytes):
             text = text.decode(json.detect_encoding(text))
-        value = json.loads(text, parse_constant=_reject_constant)
+        value = _DECODER.decode(text)
         if text.count("[") + text.count("{") > limits.FOREIGN_JSON_DEPTH_MAX:
             _check_depth(value)
         if "\\u" in text:
@@ -95,6 +95,10 @@ def _check_depth(value: object) -> None:
 
 def _reject_constant(name: str) -> None:
     raise ValueError(f"{name} is no number")
+
+
+_ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False)
+_DECODER = json.JSONDecoder(parse_constant=_reject_constant)
 
 
 def parse_pairs(encoded: bytes) -> list[tuple[str, str]]:

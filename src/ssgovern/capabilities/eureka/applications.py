@@ -16,6 +16,7 @@ from ssgovern.capabilities.eureka.document import (
     ADDED,
     DELETED,
     MODIFIED,
+    Extras,
     extras_of,
     info_of,
     status_of,
@@ -35,16 +36,24 @@ class Format(Enum):
 class Listed:
     """One version of an instance. It is encoded when first needed, and then only once."""
 
-    __slots__ = ("_encoded", "action", "app", "extras", "instance", "service", "status")
+    __slots__ = ("_encoded", "_extras", "action", "app", "instance", "service", "status")
 
     def __init__(self, service: str, instance: model_pb2.Instance, action: str) -> None:
         self.service = service
         self.app = service.upper()
         self.instance = instance
         self.action = action
-        self.extras = extras_of(instance)
-        self.status = status_of(instance, self.extras)
+        self._extras: Extras | None = None
+        is_up = instance.status == model_pb2.STATUS_UP
+        self.status = status_of(instance, None if is_up else self.extras)
         self._encoded: dict[Format, bytes] = {}
+
+    @property
+    def extras(self) -> Extras | None:
+        """The instance's Eureka fields, if it has any. They are parsed on first use."""
+        if self._extras is None:
+            self._extras = extras_of(self.instance)
+        return self._extras
 
     def has_vip(self, field: str, vip: str) -> bool:
         """Whether the comma-separated `field` (`vipAddress` or `secureVipAddress`) has `vip`."""
