@@ -46,6 +46,7 @@ def declared_requirements() -> dict[str, list[str]]:
         *extras["yaml"],
         *extras["cli"],
         *extras["server"],
+        *extras["telemetry"],
     ]
     return {
         "pip": project["dependency-groups"]["pip"],

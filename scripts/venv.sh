@@ -80,7 +80,7 @@ sys.exit([int(n) for n in pip.__version__.split(".")[:2]] < [25, 1])'; then
         report "upgrading pip for dependency groups"
         install --upgrade 'pip>=25.1'
     fi
-    install -e '.[server]' "$@"
+    install -e '.[telemetry]' "$@"
 }
 
 if [ "$kind" = dev ]; then
