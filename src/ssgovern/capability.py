@@ -31,6 +31,7 @@ _BUILT_IN = tuple(
         "consul",
         "dns",
         "migrate",
+        "rules",
     )
 )
 _NAME = re.compile("[a-z][a-z0-9-]{0,31}")

@@ -1,0 +1,11 @@
+"""Traffic rules: lanes, routes, calls, limits, breakers and switches, and the SDK's data plane."""
+
+from __future__ import annotations
+
+from ssgovern.capability import Capability
+
+_HERE = "ssgovern.capabilities.rules"
+
+CAPABILITY = Capability(
+    "rules",
+)

@@ -1,0 +1,1 @@
+"""The rule language. Pure, and needs only the standard library."""

@@ -1,0 +1,202 @@
+"""Compiles conditions into predicates that are cheap enough for every call.
+
+`reference.py` states the same meaning plainly, and a property test compares the two.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from functools import lru_cache
+from hashlib import blake2b
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from operator import attrgetter, methodcaller
+from typing import TypeVar
+
+from ssgovern.capabilities.rules.language.model import Key, Labels, Match, Patterns, Portion
+from ssgovern.capabilities.rules.language.request import RequestFacts
+from ssgovern.model.instance import Instance
+
+_T = TypeVar("_T")
+Predicate = Callable[[RequestFacts], bool]
+ValueTest = Callable[[str | None], bool]
+
+RANGE = re.compile(r"([0-9]{1,18})\.\.([0-9]{1,18})")
+RANGE_DIGITS_MAX = 18
+REGEX_INPUT_CHARS_MAX = 1024
+"""Longer values fit no regular expression, which bounds the time that a match can take."""
+
+
+def always(_: object) -> bool:
+    """The predicate of an empty match. Callers may compare with it to skip the call."""
+    return True
+
+
+def compile_match(match: Match) -> Predicate:
+    """Return a predicate that is true for the requests that fit a match."""
+    tests: list[Predicate] = [
+        _attribute_test(name, patterns)
+        for name in ("method", "caller", "lane", "rpc", "path")
+        if (patterns := getattr(match, name))
+    ]
+    tests += [_header_test(name, compile_patterns(each)) for name, each in match.headers]
+    for lookup, labels in (("query", match.query), ("cookie", match.cookies)):
+        tests += [_on(methodcaller(lookup, name), compile_patterns(each)) for name, each in labels]
+    if match.caller_labels:
+        tests.append(_on(attrgetter("caller_labels"), compile_labels(match.caller_labels)))
+    if match.ip:
+        tests.append(_ip_test(match.ip))
+    if match.any:
+        tests.append(_any_of([compile_match(each) for each in match.any]))
+    if match.not_ is not None:
+        negated = compile_match(match.not_)
+        tests.append(lambda request: not negated(request))
+    return _all_of(tests)
+
+
+def compile_patterns(patterns: Patterns) -> ValueTest:
+    """Return a test of one value, which is None if it is absent."""
+    wanted = [each for each in patterns if each[:1] != "!"]
+    unwanted = [each[1:] for each in patterns if each[:1] == "!"]
+    tests = [_one_of(wanted)] if wanted else []
+    if unwanted:
+        excluded = _one_of(unwanted)
+        tests.append(lambda value: not excluded(value))
+    return _all_of(tests)
+
+
+def compile_labels(labels: Labels) -> Callable[[Mapping[str, str]], bool]:
+    """Return a test of an instance's labels (see `labels_of`)."""
+    return _all_of([_on(methodcaller("get", n), compile_patterns(each)) for n, each in labels])
+
+
+def labels_of(instance: Instance) -> dict[str, str]:
+    """Return an instance's metadata, with `version`, `zone` and `host` if it has them."""
+    own = {"version": instance.version, "zone": instance.zone}
+    return {"host": instance.host, **instance.metadata, **{k: v for k, v in own.items() if v}}
+
+
+def compile_key(key: Key) -> Callable[[RequestFacts], str | None]:
+    """Return a function that reads a key from a request. It returns None or "" if it is absent."""
+    source, _, name = key.partition(":")
+    return methodcaller(source, name) if name else attrgetter(source)
+
+
+def sticky_point(value: str, salt: str = "") -> float:
+    """Map the value of a sticky key to a point in [0, 1) that is the same in every process.
+
+    Splits use no salt, so a user who is in the last 10 % of one service is there in all. Lanes use
+    their name, so that each lane's share is independent of the others'.
+    """
+    digest = blake2b(f"{salt}\0{value}".encode(errors="replace"), digest_size=4).digest()
+    return int.from_bytes(digest) / 2**32
+
+
+def portion_at(split: Sequence[Portion], point: float) -> int:
+    """Return the index of the portion that a point in [0, 1) falls into."""
+    left = point * sum(portion.weight for portion in split)
+    for index, portion in enumerate(split):
+        left -= portion.weight
+        if left < 0:
+            return index
+    raise AssertionError("a split has a positive weight, and the point is below 1")
+
+
+def is_literal(pattern: str) -> bool:
+    """Whether a pattern fits only the text that it spells."""
+    return not (pattern[:1] in ("!", "~", "*") or pattern[-1:] == "*" or RANGE.fullmatch(pattern))
+
+
+def _one_of(patterns: Sequence[str]) -> ValueTest:
+    literals, prefixes, suffixes = set[str | None](), list[str](), list[str]()
+    tests: list[ValueTest] = []
+    for pattern in patterns:
+        if pattern[:1] == "~":
+            tests.append(_regex_test(pattern[1:]))
+        elif bounds := RANGE.fullmatch(pattern):
+            tests.append(_range_test(int(bounds[1]), int(bounds[2])))
+        elif pattern[-1:] == "*":
+            prefixes.append(pattern[:-1])
+        elif pattern[:1] == "*":
+            suffixes.append(pattern[1:])
+        else:
+            literals.add(pattern)
+    starts, ends = tuple(prefixes), tuple(suffixes)
+    if ends:
+        tests.insert(0, lambda value: value is not None and value.endswith(ends))
+    if starts:
+        tests.insert(0, lambda value: value is not None and value.startswith(starts))
+    if literals:
+        tests.insert(0, frozenset(literals).__contains__)
+    return _any_of(tests)
+
+
+def _regex_test(expression: str) -> ValueTest:
+    # In RE2, \d, \w and \s are ASCII.
+    fits = re.compile(expression, re.ASCII).fullmatch
+    return lambda value: (
+        value is not None and len(value) <= REGEX_INPUT_CHARS_MAX and fits(value) is not None
+    )
+
+
+def _range_test(low: int, high: int) -> ValueTest:
+    return lambda value: (
+        value is not None
+        and len(value) <= RANGE_DIGITS_MAX
+        and value.isascii()
+        and value.isdigit()
+        and low <= int(value) <= high
+    )
+
+
+def _attribute_test(name: str, patterns: Patterns) -> Predicate:
+    read, test = attrgetter(name), compile_patterns(patterns)
+    return lambda request: test(read(request) or None)
+
+
+def _header_test(name: str, test: ValueTest) -> Predicate:
+    return lambda request: test(request.header(name))
+
+
+def _ip_test(networks: Sequence[str]) -> Predicate:
+    parsed = [ip_network(each, strict=False) for each in networks]
+
+    @lru_cache(maxsize=1024)
+    def inside(text: str) -> bool:
+        address = parse_address(text)
+        return address is not None and any(address in network for network in parsed)
+
+    return lambda request: inside(request.ip)
+
+
+def parse_address(text: str) -> IPv4Address | IPv6Address | None:
+    """Parse a caller's address. Dual-stack servers report IPv4 callers as `::ffff:a.b.c.d`."""
+    try:
+        address = ip_address(text)
+    except ValueError:
+        return None
+    return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
+
+
+_V = TypeVar("_V")
+
+
+def _on(read: Callable[[_T], _V], test: Callable[[_V], bool]) -> Callable[[_T], bool]:
+    return lambda subject: test(read(subject))
+
+
+# Pairs of closures cost less per call than `all` or `any` over a generator.
+
+
+def _all_of(tests: Sequence[Callable[[_T], bool]]) -> Callable[[_T], bool]:
+    if len(tests) <= 1:
+        return tests[0] if tests else always
+    left, right = _all_of(tests[: len(tests) // 2]), _all_of(tests[len(tests) // 2 :])
+    return lambda subject: left(subject) and right(subject)
+
+
+def _any_of(tests: Sequence[Callable[[_T], bool]]) -> Callable[[_T], bool]:
+    if len(tests) == 1:
+        return tests[0]
+    left, right = _any_of(tests[: len(tests) // 2]), _any_of(tests[len(tests) // 2 :])
+    return lambda subject: left(subject) or right(subject)

@@ -1,0 +1,386 @@
+"""Rules as immutable, hashable values.
+
+Durations are seconds, shares run from 0 to 1. Values are assumed valid: `parsing.py` checks them.
+docs/rules.md describes every field.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Literal, NamedTuple, TypeVar
+
+EVERY_SERVICE = "*"
+"""The `service` of a document that applies to the whole namespace, and of every lane."""
+
+Kind = Literal["lane", "route", "call", "limit", "breaker", "switch", "alarm"]
+KINDS: tuple[Kind, ...] = ("lane", "switch", "limit", "breaker", "route", "call", "alarm")
+
+Patterns = tuple[str, ...]
+"""Alternatives for one value: `text`, `text*`, `*text`, `*`, `10..20`, `~regex`, each with an
+optional `!`. The value must fit no negated pattern and, if there are others, one of them. An empty
+tuple is no condition.
+"""
+Labels = tuple[tuple[str, Patterns], ...]
+"""Conditions by name, sorted by name. All must hold."""
+Key = str
+"""A property of a request: `caller`, `ip`, `path`, `lane`, `header:NAME` (in lower case),
+`query:NAME` or `cookie:NAME`.
+"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Match:
+    """Conditions on a request, all of which must hold. `Match()` holds for every request."""
+
+    caller: Patterns = ()
+    caller_labels: Labels = ()
+    method: Patterns = ()
+    """In upper case."""
+    path: Patterns = ()
+    rpc: Patterns = ()
+    headers: Labels = ()
+    """Names are in lower case."""
+    query: Labels = ()
+    cookies: Labels = ()
+    ip: tuple[str, ...] = ()
+    """Networks, such as `10.0.0.0/8`. The address must be in one."""
+    lane: Patterns = ()
+    any: tuple[Match, ...] = ()
+    not_: Match | None = None
+
+
+ALWAYS = Match()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CannedAnswer:
+    """A response that a rule gives in place of the service."""
+
+    status: int = 503
+    headers: tuple[tuple[str, str], ...] = ()
+    """Names are in lower case. `content-type` is included if there is a body."""
+    body: bytes = b""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rule:
+    """The fields that rules of all kinds have."""
+
+    name: str = ""
+    note: str = ""
+    on: bool = True
+    until_s: float | None = None
+    """The Unix time at which the rule ends."""
+    order: int = 0
+    match: Match = ALWAYS
+    document: str = ""
+    """The title of the rule's document, such as `orders.route.team-a`."""
+    position: int = 0
+    """The rule's place in its document, from 1."""
+
+    @property
+    def id(self) -> str:
+        """A key that is unique among a service's rules. It survives edits if the rule has a name."""
+        return f"{self.document}#{self.name or self.position}"
+
+    def in_force(self, now_s: float) -> bool:
+        """Whether the rule is on and has not ended."""
+        return self.on and (self.until_s is None or now_s < self.until_s)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Portion:
+    """One side of a split."""
+
+    to: Labels
+    weight: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Mirroring:
+    """Copies of calls, whose responses are discarded."""
+
+    to: Labels
+    share: float = 1.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class InjectedFault:
+    """A delay, a response in place of the service's, or both."""
+
+    share: float = 1.0
+    delay_s: float = 0.0
+    answer: CannedAnswer | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RouteRule(Rule):
+    """Chooses the instances that may receive a call. With neither `to` nor `split`, all may."""
+
+    to: Labels = ()
+    split: tuple[Portion, ...] = ()
+    sticky: Key = ""
+    otherwise: Literal["any", "fail"] = "any"
+    mirror: Mirroring | None = None
+    fault: InjectedFault | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RetryPolicy:
+    """Which failed attempts are repeated."""
+
+    on: tuple[str, ...] = ("connect", "refused", "502", "503")
+    """Any of `connect`, `refused`, `reset`, `timeout`, a status (`503`) or a class (`5xx`)."""
+    attempts: int = 2
+    """The most attempts of one call, including the first."""
+    budget: float = 0.2
+    methods: tuple[str, ...] = ("GET", "HEAD", "OPTIONS", "PUT", "DELETE")
+    backoff_s: float = 0.025
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BalancePolicy:
+    """How one instance is chosen from those that the route allows."""
+
+    by: Literal["least-loaded", "weighted-random", "round-robin", "hash"] = "least-loaded"
+    key: Key = ""
+    near: Literal["zone", "none"] = "zone"
+    spill_at: float = 0.7
+    warmup_s: float = 0.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ConnectionPolicy:
+    """The pool of connections to one instance."""
+
+    max: int = 100
+    idle_s: float = 60.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CallRule(Rule):
+    """Time-outs, retries and balancing. None leaves the SDK's default in place."""
+
+    timeout_s: float | None = None
+    attempt_timeout_s: float | None = None
+    retry: RetryPolicy | None = None
+    balance: BalancePolicy | None = None
+    connections: ConnectionPolicy | None = None
+
+
+class Rate(NamedTuple):
+    """A number of calls in a period."""
+
+    calls: int
+    per_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AdaptivePolicy:
+    """As many concurrent calls as keep the median latency."""
+
+    median_s: float
+    loop_lag_s: float | None = None
+    least: int = 4
+    most: int = 1000
+
+
+TOO_MANY_REQUESTS = CannedAnswer(status=429)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LimitRule(Rule):
+    """Rejects or delays calls. Exactly one of `rate`, `concurrency` and `adaptive` is set."""
+
+    at: Literal["callee", "caller", "gateway"] = "callee"
+    by: tuple[Key, ...] = ()
+    rate: Rate | None = None
+    burst: int | None = None
+    concurrency: int | None = None
+    wait_s: float = 0.0
+    adaptive: AdaptivePolicy | None = None
+    shared: bool = False
+    """Only with `rate`."""
+    alone: Literal["last-share", "open", "closed"] = "last-share"
+    answer: CannedAnswer = TOO_MANY_REQUESTS
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FailureTest:
+    """Which outcomes a breaker counts as failures."""
+
+    status: tuple[str, ...] = ("5xx",)
+    """Statuses (`503`) and classes (`5xx`)."""
+    errors: tuple[str, ...] = ("connect", "timeout", "reset")
+    slower_than_s: float | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OpenWhen:
+    """When a breaker opens. At least one of `ratio` and `in_a_row` is set, and either suffices."""
+
+    ratio: float | None = None
+    of_at_least: int = 20
+    within_s: float = 10.0
+    in_a_row: int | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ProbePolicy:
+    """How an open breaker learns that the callee has recovered: by calls, or by GETs of a path."""
+
+    calls: int = 1
+    http: str = ""
+    every_s: float = 2.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BreakerRule(Rule):
+    """Stops calls to what fails. For each level, the first rule that matches decides."""
+
+    level: Literal["instance", "method", "service"] = "instance"
+    failure: FailureTest = FailureTest()
+    open_when: OpenWhen = OpenWhen(ratio=0.5)
+    open_for_s: float = 5.0
+    longest_s: float = 60.0
+    probe: ProbePolicy = ProbePolicy()
+    never_more_than: float = 0.5
+    fallback: str = ""
+    answer: CannedAnswer | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AutoSwitch:
+    """Turns a switch on while an alarm fires."""
+
+    alarm: str
+    off_after_s: float = 60.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SwitchRule(Rule):
+    """Answers instead of calling. With neither `fallback` nor `answer`, the status is 503."""
+
+    on: bool = False
+    auto: AutoSwitch | None = None
+    fallback: str = ""
+    answer: CannedAnswer | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AlarmCondition:
+    """A threshold on a metric, in seconds, as a share or as a count. One bound is set."""
+
+    metric: str
+    above: float | None = None
+    below: float | None = None
+    of_at_least: int = 1
+    on: Literal["service", "instance", "machine"] = "service"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AlarmRule(Rule):
+    """Notifies people when a condition has held for some time."""
+
+    when: AlarmCondition
+    for_s: float = 60.0
+    clear_after_s: float = 300.0
+    level: Literal["info", "warning", "critical"] = "warning"
+    tell: tuple[str, ...] = ()
+    hint: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LaneEntrance:
+    """Where requests that have no lane enter one."""
+
+    at: Patterns
+    """The names of the calling services that assign the lane, or `gateway`."""
+    match: Match = ALWAYS
+    share: float = 1.0
+    sticky: Key = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LaneRule(Rule):
+    """A lane, which is a whole document. Its `match` is unused."""
+
+    enter: tuple[LaneEntrance, ...] = ()
+    members: Labels = ()
+    """Never empty once parsed: the default is the label `lane` with the lane's name."""
+    otherwise: Literal["baseline", "fail"] = "baseline"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RuleDocument:
+    """The rules of one kind for one service, stored as one configuration item."""
+
+    kind: Kind
+    service: str
+    part: str = ""
+    """Distinguishes documents of the same kind and service. For a lane, it is the lane's name."""
+    rules: tuple[Rule, ...] = ()
+
+    @property
+    def title(self) -> str:
+        """`SERVICE.KIND[.PART]`, or `lane.NAME`."""
+        return document_title(self.service, self.kind, self.part)
+
+
+def document_title(service: str, kind: str, part: str) -> str:
+    """Return the name by which people and `Rule.document` refer to a document."""
+    return ".".join(each for each in ("" if kind == "lane" else service, kind, part) if each)
+
+
+def in_order(documents: Iterable[RuleDocument]) -> list[Rule]:
+    """Return all rules in the total order: own before `*`, then `order`, part and position."""
+    ranked = [
+        ((document.service == EVERY_SERVICE, rule.order, document.part, rule.position), rule)
+        for document in documents
+        for rule in document.rules
+    ]
+    return [rule for _, rule in sorted(ranked, key=lambda each: each[0])]
+
+
+_R = TypeVar("_R", bound=Rule)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RuleSet:
+    """The rules in force for one service, by kind and in the total order.
+
+    Rules that are off or have ended are left out, so users of a set check neither.
+    """
+
+    lanes: tuple[LaneRule, ...] = ()
+    switches: tuple[SwitchRule, ...] = ()
+    limits: tuple[LimitRule, ...] = ()
+    breakers: tuple[BreakerRule, ...] = ()
+    routes: tuple[RouteRule, ...] = ()
+    calls: tuple[CallRule, ...] = ()
+    alarms: tuple[AlarmRule, ...] = ()
+    ends_s: float | None = None
+    """The Unix time at which the first of these rules ends, and the set must be built again."""
+
+    @classmethod
+    def of(cls, documents: Iterable[RuleDocument], now_s: float) -> RuleSet:
+        """Build the set from the documents of one service and of its namespace."""
+        rules = [rule for rule in in_order(documents) if rule.in_force(now_s)]
+
+        def only(kind: type[_R]) -> tuple[_R, ...]:
+            return tuple(rule for rule in rules if isinstance(rule, kind))
+
+        return cls(
+            lanes=only(LaneRule),
+            switches=only(SwitchRule),
+            limits=only(LimitRule),
+            breakers=only(BreakerRule),
+            routes=only(RouteRule),
+            calls=only(CallRule),
+            alarms=only(AlarmRule),
+            ends_s=min((r.until_s for r in rules if r.until_s is not None), default=None),
+        )
+
+
+NO_RULES = RuleSet()
