@@ -445,6 +445,7 @@ class Node:
                 heartbeat_interval_ms=config.session.heartbeat_interval_ms,
                 map_version=placement.map_version,
                 wants_applied=True,
+                one_way_heartbeats=True,
             ),
             status=self.status,
             end_refused=self._session_driver,
@@ -471,6 +472,7 @@ class Node:
         return SessionTable(
             SessionTiming(
                 ttl_ms=config.session.ttl_ms,
+                quiet_ms=config.session.follower_interval_ms,
                 close_grace_ms=config.session.close_grace_ms,
                 tick_ms=SESSION_TICK_MS,
             ),

@@ -16,6 +16,7 @@ from ssgovern.model import Outcome, SessionId
 from ssgovern.registry.sessions import ServerSession
 from ssgovern.replication.primary import Proposal
 from ssgovern.service.registry import RegistryService
+from ssgovern.wire.frames import HEARTBEAT_PUSH
 from ssgovern.wire.pb import log_pb2
 
 log = logging.getLogger("ssgovern.sessions")
@@ -64,6 +65,9 @@ class SessionDriver:
                 self._registry.retry_ends()
             else:
                 frozen = True
+            for session in self._registry.sessions.take_roused():
+                if session.connection is not None:
+                    session.connection.send_push(HEARTBEAT_PUSH)
             ticks += 1
             if ticks % 4 == 0:
                 server.sweep()

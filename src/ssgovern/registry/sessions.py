@@ -8,6 +8,9 @@ O(sessions due).
 A lease is a session without a connection. It has its own TTL and is renewed by requests that carry
 its secret.
 
+A session that owns nothing on this node may be *quiet*: it has `quiet_ms` more between heartbeats.
+That ends as soon as it may own an instance here, so no instance outlives the TTL.
+
 Three rules keep live sessions from expiring: stalls of this node's event loop do not count; a
 disconnected client has `close_grace_ms` to reconnect; and `Protection` delays mass expiry. This
 module only selects sessions to end; the end takes effect when the log commits it.
@@ -62,6 +65,7 @@ class ServerSession:
         "is_lease",
         "last_heard_ms",
         "protected_at_ms",
+        "quiet_ms",
         "shards",
         "ttl_ms",
         "wheel_slot",
@@ -70,6 +74,8 @@ class ServerSession:
     def __init__(self, session_id: SessionId, now_ms: float, ttl_ms: float) -> None:
         self.id = session_id
         self.ttl_ms = ttl_ms
+        self.quiet_ms = 0
+        """Time added to the TTL while the client only follows. Always 0 if `shards` is not."""
         self.is_lease = False
         self.connection: Connection | None = None
         """The current connection, if any."""
@@ -117,6 +123,8 @@ class SessionTiming:
     """TTL of client sessions; each lease has its own."""
     close_grace_ms: float = 1000
     tick_ms: float = 250
+    quiet_ms: int = 0
+    """The heartbeat interval granted to sessions that only follow."""
 
 
 def _zeros() -> list[int]:
@@ -216,6 +224,8 @@ class SessionTable:
         self._wheel: dict[int, dict[ServerSession, None]] = {}
         self._next_slot: int | None = None
         self._held: dict[ServerSession, None] = {}
+        self._roused: dict[ServerSession, None] = {}
+        """Sessions that stopped being quiet without their client's knowledge."""
         self._ticks_to_skip = 0
         """Ticks left to skip before sessions are scanned again; see `_HELD_PER_TICK`."""
         self._last_tick_ms: float | None = None
@@ -280,9 +290,21 @@ class SessionTable:
 
     def _set_ttl(self, session: ServerSession, ttl_ms: float) -> None:
         session.ttl_ms = ttl_ms
-        if session not in self._held:
-            self._unschedule(session)
-            self._schedule(session)
+        self._reschedule(session)
+
+    def set_quiet(self, session: ServerSession, wanted: bool) -> int:
+        """Begin or end a session's quiet time; return the interval granted, or 0."""
+        quiet_ms = self._timing.quiet_ms if wanted and not session.shards else 0
+        if quiet_ms != session.quiet_ms:
+            session.quiet_ms = quiet_ms
+            self._reschedule(session)
+        return quiet_ms
+
+    def take_roused(self) -> list[ServerSession]:
+        """Return the sessions whose clients must be asked to resume normal heartbeats."""
+        roused = list(self._roused)
+        self._roused.clear()
+        return roused
 
     def claim(self, session: ServerSession, shards: int) -> None:
         """Note that the session may own instances in the shards of this mask."""
@@ -290,6 +312,9 @@ class SessionTable:
         if added:
             session.shards |= added
             self.counts.add(session, added)
+            if session.quiet_ms:
+                self.set_quiet(session, False)
+                self._roused[session] = None
 
     def unclaim(self, session: ServerSession, shards: int) -> None:
         """Stop being responsible for expiring the session in these shards."""
@@ -356,6 +381,7 @@ class SessionTable:
         before = session.connection
         self._set_connection(session, connection, None)
         self.touch(session, now_ms)
+        self.set_quiet(session, False)
         session.attached_at_ms = session.last_heard_ms
         return before
 
@@ -373,9 +399,7 @@ class SessionTable:
         self._set_connection(session, None, closed_at_ms)
         session.closed_by_peer = by_peer
         self._protection.on_closed(session, self.counts, closed_at_ms)
-        if session not in self._held:
-            self._unschedule(session)
-            self._schedule(session)
+        self._reschedule(session)
 
     def _set_connection(
         self, session: ServerSession, connection: Connection | None, closed_at_ms: float | None
@@ -458,7 +482,7 @@ class SessionTable:
         return due
 
     def _deadline(self, session: ServerSession) -> float:
-        deadline = session.last_heard_ms + session.ttl_ms
+        deadline = session.last_heard_ms + session.ttl_ms + session.quiet_ms
         if session.closed_at_ms is not None:
             return min(deadline, session.closed_at_ms + self._timing.close_grace_ms)
         return deadline
@@ -470,6 +494,11 @@ class SessionTable:
             after = -1 if self._next_slot is None else self._next_slot - 1
         session.wheel_slot = max(slot, after + 1)
         self._wheel.setdefault(session.wheel_slot, {})[session] = None
+
+    def _reschedule(self, session: ServerSession) -> None:
+        if session not in self._held:
+            self._unschedule(session)
+            self._schedule(session)
 
     def _unschedule(self, session: ServerSession) -> None:
         waiting = self._wheel.get(session.wheel_slot)
@@ -492,4 +521,5 @@ class SessionTable:
         counts = SessionCounts()
         for session in self._sessions.values():
             counts.add(session, session.shards)
+            assert not (session.quiet_ms and session.shards), f"{session!r} is a quiet owner"
         assert counts == self.counts, f"{self.counts!r} should be {counts!r}"

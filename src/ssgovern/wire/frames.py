@@ -41,6 +41,7 @@ class MessageType(IntEnum):
 
     HELLO = 1
     HEARTBEAT = 2
+    """A request, or an empty push: a client's one-way beat, or a node's demand for a request."""
     GOODBYE = 3
     CHALLENGE = 4
     REGISTER = 10
@@ -205,6 +206,9 @@ def _checked(frame: Frame) -> Frame:
 def encode_frame(kind: int, type_: int, request_id: int, body: bytes, flags: int = 0) -> bytes:
     """Return one frame. `body` must not be longer than the receiver's limit."""
     return HEADER.pack(len(body) + _REST_BYTES, kind, flags, type_, request_id) + body
+
+
+HEARTBEAT_PUSH = encode_frame(Kind.PUSH, MessageType.HEARTBEAT, 0, b"")
 
 
 def encode_checked_frame(

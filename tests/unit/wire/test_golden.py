@@ -192,6 +192,7 @@ PUSHES: dict[MessageType, Message] = {
 }
 
 OTHER_REQUESTS: dict[str, tuple[MessageType, Message]] = {
+    "heartbeat-quiet": (MessageType.HEARTBEAT, native_pb2.HeartbeatRequest(only_follows=True)),
     "subscribe-service": (
         MessageType.SUBSCRIBE,
         native_pb2.SubscribeRequest(
@@ -289,6 +290,8 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
     for name, (type_, message) in OTHER_REQUESTS.items():
         cases[f"request-{name}"] = message, encode_frame(Kind.REQUEST, type_, 7, encode(message))
     others = {
+        "hello-one-way": (MessageType.HELLO, native_pb2.HelloResponse(one_way_heartbeats=True)),
+        "heartbeat-quiet": (MessageType.HEARTBEAT, native_pb2.HeartbeatResponse(quiet_ms=20_000)),
         **access_messages.OTHER_RESPONSES,
         **applied_messages.OTHER_RESPONSES,
         **observing_messages.OTHER_RESPONSES,

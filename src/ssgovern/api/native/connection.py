@@ -51,6 +51,7 @@ from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import (
     FLAG_MORE,
+    HEARTBEAT_PUSH,
     PROTOCOL_VERSION_MAX,
     PROTOCOL_VERSION_MIN,
     Frame,
@@ -223,6 +224,10 @@ class NativeConnection(FrameConnection):
             self.refuse(error)
 
     def data_received(self, data: bytes) -> None:
+        if data == HEARTBEAT_PUSH and not self._reader.buffered_bytes:
+            # The most frequent read of all needs no parsing.
+            self._on_push(_PUSH, _HEARTBEAT, b"")
+            return
         self._reading = True
         super().data_received(data)
         self._reading = False
@@ -248,7 +253,10 @@ class NativeConnection(FrameConnection):
             host.registry.sessions.touch(session, host.now_ms())
             if type_ == _HEARTBEAT:
                 host.heartbeats += 1
-                self.reply(_HEARTBEAT, request_id, host.heartbeat_body)
+                if body or session.quiet_ms:
+                    self._on_quiet_heartbeat(session, request_id, body)
+                else:
+                    self.reply(_HEARTBEAT, request_id, host.heartbeat_body)
             else:
                 handler = host.handlers.get(type_)
                 if handler is None:
@@ -261,9 +269,16 @@ class NativeConnection(FrameConnection):
                 raise
             self.reply_error(type_, request_id, error_to_wire(error))
 
+    def _on_quiet_heartbeat(self, session: ServerSession, request_id: int, body: bytes) -> None:
+        """Answer a heartbeat that begins, renews or ends the session's quiet time."""
+        wanted = decode(native_pb2.HeartbeatRequest, body).only_follows
+        response = native_pb2.HeartbeatResponse.FromString(self.host.heartbeat_body)
+        response.quiet_ms = self.host.registry.sessions.set_quiet(session, wanted)
+        self.reply(_HEARTBEAT, request_id, response.SerializeToString())
+
     def _on_push(self, kind: int, type_: int, body: bytes) -> None:
-        """Handle a non-request frame. Clients may push only their applied positions."""
-        if kind != _PUSH or type_ != MessageType.APPLIED:
+        """Handle a non-request frame. Clients may push only heartbeats and applied positions."""
+        if kind != _PUSH or (type_ != _HEARTBEAT and type_ != MessageType.APPLIED):
             raise RemoteProtocolError(
                 f"a client sends requests, not frames of kind {kind} and type {type_}"
             )
@@ -272,6 +287,9 @@ class NativeConnection(FrameConnection):
             # The client sent this frame before learning that its session had ended.
             return
         host.registry.sessions.touch(session, host.now_ms())
+        if type_ == _HEARTBEAT:
+            host.heartbeats += 1
+            return
         try:
             report = decode(applied_pb2.Applied, body)
         except InvalidArgumentError as error:

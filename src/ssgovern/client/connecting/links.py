@@ -22,6 +22,7 @@ from ssgovern.client.connecting.addresses import Address
 from ssgovern.client.connecting.backoff import Backoff
 from ssgovern.client.connecting.credentials import Credential
 from ssgovern.client.connecting.forked import kept_from_children
+from ssgovern.client.connecting.heartbeats import Beat, HeartbeatSchedule
 from ssgovern.client.following.feeds import Feeder
 from ssgovern.errors import (
     ClosedError,
@@ -38,7 +39,7 @@ from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.transport.signal import Signal
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.codec import decode, encode
-from ssgovern.wire.frames import MessageType
+from ssgovern.wire.frames import HEARTBEAT_PUSH, MessageType
 from ssgovern.wire.pb import native_pb2
 
 _logger = logging.getLogger("ssgovern.client")
@@ -49,8 +50,6 @@ DIAL_TIMEOUT_S = 3.0
 HELLO_TIMEOUT_S = 5.0
 STABLE_AFTER_S = 3.0
 """A connection that lasts this long resets the backoff."""
-SILENT_BEATS_MAX = 2
-"""Consecutive heartbeats without any message from the node before the connection is dropped."""
 REDIAL_FIRST_S = 0.1
 REDIAL_MOST_S = 3.0
 LED_SPREAD_S = 0.5
@@ -69,6 +68,7 @@ class NodeLink:
     __slots__ = (
         "_backoff",
         "address",
+        "beats",
         "busy_s",
         "claims_due",
         "feeder",
@@ -103,6 +103,8 @@ class NodeLink:
         """The connection, once its hello has succeeded."""
         self.ready: Channel | None = None
         """The connection, once registrations are restored and requests may be sent."""
+        self.beats: HeartbeatSchedule | None = None
+        """The heartbeats of the latest connection."""
         self.ready_s = 0.0
         """When the connection became ready."""
         self.reason = "no connection yet"
@@ -139,6 +141,11 @@ class NodeLink:
         ready = self.ready
         return ready if ready is not None and ready.is_open else None
 
+    def probe(self) -> None:
+        """Check with the next heartbeat that the node responds, even if the connection is quiet."""
+        if self.beats is not None:
+            self.beats.probe()
+
     def backoff(self, runtime: Runtime) -> Backoff:
         """Return the redial backoff, which outlives the dialling task."""
         if self._backoff is None:
@@ -151,6 +158,9 @@ class LinkOwner(Protocol):
 
     def is_needed(self, link: NodeLink) -> bool:
         """Return whether a connection to the node is currently needed."""
+
+    def only_follows(self, link: NodeLink) -> bool:
+        """Return whether neither instances nor the shard map depend on the connection."""
 
     def addresses_of(self, link: NodeLink) -> list[Address]:
         """Return where a node may be reached."""
@@ -402,9 +412,9 @@ class NodeLinks:
                 # Announce that this client reports applied positions. Do so before subscribing,
                 # because the node waits only for subscribers that have announced it.
                 channel.send(link.feeder.applied.begin())
-            interval_s = max(hello.heartbeat_interval_ms, 10) / 1000.0
+            beats = link.beats = HeartbeatSchedule(hello)
             async with TaskGroup() as group:
-                group.create_task(self._keep_alive(link, channel, interval_s))
+                group.create_task(self._keep_alive(link, channel, beats))
                 group.create_task(self._work(link, channel, hello))
         except* SsGovernError as errors:
             cause = _first_of(errors)
@@ -505,37 +515,54 @@ class NodeLinks:
         self._owner.on_ready(link)
         await self._owner.attend(link, channel)
 
-    async def _keep_alive(self, link: NodeLink, channel: Channel, interval_s: float) -> None:
-        """Send heartbeats until the connection is lost, silent or idle; raise the reason.
-
-        Silence is counted in heartbeats, not seconds: if this process stalled, the responses are
-        still in the socket buffer, and one more heartbeat gives time to read them.
-        """
+    async def _keep_alive(self, link: NodeLink, channel: Channel, beats: HeartbeatSchedule) -> None:
+        """Send heartbeats until the connection is lost, silent or idle; raise the reason."""
         loop = asyncio.get_running_loop()
-        silent = 0
-        body = encode(native_pb2.HeartbeatRequest())
         while not self._closing.is_set():
-            due = loop.time() + interval_s
-            received = channel.messages_received
-            try:
-                applied = link.feeder.applied.next_frame(loop.time())
-                answer = await channel.send_request(MessageType.HEARTBEAT, body, due, ahead=applied)
-                silent = 0
-                beat = decode_or_fail(channel, native_pb2.HeartbeatResponse, answer)
-                link.map_version = beat.map_version
-                self._owner.on_map_version(link, beat.map_version)
-            except DeadlineExceededError:
-                silent = 0 if channel.messages_received != received else silent + 1
-                if silent >= SILENT_BEATS_MAX:
-                    raise UnavailableError(
-                        f"{channel.peer} has been silent for {silent} heartbeats"
-                    ) from None
+            now_s = loop.time()
+            due = now_s + beats.interval_s
+            only_follows = self._owner.only_follows(link) and not (link.used or channel.in_flight)
+            beat = beats.next_beat(now_s, only_follows=only_follows)
+            applied = link.feeder.applied.next_frame(now_s)
+            if beat is Beat.REQUEST:
+                body = encode(native_pb2.HeartbeatRequest(only_follows=only_follows))
+                answer = channel.send_request(MessageType.HEARTBEAT, body, due, ahead=applied)
+                await self._await_response(link, channel, beats, answer)
+            elif applied or beat is Beat.ONE_WAY:
+                # Any message counts as a heartbeat.
+                channel.send(applied or HEARTBEAT_PUSH)
             if self._is_idle(link, channel, loop.time()):
                 raise _IdleError("the connection is idle")
             if await channel.wait_lost(max(0.0, due - loop.time())):
                 break
         await channel.wait_lost()
         raise channel.cause or UnavailableError(f"connection to {channel.peer} lost")
+
+    async def _await_response(
+        self,
+        link: NodeLink,
+        channel: Channel,
+        beats: HeartbeatSchedule,
+        answer: asyncio.Future[bytes],
+    ) -> None:
+        """Wait for the outcome of a heartbeat request. Raises if the node is silent."""
+        sent_s, received = asyncio.get_running_loop().time(), channel.messages_received
+        try:
+            response = decode_or_fail(channel, native_pb2.HeartbeatResponse, await answer)
+        except DeadlineExceededError:
+            beats.on_timeout(received=channel.messages_received != received)
+            if beats.is_silent:
+                raise UnavailableError(
+                    f"{channel.peer} has been silent for {beats.silent} heartbeats"
+                ) from None
+            if beats.silent:
+                # This client's own network may have failed, which quiet connections would not show.
+                for each in self.by_node.values():
+                    each.probe()
+        else:
+            beats.on_response(sent_s, response)
+            link.map_version = response.map_version
+            self._owner.on_map_version(link, response.map_version)
 
     def _is_idle(self, link: NodeLink, channel: Channel, now_s: float) -> bool:
         if link.used or self._owner.is_needed(link) or channel.in_flight:

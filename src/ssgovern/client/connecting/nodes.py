@@ -1,7 +1,8 @@
 """The session's view of the cluster: the shard map and the connections to nodes.
 
 Decides which nodes are needed, picks the home node (which supplies the map and serves requests that
-have no key), and reacts to map changes and lost nodes.
+have no key), and reacts to map changes and lost nodes. The home node is one at which the client has
+instances, if there is any: that connection needs frequent heartbeats anyway, and the others do not.
 
 Invariants: the session is connected as long as any node responds; the map is fetched at most a few
 times per second; a node of another cluster is rejected, unless it is at one of the caller's
@@ -144,6 +145,9 @@ class Nodes:
                     _logger.info("no shard map from %s: %s", link.name, error)
                     link.map_version = 0
                 turn = 0 if self.map.version > version else turn + 1
+                if self.home is not None and not self.home.follows and not self.map.is_single:
+                    # Continue until the home node has had its turn, and so pushes the map.
+                    self.want_map()
             await asyncio.sleep(MAP_PAUSE_S)
 
     def _map_order(self, link: NodeLink) -> tuple[int, bool]:
@@ -195,6 +199,10 @@ class Nodes:
             return
         if self._claims.on_led(change.led):
             self._schedule_claims()
+        if change.nodes:
+            for link in self.links.by_node.values():
+                if not self.map.is_live(link.node_id):
+                    link.probe()
         self._watches.on_map(None if change.nodes else dict.fromkeys(change.rows))
         self.map_changed.set()
         self.map_changed = asyncio.Event()
@@ -234,6 +242,10 @@ class Nodes:
             # Keep an idle connection while its node has a newer map.
             or (link.channel is not None and link.map_version > self.map.version)
         )
+
+    def only_follows(self, link: NodeLink) -> bool:
+        """Return whether neither instances nor the shard map depend on the connection."""
+        return link is not self.home and link.ready is not None and not self._claims.holds_at(link)
 
     def addresses_of(self, link: NodeLink) -> list[Address]:
         """Return a node's advertised address and the one at which it last responded."""
@@ -359,6 +371,8 @@ class Nodes:
             outcome = self._apply_update(link, decode(native_pb2.ShardMapUpdate, body))
             if outcome is MAP_GAP:
                 self.want_map()
+        elif type_ == MessageType.HEARTBEAT:
+            link.probe()
         elif type_ == MessageType.APPLIED:
             # A request on the node is waiting for our applied positions.
             now_s = asyncio.get_running_loop().time()
@@ -377,7 +391,8 @@ class Nodes:
             self._watches.on_push(link.feeder, type_, body)
 
     def on_map_version(self, link: NodeLink, version: int) -> None:
-        """Schedule a refresh if the node has a newer map."""
+        """Schedule a refresh if the node has a newer map, and reconsider the home node."""
+        self._maybe_move_home(link)
         if version > self.map.version and not self.map.is_single:
             self.want_map()
 
@@ -424,6 +439,15 @@ class Nodes:
                 addresses,
                 reason.removeprefix(f"{addresses}: "),
             )
+
+    def _maybe_move_home(self, link: NodeLink) -> None:
+        """Move the home to a responding node if it has our instances and the home node has none."""
+        home, holds_at = self.home, self._claims.holds_at
+        if home is None or home is link or link.channel is None or not holds_at(link):
+            return
+        avoided = self.spread.avoids(link.node_id, asyncio.get_running_loop().time())
+        if not avoided and not holds_at(home):
+            self._make_home(link)
 
     def _make_home(self, link: NodeLink) -> None:
         self.home = link

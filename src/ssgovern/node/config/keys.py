@@ -329,6 +329,14 @@ class SessionConfig(Section):
     heartbeat_interval_ms: Annotated[
         int, Field(ge=100, le=1_800_000, description="interval between client heartbeats")
     ] = 1000
+    follower_interval_ms: Annotated[
+        int,
+        Field(
+            ge=0,
+            le=1_800_000,
+            description="interval on connections that only serve subscriptions; 0: as on others",
+        ),
+    ] = 20_000
     close_grace_ms: Annotated[
         int,
         Field(ge=0, le=3_600_000, description="time to reconnect after a lost connection"),

@@ -390,7 +390,10 @@ def _draw_nodes(rng: random.Random, topology: Topology) -> tuple[NodePlan, ...]:
             copies=copies,
             min_in_sync=min_in_sync,
             session=SessionConfig(
-                ttl_ms=ttl_ms, heartbeat_interval_ms=ttl_ms // 5, close_grace_ms=grace_ms
+                ttl_ms=ttl_ms,
+                heartbeat_interval_ms=ttl_ms // 5,
+                follower_interval_ms=4 * ttl_ms,
+                close_grace_ms=grace_ms,
             ),
             protection=ProtectionConfig(
                 share=0.5 if protecting else 1.0, sessions_min=4, hold_ms=3000

@@ -36,6 +36,7 @@ class ClusterTaps:
         taps.after(Metadata, "restore", self._metadata_restored)
         taps.after(SessionTable, "open", self._session_opened)
         taps.after(SessionTable, "touch", self._session_touched)
+        taps.after(SessionTable, "set_quiet", self._session_quiet)
         taps.before(SessionTable, "detach", self._session_detached)
         taps.before(RegistryService, "end_session", self._session_ends)
         taps.after(ClientMap, "apply", self._client_map)
@@ -131,6 +132,14 @@ class ClusterTaps:
         watch = self._watch(process)
         if watch is not None:
             watch.judge.on_heard(session)
+
+    def _session_quiet(
+        self, process: Process, table: SessionTable, session: ServerSession, wanted: bool
+    ) -> None:
+        watch = self._watch(process)
+        if watch is not None:
+            watch.judge.on_quiet(session, wanted=wanted)
+            self._checker.counts["quiet heartbeat"] += bool(session.quiet_ms)
 
     def _session_detached(
         self,

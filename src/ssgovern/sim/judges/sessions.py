@@ -35,6 +35,8 @@ class SessionsJudge:
         self._last_seen: dict[bytes, float] = {}
         self._closed: dict[bytes, float] = {}
         self._held: dict[bytes, float] = {}
+        self._quiet: dict[bytes, None] = {}
+        """Sessions whose client asked for slow heartbeats while it owned nothing on this node."""
         self.expired = 0
 
     def running_ms(self) -> float:
@@ -52,6 +54,7 @@ class SessionsJudge:
         self._last_seen.clear()
         self._closed.clear()
         self._held.clear()
+        self._quiet.clear()
 
     def on_paused(self) -> None:
         self._paused_at = self._process.monotonic() * 1000.0
@@ -73,6 +76,12 @@ class SessionsJudge:
         self._last_seen[session.id] = self.running_ms()
         self._closed.pop(session.id, None)
 
+    def on_quiet(self, session: ServerSession, *, wanted: bool) -> None:
+        if wanted and not session.shards:
+            self._quiet[session.id] = None
+        else:
+            self._quiet.pop(session.id, None)
+
     def on_detached(self, session: ServerSession) -> None:
         self._closed[session.id] = self.running_ms()
 
@@ -83,7 +92,9 @@ class SessionsJudge:
     def on_end(self, session: ServerSession, *, expired: bool) -> None:
         last_seen = self._last_seen.pop(session.id, None)
         closed = self._closed.pop(session.id, None)
+        ttl_ms = self._ttl_ms(session)
         self._held.pop(session.id, None)
+        self._quiet.pop(session.id, None)
         if not expired:
             return
         self.expired += 1
@@ -94,7 +105,7 @@ class SessionsJudge:
         silent_ms, closed_ms = now - last_seen, 0.0 if closed is None else now - closed
         since = last_seen if closed is None else min(last_seen, closed)
         tolerance_ms = 1.0 + _PAUSE_TOLERANCE_MS * sum(when >= since for when, _ in self._pauses)
-        is_silent = silent_ms >= self._ttl_ms(session) - tolerance_ms
+        is_silent = silent_ms >= ttl_ms - tolerance_ms
         is_closed = closed is not None and (
             closed_ms >= self._session.close_grace_ms - tolerance_ms
         )
@@ -105,6 +116,8 @@ class SessionsJudge:
             )
 
     def _ttl_ms(self, session: ServerSession) -> float:
+        if session.id in self._quiet and not session.shards:
+            return self._session.ttl_ms + self._session.follower_interval_ms
         return session.ttl_ms if session.is_lease else self._session.ttl_ms
 
     # --- overdue sessions ------------------------------------------------------------------

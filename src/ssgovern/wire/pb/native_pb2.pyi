@@ -132,7 +132,7 @@ class ChallengeResponse(_message.Message):
     def __init__(self, nonce: _Optional[bytes] = ..., node_id: _Optional[int] = ...) -> None: ...
 
 class HelloResponse(_message.Message):
-    __slots__ = ("version", "cluster_id", "node_id", "node_name", "resumed", "session_ttl_ms", "heartbeat_interval_ms", "map_version", "principal", "wants_applied")
+    __slots__ = ("version", "cluster_id", "node_id", "node_name", "resumed", "session_ttl_ms", "heartbeat_interval_ms", "map_version", "principal", "wants_applied", "one_way_heartbeats")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -143,6 +143,7 @@ class HelloResponse(_message.Message):
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
     WANTS_APPLIED_FIELD_NUMBER: _ClassVar[int]
+    ONE_WAY_HEARTBEATS_FIELD_NUMBER: _ClassVar[int]
     version: int
     cluster_id: bytes
     node_id: int
@@ -153,17 +154,22 @@ class HelloResponse(_message.Message):
     map_version: int
     principal: str
     wants_applied: bool
-    def __init__(self, version: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., resumed: _Optional[bool] = ..., session_ttl_ms: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., map_version: _Optional[int] = ..., principal: _Optional[str] = ..., wants_applied: _Optional[bool] = ...) -> None: ...
+    one_way_heartbeats: bool
+    def __init__(self, version: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., resumed: _Optional[bool] = ..., session_ttl_ms: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., map_version: _Optional[int] = ..., principal: _Optional[str] = ..., wants_applied: _Optional[bool] = ..., one_way_heartbeats: _Optional[bool] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("only_follows",)
+    ONLY_FOLLOWS_FIELD_NUMBER: _ClassVar[int]
+    only_follows: bool
+    def __init__(self, only_follows: _Optional[bool] = ...) -> None: ...
 
 class HeartbeatResponse(_message.Message):
-    __slots__ = ("map_version",)
+    __slots__ = ("map_version", "quiet_ms")
     MAP_VERSION_FIELD_NUMBER: _ClassVar[int]
+    QUIET_MS_FIELD_NUMBER: _ClassVar[int]
     map_version: int
-    def __init__(self, map_version: _Optional[int] = ...) -> None: ...
+    quiet_ms: int
+    def __init__(self, map_version: _Optional[int] = ..., quiet_ms: _Optional[int] = ...) -> None: ...
 
 class GoodbyeRequest(_message.Message):
     __slots__ = ()

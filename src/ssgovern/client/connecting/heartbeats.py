@@ -1,0 +1,88 @@
+"""Decides which heartbeats one connection sends, and when its node counts as silent.
+
+Pure. `next_beat` is called once per heartbeat interval. Most beats are one-way, because writing a
+response costs a node more than reading the beat. A connection that only follows is *quiet*: with
+the node's permission it sends one request per follower interval and nothing in between.
+
+Invariants: a silent node is detected early enough to reconnect before the session expires, if the
+time to live allows it; a connection is quiet only while the node's latest response permits it.
+"""
+
+from __future__ import annotations
+
+import math
+from enum import Enum
+
+from ssgovern.wire.pb import native_pb2
+
+SILENT_BEATS_MAX = 2
+"""Consecutive requests without any message from the node before the connection is dropped."""
+_BEATS_PER_REQUEST_MAX = 5
+_INTERVAL_MS_MIN = 10
+
+
+class Beat(Enum):
+    """What to send in one heartbeat interval."""
+
+    NOTHING = "nothing"
+    ONE_WAY = "one-way"
+    REQUEST = "request"
+
+
+class HeartbeatSchedule:
+    """The heartbeats of one connection.
+
+    Silence is counted in beats, not seconds: if this process stalled, the responses are still in
+    the socket buffer, and one more beat gives time to read them.
+    """
+
+    __slots__ = ("_beats_per_request", "_one_way_left", "_quiet_until_s", "interval_s", "silent")
+
+    def __init__(self, hello: native_pb2.HelloResponse) -> None:
+        interval_ms = max(hello.heartbeat_interval_ms, _INTERVAL_MS_MIN)
+        self.interval_s = interval_ms / 1000.0
+        # After a response come the one-way beats, then the unanswered requests. At least one
+        # interval of the time to live must be left for reconnecting.
+        fitting = hello.session_ttl_ms // interval_ms - SILENT_BEATS_MAX - 1
+        most = _BEATS_PER_REQUEST_MAX if hello.one_way_heartbeats else 1
+        self._beats_per_request = max(1, min(fitting, most))
+        self._one_way_left = 0
+        self._quiet_until_s: float | None = None
+        """When the next request is due, if not by counting beats; minus infinity after `probe`."""
+        self.silent = 0
+        """Consecutive requests during which the node sent nothing."""
+
+    def __repr__(self) -> str:
+        return f"<HeartbeatSchedule quiet_until={self._quiet_until_s} silent={self.silent}>"
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether the connection must be dropped."""
+        return self.silent >= SILENT_BEATS_MAX
+
+    def next_beat(self, now_s: float, *, only_follows: bool) -> Beat:
+        """Return what to send now. Report a request's outcome before the next call."""
+        if self._quiet_until_s is not None:
+            if only_follows and now_s < self._quiet_until_s:
+                return Beat.NOTHING
+        elif self._one_way_left:
+            self._one_way_left -= 1
+            return Beat.ONE_WAY
+        self._one_way_left = self._beats_per_request - 1
+        self._quiet_until_s = None
+        return Beat.REQUEST
+
+    def on_response(self, sent_s: float, response: native_pb2.HeartbeatResponse) -> None:
+        """Handle the response to the request sent at `sent_s`."""
+        self.silent = 0
+        if response.quiet_ms and self._quiet_until_s is None:
+            self._quiet_until_s = sent_s + response.quiet_ms / 1000.0
+
+    def on_timeout(self, *, received: bool) -> None:
+        """Handle an unanswered request; `received` is whether the node sent anything else."""
+        self.silent = 0 if received else self.silent + 1
+        self.probe()
+
+    def probe(self) -> None:
+        """Make the next beat a request, whatever the response to a pending one permits."""
+        self._quiet_until_s = -math.inf
