@@ -292,7 +292,7 @@ class SessionTable:
         session.ttl_ms = ttl_ms
         self._reschedule(session)
 
-    def set_quiet(self, session: ServerSession, wanted: bool) -> int:
+    def set_quiet(self, session: ServerSession, *, wanted: bool) -> int:
         """Begin or end a session's quiet time; return the interval granted, or 0."""
         quiet_ms = self._timing.quiet_ms if wanted and not session.shards else 0
         if quiet_ms != session.quiet_ms:
@@ -313,7 +313,7 @@ class SessionTable:
             session.shards |= added
             self.counts.add(session, added)
             if session.quiet_ms:
-                self.set_quiet(session, False)
+                self.set_quiet(session, wanted=False)
                 self._roused[session] = None
 
     def unclaim(self, session: ServerSession, shards: int) -> None:
@@ -381,7 +381,7 @@ class SessionTable:
         before = session.connection
         self._set_connection(session, connection, None)
         self.touch(session, now_ms)
-        self.set_quiet(session, False)
+        self.set_quiet(session, wanted=False)
         session.attached_at_ms = session.last_heard_ms
         return before
 

@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import math
+
 import pytest
 from fake_cluster import ClusterStage, led_by
 from stage import ids, key
 from waiting import now
 
 import ssgovern
+from ssgovern.model import NodeId
 from ssgovern.sim.world.runtime import SimRuntime
 
 ORDERS = key("orders")
@@ -18,6 +21,8 @@ async def led_elsewhere(stage: ClusterStage, registry: ssgovern.Registry) -> tup
     async with registry.subscribe("orders"):
         [told_by] = stage.cluster.followers_of(ORDERS)
     [service] = led_by(stage, told_by % 3 + 1)
+    # Otherwise the client would follow the service on the primary of its instance.
+    registry._session._nodes.spread.avoid(NodeId(told_by % 3 + 1), now(), math.inf)
     return told_by, service.service
 
 

@@ -273,7 +273,7 @@ class NativeConnection(FrameConnection):
         """Answer a heartbeat that begins, renews or ends the session's quiet time."""
         wanted = decode(native_pb2.HeartbeatRequest, body).only_follows
         response = native_pb2.HeartbeatResponse.FromString(self.host.heartbeat_body)
-        response.quiet_ms = self.host.registry.sessions.set_quiet(session, wanted)
+        response.quiet_ms = self.host.registry.sessions.set_quiet(session, wanted=wanted)
         self.reply(_HEARTBEAT, request_id, response.SerializeToString())
 
     def _on_push(self, kind: int, type_: int, body: bytes) -> None:

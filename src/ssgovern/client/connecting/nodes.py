@@ -76,7 +76,7 @@ class Nodes:
         self.on_moved = on_moved
         """Called with the old and the new address of this machine."""
         self.map = ClientMap()
-        self.spread = Spread(hello.session_id, self.map)
+        self.spread = Spread(hello.session_id, self.map, lambda: holdings().shards())
         self.links = NodeLinks(hello, runtime, self, tls, credential)
         self._claims = ShardClaims(holdings, self.map, runtime, self.want_map)
         self.home: NodeLink | None = None
@@ -226,6 +226,8 @@ class Nodes:
         """
         self._watches.on_acknowledged(key, position)
         if not self.map.is_single:
+            # The write may have made its primary one of the nodes that are needed anyway.
+            self._watches.rebalance_later()
             shard = shard_of(*key)
             row = self.map.rows.get(shard)
             if row is not None and position.epoch < row.epoch and self._claims.on_led([shard]):
@@ -272,6 +274,10 @@ class Nodes:
         # The new task checks `is_needed` when it first runs, after the feed is added.
         self.links.ensure(link)
         return link.feeder
+
+    def feeding(self) -> list[NodeId]:
+        """Return the nodes that have a feed."""
+        return [node for node, link in self.links.by_node.items() if link.feeder.is_wanted]
 
     def on_hello(self, link: NodeLink, address: Address, hello: native_pb2.HelloResponse) -> None:
         """Check that the node belongs to our cluster. Raises UnavailableError otherwise."""

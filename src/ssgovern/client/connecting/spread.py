@@ -1,28 +1,42 @@
-"""Chooses the copy of a shard that this client reads from.
+"""Chooses the nodes that this client reads from: few of them, and different ones for each client.
 
-Pure. Uses rendezvous hashing of session and node: a client ranks nodes in the same order for all
-shards, so it needs few connections, and clients spread evenly. A lost node is avoided for a while.
-Live in-sync copies are always preferred.
+Pure. Every live, in-sync copy of a shard can serve it, so the choice is a set cover, solved
+greedily. It starts from the primaries of the client's own instances, which are connected anyway.
+Each client also ranks the nodes by rendezvous hashing of session and node. The rank may outweigh a
+small difference in coverage, or all clients with the same subscriptions would choose the same
+nodes. A lost node is avoided for a while.
+
+Invariant: `improve` only proposes fewer nodes, or as many of a higher rank, so it never oscillates.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Collection, Iterable
 from hashlib import blake2b
 
 from ssgovern.client.connecting.shard_map import NOBODY, ClientMap
 from ssgovern.model import NodeId, ShardId
 
+_RANK_WEIGHT = 2.0
+"""The number of covered shards that the highest rank is worth, compared with the lowest."""
+
 
 class Spread:
     """The client's ranking of nodes, and the nodes that it currently avoids."""
 
-    __slots__ = ("_avoided", "_map", "_ranks", "_session_id")
+    __slots__ = ("_avoided", "_map", "_own_shards", "_ranks", "_session_id")
 
-    def __init__(self, session_id: bytes, shard_map: ClientMap) -> None:
+    def __init__(
+        self,
+        session_id: bytes,
+        shard_map: ClientMap,
+        own_shards: Callable[[], Iterable[ShardId]] = tuple,
+    ) -> None:
         self._session_id = session_id
         self._map = shard_map
-        self._ranks: dict[NodeId, bytes] = {}
+        self._own_shards = own_shards
+        """Returns the shards in which the client has instances."""
+        self._ranks: dict[NodeId, float] = {}
         self._avoided: dict[NodeId, tuple[float, float]] = {}
         """For each node, when to stop avoiding it and when it failed, both in loop time."""
 
@@ -49,12 +63,14 @@ class Spread:
         in_sync = not row.in_sync or node in row.in_sync
         return in_sync and known is not None and known.live and not self.avoids(node, now_s)
 
+    # --- one shard -------------------------------------------------------------------------
+
     def holder(self, shard: ShardId, now_s: float) -> NodeId:
-        """Return the node to read a shard from; 0 if the shard has no copy."""
+        """Return the node to read a shard from, regardless of others; 0 if it has no copy."""
         row = self._map.rows.get(shard)
         if row is None or not row.holders:
             return NOBODY
-        good = [node for node in row.holders if self.is_good(shard, node, now_s)]
+        good = self._good_copies(shard, now_s)
         if good:
             return self.best(good)
         nodes = self._map.nodes
@@ -69,11 +85,71 @@ class Spread:
         """Return the highest-ranked of the given nodes."""
         return max(nodes, key=self._rank)
 
-    def _rank(self, node: NodeId) -> bytes:
+    # --- many shards -----------------------------------------------------------------------
+
+    def assign(
+        self, shards: Iterable[ShardId], in_use: Iterable[NodeId], now_s: float
+    ) -> dict[ShardId, NodeId]:
+        """Return a node for each shard (0 if it has no copy), adding few nodes to `in_use`."""
+        primaries, used = self._primaries(), dict.fromkeys(in_use)
+        assigned: dict[ShardId, NodeId] = {}
+        uncovered: dict[ShardId, list[NodeId]] = {}
+        for shard in shards:
+            good = self._good_copies(shard, now_s)
+            if not good:
+                assigned[shard] = self.holder(shard, now_s)
+            elif free := [n for n in good if n in primaries] or [n for n in good if n in used]:
+                assigned[shard] = self.best(free)
+            else:
+                uncovered[shard] = good
+        return assigned | self._cover(uncovered)
+
+    def improve(
+        self, shards: Iterable[ShardId], in_use: Collection[NodeId], now_s: float
+    ) -> Collection[NodeId]:
+        """Return the nodes that should serve the shards: `in_use`, unless others are better."""
+        primaries = self._primaries()
+
+        def cost(nodes: Iterable[NodeId]) -> tuple[int, list[float]]:
+            additional = sorted(-self._rank(node) for node in nodes if node not in primaries)
+            return len(additional), additional
+
+        planned = dict.fromkeys(self.assign(shards, (), now_s).values())
+        return planned | primaries if cost(planned) < cost(in_use) else in_use
+
+    def _cover(self, copies: dict[ShardId, list[NodeId]]) -> dict[ShardId, NodeId]:
+        """Repeatedly choose the node that serves the most remaining shards, adjusted by rank."""
+        served: dict[NodeId, dict[ShardId, None]] = {}
+        for shard, nodes in copies.items():
+            for node in nodes:
+                served.setdefault(node, {})[shard] = None
+        scores = {node: len(its) + _RANK_WEIGHT * self._rank(node) for node, its in served.items()}
+        assigned: dict[ShardId, NodeId] = {}
+        while scores:
+            chosen = max(scores, key=scores.__getitem__)
+            for shard in list(served[chosen]):
+                assigned[shard] = chosen
+                for node in copies[shard]:
+                    del served[node][shard]
+                    scores[node] -= 1.0
+                    if not served[node]:
+                        del scores[node]
+        return assigned
+
+    def _primaries(self) -> dict[NodeId, None]:
+        return dict.fromkeys(map(self._map.primary_of, self._own_shards()))
+
+    def _good_copies(self, shard: ShardId, now_s: float) -> list[NodeId]:
+        row = self._map.rows.get(shard)
+        holders = () if row is None else dict.fromkeys(row.holders)
+        return [node for node in holders if self.is_good(shard, node, now_s)]
+
+    def _rank(self, node: NodeId) -> float:
+        """Return this client's preference for a node, from 0 to 1."""
         rank = self._ranks.get(node)
         if rank is None:
             # A CRC would not do as the hash. It is linear, so all clients would rank the nodes
             # almost alike.
-            text = self._session_id + node.to_bytes(8, "big")
-            rank = self._ranks[node] = blake2b(text, digest_size=8).digest()
+            digest = blake2b(self._session_id + node.to_bytes(8, "big"), digest_size=8).digest()
+            rank = self._ranks[node] = int.from_bytes(digest, "big") / (1 << 64)
         return rank

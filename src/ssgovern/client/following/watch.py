@@ -95,6 +95,10 @@ class Watch:
         """Return all feeds, each once."""
         return list(dict.fromkeys([*self.serving.values(), *self.coming.values()]))
 
+    def latest_feed(self, shard: ShardId) -> Feed | None:
+        """Return the feed that supplies a shard once any move has finished."""
+        return self.coming.get(shard) or self.serving.get(shard)
+
     def feeds_of(self, shard: ShardId) -> list[Feed]:
         """Return the feeds of a shard: none, one or two."""
         found = (self.serving.get(shard), self.coming.get(shard))

@@ -6,8 +6,8 @@ elsewhere.
 Invariants:
 - A view outlives every connection and never goes back (`ServiceView`).
 - A shard's feed is replaced only by a current one, so readers do not notice a move.
-- Feeds leave a node immediately if it is lost, drops the shard or falls out of sync; for load
-  balance they move only after a random delay.
+- Feeds leave a node immediately if it is lost, drops the shard or falls out of sync; to save
+  connections or balance load they move only after a random delay.
 - A watch is current while each of its shards has a current feed.
 - A new reader never sees a list as current that lacks this client's acknowledged writes.
 """
@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Container, Iterator
+from collections.abc import Callable, Collection, Container, Iterable, Iterator
 from typing import Protocol
 
 from ssgovern.client.connecting.shard_map import ClientMap
@@ -54,7 +54,7 @@ The time is chosen to be longer than any replica's lag.
 """
 REBALANCE_FIRST_S = 5.0
 REBALANCE_LAST_S = 30.0
-"""The longest random delay before moving back to a recovered node, to avoid a stampede."""
+"""The longest random delay before moving feeds that are being served, to avoid a stampede."""
 
 
 class FeederHost(Protocol):
@@ -70,6 +70,9 @@ class FeederHost(Protocol):
 
     def feeder_of(self, node: NodeId) -> Feeder:
         """Return a node's feeder, and start connecting to the node if necessary."""
+
+    def feeding(self) -> list[NodeId]:
+        """Return the nodes that have a feed."""
 
     @property
     def state(self) -> ConnectionState:
@@ -142,7 +145,8 @@ class Watches:
                 self._cover(self._entry(target), watch)
             self._load(watch)
             self._expect_acknowledged(watch)
-            self._place(watch)
+            self._place([watch])
+            self.rebalance_later()
         else:
             self._expect_acknowledged(watch)
         watch.readers.append(reader)
@@ -173,6 +177,7 @@ class Watches:
         if watch.readers or self._closed is not None or watch.error is not None:
             return
         self._drop(watch)
+        self.rebalance_later()
 
     def complete(
         self, topic: ServiceKey, received: ReceivedDocument, whole: ReceivedDocument
@@ -269,55 +274,79 @@ class Watches:
 
     def on_map(self, changed: Container[ShardId] | None) -> None:
         """Move feeds after a map change; `changed` is None if the nodes changed."""
-        for watch in self._watches.values():
-            if changed is None or any(shard in changed for shard in watch.shards):
-                self._place(watch)
+        self._place(
+            watch
+            for watch in self._watches.values()
+            if changed is None or any(shard in changed for shard in watch.shards)
+        )
+        self.rebalance_later()
 
     def on_node_lost(self, feeder: Feeder) -> None:
         """Mark a lost node's feeds as stale, and move them to other nodes."""
         feeder.on_disconnected()
-        for watch in dict.fromkeys(feed.watch for feed in feeder.feeds):
+        watches = dict.fromkeys(feed.watch for feed in feeder.feeds)
+        for watch in watches:
             self._refresh(watch, self._runtime.wall_ms())
-            self._place(watch)
+        self._place(watches)
         self.rebalance_later()
 
     def rebalance(self) -> None:
-        """Move every feed to the preferred node of its shards."""
+        """Move feeds to fewer or preferred nodes, if there are such nodes."""
         self._rebalancing = None
-        if self._closed is None:
-            for watch in self._watches.values():
-                self._place(watch, at_will=True)
+        host = self._host
+        if host is None or self._closed is not None:
+            return
+        now_s = asyncio.get_running_loop().time()
+        watches = self._watches.values()
+        shards = {shard: None for watch in watches for shard in watch.shards}
+        feeds = (watch.latest_feed(shard) for watch in watches for shard in watch.shards)
+        in_use = {feed.feeder.node_id: None for feed in feeds if feed is not None}
+        self._place(watches, host.spread.improve(shards, in_use, now_s))
+        if host.spread.avoids_any(now_s):
             self.rebalance_later()
 
     def rebalance_later(self) -> None:
-        """Schedule a rebalance if any node is currently avoided."""
+        """Schedule a rebalance, because the best choice of nodes may have changed."""
         host = self._host
-        if host is None or host.map.is_single or not self._watches:
+        if host is None or host.map.is_single or not self._watches or self._closed is not None:
             return
-        if host.spread.avoids_any(asyncio.get_running_loop().time()):
-            self._schedule()
+        if self._rebalancing is None:
+            pause_s = self._runtime.rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
+            self._rebalancing = asyncio.get_running_loop().call_later(pause_s, self.rebalance)
 
-    def _place(self, watch: Watch, *, at_will: bool = False) -> None:
-        """Subscribe to each shard on its best node; old feeds serve until new ones are current."""
+    def _place(self, watches: Iterable[Watch], only: Collection[NodeId] | None = None) -> None:
+        """Find nodes for shards without a good feed, and for those on nodes outside `only`.
+
+        Old feeds serve until the new ones are current.
+        """
         host = self._host
-        if host is None or not host.map or watch.error is not None:
+        if host is None or not host.map:
             return
         now_s = asyncio.get_running_loop().time()
-        spread = host.spread
-        wanted: dict[NodeId, list[ShardId]] = {}
-        for shard in watch.shards:
-            node = spread.holder(shard, now_s)
-            feed = watch.coming.get(shard) or watch.serving.get(shard)
-            if not node or (feed is not None and feed.feeder.node_id == node):
-                continue
-            if feed is not None and not at_will:
-                present = feed.feeder.node_id
-                if feed.wanted and spread.is_good(shard, present, now_s):
-                    self._schedule()
-                    continue
-            wanted.setdefault(node, []).append(shard)
-        for node, shards in wanted.items():
-            self._move(watch, host.feeder_of(node), shards)
+
+        def may_stay(shard: ShardId, feed: Feed | None) -> bool:
+            if feed is None or not feed.wanted:
+                return False
+            node = feed.feeder.node_id
+            return (only is None or node in only) and host.spread.is_good(shard, node, now_s)
+
+        unplaced = [
+            (watch, shard)
+            for watch in watches
+            for shard in watch.shards
+            if watch.error is None and not may_stay(shard, watch.latest_feed(shard))
+        ]
+        if not unplaced:
+            return
+        shards = {shard: None for _, shard in unplaced}
+        assigned = host.spread.assign(shards, host.feeding() if only is None else only, now_s)
+        moves: dict[tuple[Watch, NodeId], list[ShardId]] = {}
+        for watch, shard in unplaced:
+            node, feed = assigned[shard], watch.latest_feed(shard)
+            if node and (feed is None or feed.feeder.node_id != node):
+                moves.setdefault((watch, node), []).append(shard)
+        for (watch, node), moved in moves.items():
+            self._move(watch, host.feeder_of(node), moved)
 
     def _move(self, watch: Watch, feeder: Feeder, shards: list[ShardId]) -> None:
         moved: list[ShardId] = []
@@ -344,12 +373,6 @@ class Watches:
         for feed in watch.feeds():
             if feed.narrow():
                 self.on_settled(feed)
-
-    def _schedule(self) -> None:
-        if self._rebalancing is None:
-            pause_s = self._runtime.rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
-            loop = asyncio.get_running_loop()
-            self._rebalancing = loop.call_later(pause_s, self.rebalance)
 
     def _refresh(self, watch: Watch, now_ms: int) -> None:
         if watch.is_fed:

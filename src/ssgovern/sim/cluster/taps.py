@@ -134,7 +134,7 @@ class ClusterTaps:
             watch.judge.on_heard(session)
 
     def _session_quiet(
-        self, process: Process, table: SessionTable, session: ServerSession, wanted: bool
+        self, process: Process, table: SessionTable, session: ServerSession, *, wanted: bool
     ) -> None:
         watch = self._watch(process)
         if watch is not None:
