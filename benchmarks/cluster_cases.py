@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from benchmarks.bench import OURS, Bench, Case
-from benchmarks.compare import registering
+from benchmarks.compare import LOADED, registering
 from benchmarks.nodes import NODES, Nodes, cluster, is_balanced
 from benchmarks.ours_cluster import OurCluster
 from benchmarks.report import Figure, Result, humane
@@ -21,6 +21,8 @@ from ssgovern.errors import SsGovernError
 
 _PER_NODE = 12
 _SPREAD_SERVICES = 64
+"""Services of each connection; no two connections share one."""
+_ETCD = "etcd"
 _RECOVER_S_MAX = 60.0
 _BALANCE_S_MAX = 120.0
 _SETTLE_S = 1.0
@@ -40,9 +42,21 @@ async def registrations(bench: Bench) -> list[Result]:
 
 async def spread(bench: Bench) -> list[Result]:
     """Each connection writes to many services, so that a batch spans many shards."""
-    ours = replace(bench, contenders=[OurCluster(_SPREAD_SERVICES)], missing={})
-    what = f"{NODES} nodes: registrations of {_SPREAD_SERVICES} services by each connection"
-    return [await registering(ours, what, wanted="", factors={})]
+    contenders = [
+        OurCluster(_SPREAD_SERVICES) if each.name == OURS else each
+        for each in bench.contenders
+        if each.name in (OURS, _ETCD)
+    ]
+    missing = {name: why for name, why in bench.missing.items() if name == _ETCD}
+    services = _SPREAD_SERVICES * LOADED.connections
+    return [
+        await registering(
+            replace(bench, contenders=contenders, missing=missing),
+            f"{NODES} nodes: registrations over {services:,} services",
+            wanted="≥ 2 × etcd put",
+            factors={_ETCD: 2.0},
+        )
+    ]
 
 
 # --- kills ----------------------------------------------------------------------------------

@@ -103,6 +103,10 @@ class Member:
 
     # --- node.replication_sender.Links -----------------------------------------------------
 
+    def accepts_runs(self, node: NodeId) -> bool:
+        del node
+        return True
+
     def send(self, node: NodeId, type_: int, body: bytes) -> bool:
         del type_
         self._members[node].inbox.append((self.node, body))

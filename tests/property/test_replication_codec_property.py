@@ -105,7 +105,7 @@ def assert_well_formed(message: Message) -> None:
 @given(st.lists(MESSAGES, max_size=8))
 def test_messages_round_trip(messages: list[Message]) -> None:
     """Messages survive a round trip, in order within each shard and kind."""
-    back = decode_batch(ME, encode_batch(NODE_EPOCH, messages))
+    back = decode_batch(ME, encode_batch(NODE_EPOCH, messages)).messages
     assert by_shard_and_kind(back) == by_shard_and_kind(messages)
 
 
@@ -121,7 +121,7 @@ def test_changed_bytes_are_refused_or_well_formed(
     cut = draws.draw(st.integers(0, len(body)))
     for mutated in (bytes(body), bytes(body[:cut])):
         try:
-            decoded = decode_batch(ME, mutated)
+            decoded = decode_batch(ME, mutated).messages
         except RemoteProtocolError:
             continue
         for message in decoded:

@@ -21,6 +21,7 @@ BY_PLOTS = {
     "minimum_ignored": "P5",
     "acknowledges_before_sync": "C1",
     "replica_acknowledges_before_sync": "P5",
+    "runs_acknowledged_before_sync": "P5",
     "unclean_election": "P5",
     "promoted_forgets_tail": "P5",
     "joins_without_catching_up": "P5",

@@ -18,6 +18,8 @@ WALKS_TO_FIND = {
     "rejoin-without-node-epoch": 3000,
     "replica-ignores-epoch": 1500,
     "restart-keeps-membership": 60,
+    "run-ignores-gap": 30,
+    "run-ignores-promise": 4000,
     "serves-before-epoch-start": 50,
     "truncate-to-committed": 100,
     "unclean-election": 50,

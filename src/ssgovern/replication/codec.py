@@ -10,7 +10,7 @@ decrease, all numbers fit the disk format). Any other input raises `RemoteProtoc
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from ssgovern import limits
 from ssgovern.errors import RemoteProtocolError
@@ -24,6 +24,7 @@ from ssgovern.replication.messages import (
     Mismatch,
     ShardEntry,
 )
+from ssgovern.replication.runs import Held, ReceivedRun, decode_held, decode_runs
 from ssgovern.wire.codec import MALFORMED
 from ssgovern.wire.handmade import append_entries, appended, replication_batch
 from ssgovern.wire.pb import peer_pb2
@@ -79,7 +80,22 @@ def encode_batch(
     return b"".join(parts)
 
 
-def decode_batch(source: NodeId, body: bytes) -> list[Message]:
+def encode_short_batch(node_epoch: int, runs: bytes, held: bytes) -> bytes:
+    """Encode a batch of encoded runs and acknowledgements, for a node that accepts runs."""
+    batch = peer_pb2.ReplicationBatch(node_epoch=node_epoch, runs=runs, held=held)
+    return batch.SerializeToString()
+
+
+class PeerBatch(NamedTuple):
+    """A decoded batch. `node_epoch` is the sender's node session."""
+
+    node_epoch: int
+    messages: list[Message]
+    runs: list[ReceivedRun]
+    held: list[Held]
+
+
+def decode_batch(source: NodeId, body: bytes) -> PeerBatch:
     """Decode a batch. Order is preserved per message type and shard.
 
     Raises RemoteProtocolError.
@@ -122,7 +138,7 @@ def decode_batch(source: NodeId, body: bytes) -> list[Message]:
     for fenced in batch.fenced:
         shard, epoch = _checked(fenced.shard, fenced.epoch)
         messages.append(Fenced(shard, source, epoch))
-    return messages
+    return PeerBatch(node_epoch, messages, decode_runs(batch.runs), decode_held(batch.held))
 
 
 def _append_to_wire(message: AppendEntries) -> bytes:

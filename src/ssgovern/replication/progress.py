@@ -27,6 +27,7 @@ class ReplicaProgress:
     __slots__ = (
         "answered",
         "commit_sent",
+        "commit_unsure",
         "confirmed",
         "goal",
         "goal_ms",
@@ -82,6 +83,8 @@ class ReplicaProgress:
         self.probed = -1
         self.commit_sent = -1
         """The last commit position sent to the replica."""
+        self.commit_unsure = False
+        """Whether `commit_sent` went in a run without entries, whose loss would go unnoticed."""
         self.quiet_ticks = 0
         self.answered = False
         self.in_flight.clear()
@@ -93,6 +96,7 @@ class ReplicaProgress:
 
     def on_sent(self, prev_revision: int, count: int, committed: int) -> None:
         self.commit_sent = committed
+        self.commit_unsure = False
         self.in_flight.append(prev_revision + count)
         if self.mode is ReplicaMode.STREAM:
             self.next_revision = prev_revision + count + 1
@@ -123,6 +127,9 @@ class ReplicaProgress:
     def on_tick(self, snapshot_ticks_max: int) -> None:
         """Treat messages in flight as lost if no response arrived since the last tick."""
         self.silent_ticks += 1
+        if self.commit_unsure:
+            # Repeat the commit position in an append, which is resent until it is acknowledged.
+            self.commit_sent, self.commit_unsure = -1, False
         if self.answered or not (self.in_flight or self.mode is ReplicaMode.SNAPSHOT):
             self.answered = False
             self.quiet_ticks = 0

@@ -156,6 +156,30 @@ class ReplicaLog:
             effects.append(self._commit(committed))
         return effects
 
+    def on_run(
+        self, epoch: int, after: int, committed: int, entries: Sequence[LogItem]
+    ) -> Sequence[LogItem] | None:
+        """Accept a run that continues this log in the promised epoch; return the entries to apply.
+
+        This is `on_append` without effect objects. The driver writes `entries` as the `Persist`
+        numbered `persist_mark`, acknowledges them, and then applies the result. If the result is
+        None, nothing has changed, and the driver must pass the run to `on_append`.
+        """
+        if not epoch == self.epoch == self._promised:
+            return None
+        if not self.log.maybe_extend(epoch, after, entries):
+            return None
+        before, held = self.committed, after + len(entries)
+        if entries:
+            self._writes += 1
+            self._pending.append(_PendingWrite(self._writes, held, epoch, before))
+        if committed > held:
+            committed = held
+        if committed <= before:
+            return ()
+        self.committed = committed
+        return self.log.between(before, committed)
+
     def on_snapshot(self, event: InstallSnapshot) -> list[Effect]:
         """Replace the log with a snapshot, unless the log already contains its position."""
         if event.epoch < self.epoch:
@@ -186,7 +210,8 @@ class ReplicaLog:
 
     def on_persisted(self, mark: int) -> None:
         """Record that the `Persist` numbered `mark` and all earlier ones are durable."""
-        self.persisted = max(self.persisted, mark)
+        if mark > self.persisted:
+            self.persisted = mark
         pending = self._pending
         while pending and pending[0].mark <= mark:
             self._synced = pending.popleft().end

@@ -38,6 +38,7 @@ from ssgovern.replication.messages import (
     Effect,
     Fenced,
     InSyncRefused,
+    LogItem,
     Member,
     Mismatch,
     ProposeInSync,
@@ -47,12 +48,14 @@ from ssgovern.replication.messages import (
 )
 from ssgovern.replication.primary import Proposal, Waiter
 from ssgovern.replication.progress import ReplicaMode, ReplicaProgress
+from ssgovern.replication.runs import Run
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.wire.records import Record
 
 STORY_LINES = 32
 _CATCH_UP_RETENTION_FACTOR = 16
 """Factor by which log retention may grow for a lagging replica."""
+_STREAM = ReplicaMode.STREAM
 
 
 class ReplicationSettings(NamedTuple):
@@ -282,6 +285,44 @@ class ReplicatedPrimary:
                 self._send_to(progress, effects)
         return effects
 
+    def next_run(self) -> tuple[Run | None, Sequence[NodeId], bool]:
+        """Do the work of `replicate` for the replicas that are in step, without effect objects.
+
+        Returns a run, the replicas to send it to, and whether `replicate` is needed for the others.
+        A replica is in step if it has been sent every entry that any replica has.
+        """
+        after, tail, committed, settings = self._sent, self.tail, self.committed, self._settings
+        if self.deposed or after < self.epoch_start or after < self._log.base.revision:
+            return None, (), True
+        entries: Sequence[LogItem] = ()
+        if tail > after:
+            entries = self._log.entries(
+                after, settings.append_entries_max, settings.append_bytes_max
+            )
+            if len(entries) < tail - after:
+                return None, (), True
+        targets: list[NodeId] = []
+        has_others = False
+        for progress in self._progress.values():
+            if (
+                progress.next_revision != after + 1
+                or progress.mode is not _STREAM
+                or len(progress.in_flight) >= settings.in_flight_max
+            ):
+                has_others = True
+                continue
+            if entries:
+                progress.in_flight.append(tail)
+                progress.next_revision = tail + 1
+            elif progress.commit_sent >= committed:
+                continue
+            progress.commit_sent, progress.commit_unsure = committed, not entries
+            targets.append(progress.node)
+        if not targets:
+            return None, (), has_others
+        self._sent = tail
+        return (self.shard, self.epoch, after, committed, entries), targets, has_others
+
     def release(self, retain: int) -> None:
         """Compact committed entries except the last `retain`.
 
@@ -324,6 +365,36 @@ class ReplicatedPrimary:
             )
             effects.append(self._pending_change)
         return effects
+
+    def on_held(
+        self, source: NodeId, node_epoch: int, epoch: int, held: int, version: int
+    ) -> Sequence[Proposal] | None:
+        """Accept a usual acknowledgement of an in-sync replica; return the proposals it commits.
+
+        This is `on_appended` without effect objects. If the result is None, nothing has changed,
+        and the driver must pass the acknowledgement to `on_appended`.
+        """
+        progress = self._progress.get(source)
+        if (
+            progress is None
+            or epoch != self.epoch
+            or node_epoch != progress.node_epoch
+            or version < progress.since
+            or progress.mode is not _STREAM
+            or not progress.matched < held < progress.next_revision
+            or self.deposed
+            or self._counted is None
+            or progress not in self._counted
+        ):
+            return None
+        in_flight = progress.in_flight
+        if len(in_flight) >= self._settings.in_flight_max:
+            # Entries may be waiting for this acknowledgement. Otherwise the next batch sends them.
+            return None
+        while in_flight and in_flight[0] <= held:
+            in_flight.popleft()
+        progress.matched, progress.answered, progress.silent_ticks = held, True, 0
+        return self._advance()
 
     def on_mismatch(self, event: Mismatch) -> list[Effect]:
         progress = self._sender_progress(event)
@@ -550,11 +621,16 @@ class ReplicatedPrimary:
         own = self.on_disk
         if not self._progress:
             return own
-        held = self._held()
         acks = self._settings.acks
         if acks == ACKS_ALL:
-            return min(own, min(held)) if held else own
-        held.sort(reverse=True)
+            # Hot path: a plain loop takes a third of the time of `min(self._held())`.
+            for progress in self._counted or self._count():
+                if progress is None or not progress.confirmed:
+                    return 0
+                if progress.matched < own:
+                    own = progress.matched
+            return own
+        held = sorted(self._held(), reverse=True)
         needed = min(acks - 1, len(held))
         return min(own, held[needed - 1]) if needed else own
 
@@ -563,10 +639,13 @@ class ReplicatedPrimary:
 
     def _held(self) -> list[int]:
         """Return the matched revision of each replica that a commit waits for."""
-        counted = self._counted
-        if counted is None:
-            counted = self._counted = [self._current_progress(member) for member in self._maximal()]
-        return [0 if each is None or not each.confirmed else each.matched for each in counted]
+        return [0 if each is None or not each.confirmed else each.matched for each in self._count()]
+
+    def _count(self) -> list[ReplicaProgress | None]:
+        """Return the progress of each replica that a commit waits for."""
+        if self._counted is None:
+            self._counted = [self._current_progress(member) for member in self._maximal()]
+        return self._counted
 
     def _maximal(self) -> list[Member]:
         """Return the members of the assigned and proposed in-sync sets, except this node.

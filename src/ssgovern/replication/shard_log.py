@@ -51,6 +51,14 @@ class ShardLog:
         last = self._entries[-1]
         return last.revision == position.revision and last.epoch == position.epoch
 
+    def maybe_extend(self, epoch: int, revision: int, entries: Sequence[LogItem]) -> bool:
+        """Append entries if the log ends exactly at this position; return whether it does."""
+        last = self._entries[-1] if self._entries else self.base
+        if last.revision != revision or last.epoch != epoch:
+            return False
+        self._entries += entries
+        return True
+
     def position_at(self, revision: int) -> LogPosition | None:
         """Return the position of a revision, or None if it is outside `[base, tail]`."""
         index = revision - self.base.revision - 1

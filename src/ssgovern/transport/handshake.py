@@ -79,6 +79,8 @@ class PeerHello(NamedTuple):
     candidates: Candidates
     single_node_cluster_id: bytes
     directory_id: bytes
+    accepts_runs: bool = False
+    """Whether the peer reads the short form of replication. Only the dialler learns this."""
 
 
 class Proven(NamedTuple):
@@ -158,6 +160,7 @@ def check_response(
         _candidates_from_wire(response.candidates),
         response.single_node_cluster_id,
         response.directory_id,
+        response.accepts_runs,
     )
     _check_shape(peer)
     if not PROTOCOL_VERSION_MIN <= response.version <= PROTOCOL_VERSION_MAX:
@@ -245,6 +248,7 @@ def answer_hello(
         single_node_cluster_id=me.single_node_cluster_id,
         nonce=nonce,
         directory_id=me.directory_id,
+        accepts_runs=True,
     )
     if me.secrets and not request.proves_first:
         response.proof = challenge_of(request, response).proof(_ACCEPTOR, me.secrets[0])

@@ -174,6 +174,11 @@ class PeerLinks:
         link = self._links.get(node)
         return link.hello if link is not None and link.open_channel is not None else None
 
+    def accepts_runs(self, node: NodeId) -> bool:
+        """Whether the process at the other end of the open link reads runs (ADR 40)."""
+        hello = self.hello(node)
+        return hello is not None and hello.accepts_runs
+
     def is_refused(self, node: NodeId) -> bool:
         """Whether the last dial was refused, which means that the node is dead, not slow.
 

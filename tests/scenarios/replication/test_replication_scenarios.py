@@ -3,11 +3,11 @@
 The cores are real, disks and controller are modelled, and messages arrive in order unless held.
 `pytest tests/scenarios/replication --rewrite` updates the expected output; review the diff.
 
-The first line creates the shard: `nodes 3 primary=1 epoch=4 entries=17 [min_in_sync=2] [acks=1]`.
-Then: `put via=1 key=a [times=3]`, `tick 1`, `pause 1` and `resume 1`, `promote 2` (also fences the
-old primary), `fence 3`, `reprieve 3`, `transfer 2`, `crash 2 [lost=1]`, `cut 1 C` (both ways),
-`heal`, `disk 1 hold|go|full`, `snapshot 1`, `replay ProposeInSync` (resend the last message of that
-kind), `show`.
+The first line creates the shard: `nodes 3 primary=1 epoch=4 entries=17 [min_in_sync=2] [acks=1]
+[runs=yes]`. Then: `put via=1 key=a [times=3]`, `tick 1`, `pause 1` and `resume 1`, `promote 2`
+(also fences the old primary), `fence 3`, `reprieve 3`, `transfer 2`, `crash 2 [lost=1]`, `cut 1 C`
+(both ways), `mend 1 3` (without a reconnect), `heal`, `disk 1 hold|go|full`, `snapshot 1`,
+`replay ProposeInSync` (resend the last message of that kind), `show`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,13 @@ from ssgovern.replication.messages import (
     ProposeInSync,
 )
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
-from ssgovern.sim.cores.replication_controller import CONTROLLER, ModelController, Parcel
+from ssgovern.sim.cores.replication_controller import (
+    CONTROLLER,
+    HeldParcel,
+    ModelController,
+    Parcel,
+    RunParcel,
+)
 from ssgovern.sim.cores.replication_model import CommitHistory, Cores, ModelCluster
 
 PARCELS_MAX = 5_000
@@ -46,6 +52,12 @@ def describe(parcel: Parcel) -> str:
                 keys = ",".join(entry.body.decode() or "(start)" for entry in parcel.entries)
                 text += f" entries={keys}"
             text += f" committed={parcel.committed}"
+        case RunParcel():
+            _, epoch, after, committed, entries = parcel.run
+            keys = "".join(f" {entry.body.decode()}" for entry in entries)
+            return f"Run epoch={epoch} after={after} committed={committed}{keys}"
+        case HeldParcel():
+            return f"Held epoch={parcel.held[1]} held={parcel.held[2]}"
         case InstallSnapshot():
             text = f"epoch={parcel.epoch} position={parcel.position}"
         case Appended():
@@ -160,6 +172,7 @@ class ReplicationStage(Stage):
         entries: str,
         min_in_sync: str = "1",
         acks: str = "0",
+        runs: str = "no",
     ) -> None:
         self.preferred = NodeId(int(primary))
         settings = ReplicationSettings(
@@ -173,6 +186,7 @@ class ReplicationStage(Stage):
             controller=ModelController,
             choose=self.choose,
             trace=self.trace,
+            runs=runs == "yes",
         )
         cluster.truth = TellingTruth(self.trace, lossy=settings.acks != 0)
         cluster.controller.epoch = int(epoch) - 1
@@ -230,6 +244,10 @@ class ReplicationStage(Stage):
     def do_cut(self, one: str, other: str) -> None:
         ends = [CONTROLLER if end == "C" else NodeId(int(end)) for end in (one, other)]
         self.cluster.cut += [(ends[0], ends[1]), (ends[1], ends[0])]
+
+    def do_mend(self, one: str, other: str) -> None:
+        ends = NodeId(int(one)), NodeId(int(other))
+        self.cluster.cut = [cut for cut in self.cluster.cut if cut not in (ends, ends[::-1])]
 
     def do_heal(self) -> None:
         self.cluster.cut.clear()

@@ -105,6 +105,10 @@ class FakeLinks:
         self.gate = asyncio.Event()
         self.gate.set()
         self.open = True
+        self.reading_runs: list[NodeId] = []
+
+    def accepts_runs(self, node: NodeId) -> bool:
+        return node in self.reading_runs
 
     def send(self, node: NodeId, type_: int, body: bytes) -> bool:
         if self.open:
@@ -286,7 +290,7 @@ class Hosting:
         found: list[M] = []
         for node, type_, body in self.links.sent:
             if node == target and type_ == MessageType.REPLICATION:
-                found += [m for m in decode_batch(ME, body) if isinstance(m, kind)]
+                found += [m for m in decode_batch(ME, body).messages if isinstance(m, kind)]
         self.links.sent = [sent for sent in self.links.sent if sent[0] != target]
         return found
 

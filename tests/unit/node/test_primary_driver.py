@@ -223,7 +223,7 @@ def test_a_caught_up_replica_is_proposed_as_in_sync() -> None:
 def test_messages_leave_in_their_order_in_frames_that_fit() -> None:
     """Messages too large for one frame are split over several, in order and without loss."""
     links = FakeLinks()
-    outbox = Outbox(links, lambda: 7)
+    outbox = Outbox(ME, links, lambda: 7)
     big = b"x" * (limits.REPLICATION_BATCH_BYTES // 3)
     for revision in range(1, 8):
         entries = [ShardEntry(1, revision, big)]
@@ -232,7 +232,7 @@ def test_messages_leave_in_their_order_in_frames_that_fit() -> None:
     outbox.add(PEER, AppendEntries(OTHER, ME, 1, LogPosition(0, 0), [], 0))
     assert not links.sent
     outbox.flush()
-    frames = [decode_batch(ME, body) for _, _, body in links.sent]
+    frames = [decode_batch(ME, body).messages for _, _, body in links.sent]
     assert [len(frame) for frame in frames] == [2, 2, 2, 2]
     appends = [message for frame in frames for message in frame if message.shard == SHARD]
     assert [m.prev.revision for m in appends if isinstance(m, AppendEntries)] == list(range(7))
@@ -244,7 +244,7 @@ def test_unsendable_messages_are_dropped_and_counted() -> None:
     """Messages for a disconnected node are dropped and counted, since the cores resend."""
     links = FakeLinks()
     links.open = False
-    outbox = Outbox(links, lambda: 7)
+    outbox = Outbox(ME, links, lambda: 7)
     outbox.add(PEER, Appended(SHARD, ME, 1, 1, 1))
     outbox.flush()
     links.open = True

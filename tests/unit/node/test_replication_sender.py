@@ -20,11 +20,11 @@ SHARD = ShardId(7)
 def sent(*messages: Message) -> list[list[Message]]:
     """Send messages to a peer in one flush, and return the decoded frames."""
     links = FakeLinks()
-    outbox = Outbox(links, lambda: 9)
+    outbox = Outbox(ME, links, lambda: 9)
     for message in messages:
         outbox.add(PEER, message)
     outbox.flush()
-    return [decode_batch(ME, body) for _, _, body in links.sent]
+    return [decode_batch(ME, body).messages for _, _, body in links.sent]
 
 
 def test_no_frame_holds_more_messages_than_are_accepted() -> None:
@@ -53,7 +53,7 @@ def test_frames_end_at_their_size_and_keep_the_order() -> None:
 def test_all_replicas_get_the_same_bytes() -> None:
     """An append sent to several replicas has the same bytes for each."""
     links = FakeLinks()
-    outbox = Outbox(links, lambda: 9)
+    outbox = Outbox(ME, links, lambda: 9)
     append = AppendEntries(SHARD, ME, 1, LogPosition(1, 1), [ShardEntry(1, 2, b"body")], 1)
     for node in (PEER, THIRD):
         outbox.add(node, append)

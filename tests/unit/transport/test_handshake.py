@@ -55,7 +55,7 @@ def test_both_sides_receive_the_others_hello() -> None:
     one = identity_of(1, cluster_id=A, candidates=THREE)
     two = replace(identity_of(2, candidates=THREE, boot_id=b"again"), single_node_cluster_id=B)
     said, heard = shake(one, two)
-    assert said == PeerHello(NodeId(2), "node-2", b"again", b"", THREE, B, b"directory-2")
+    assert said == PeerHello(NodeId(2), "node-2", b"again", b"", THREE, B, b"directory-2", True)
     assert heard == PeerHello(NodeId(1), "node-1", b"boot", A, THREE, b"", b"directory-1")
 
 

@@ -6,6 +6,9 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
+from ssgovern.model import ShardId
+from ssgovern.replication.messages import ShardEntry
+from ssgovern.replication.runs import encode_held, encode_run
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import log_pb2, metadata_pb2, model_pb2, native_pb2, peer_pb2
@@ -78,6 +81,18 @@ RECORDS = [
     ),
 ]
 ENTRY = peer_pb2.MetadataEntry(records=RECORDS)
+OF_RUNS: dict[str, Message] = {
+    "peer-accepts-runs": peer_pb2.PeerHelloResponse(version=1, node_id=2, accepts_runs=True),
+    "replication-runs": peer_pb2.ReplicationBatch(
+        node_epoch=7,
+        runs=encode_run(
+            (ShardId(255), 9, 300, 299, [ShardEntry(9, 301, b"body"), ShardEntry(9, 302, b"")])
+        )
+        + encode_run((ShardId(1), 8, 17, 16, ())),
+        held=encode_held([(ShardId(255), 9, 302, 4), (ShardId(2), 8, 1 << 40, 1)]),
+    ),
+}
+
 OF_A_COPY = peer_pb2.ReplicationBatch(
     node_epoch=7,
     appended=[peer_pb2.Appended(shard=255, epoch=9, held=303, version=12)],

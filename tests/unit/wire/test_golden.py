@@ -325,6 +325,8 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
             cases[name] = part, encode(part)
     batch = cluster_messages.OF_A_COPY
     cases["replication-of-a-copy"] = batch, encode(batch)
+    for name, part in cluster_messages.OF_RUNS.items():
+        cases[name] = part, encode(part)
     snapshot = cluster_messages.METADATA_SNAPSHOT
     cases["metadata-snapshot"] = snapshot, encode(snapshot)
     return cases

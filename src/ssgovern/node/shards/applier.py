@@ -79,13 +79,23 @@ class Applier:
 
     def apply_entries(self, shard: ShardId, entries: Sequence[LogItem]) -> None:
         """Apply entries that another primary has committed."""
-        state = self._states[shard]
-        for entry in entries:
-            record = entry.record if isinstance(entry, Proposal) else decode_record(entry.body)
-            state.apply(entry.epoch, entry.revision, record)
-        if changes := self.registry.take_changes((shard,)):
+        self.apply_runs([(shard, entries)])
+
+    def apply_runs(self, runs: Sequence[tuple[ShardId, Sequence[LogItem]]]) -> None:
+        """Apply committed entries of several shards, and publish their changes together."""
+        states, hosted = self._states, self._shards.hosted
+        shards: list[ShardId] = []
+        for shard, entries in runs:
+            state = states[shard]
+            for entry in entries:
+                record = entry.record if isinstance(entry, Proposal) else decode_record(entry.body)
+                state.apply(entry.epoch, entry.revision, record)
+            shards.append(shard)
+        if changes := self.registry.take_changes(shards):
             self._publish(changes)
-        self.maybe_settle(self._shards.hosted[shard])
+        for shard in shards:
+            if not hosted[shard].settled:
+                self.maybe_settle(hosted[shard])
 
     def maybe_settle(self, hosted: HostedShard) -> None:
         """Mark the local copy as readable once it has every entry committed before this epoch.

@@ -39,9 +39,7 @@ from ssgovern.node.shards.replication_sender import (
     ReplicationLinks,
 )
 from ssgovern.node.shards.snapshot_transfer import SnapshotReceiver, SnapshotSender
-from ssgovern.replication.codec import (
-    decode_batch,
-)
+from ssgovern.replication.codec import decode_batch
 from ssgovern.replication.messages import (
     ACKS_ALL,
     Appended,
@@ -62,6 +60,7 @@ from ssgovern.replication.messages import (
 from ssgovern.replication.primary import NO_WAITER, Proposal
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.replication.runs import Held, Run, append_of, appended_of
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.storage.format import cut_record
 from ssgovern.wire.codec import encode
@@ -106,7 +105,7 @@ class ShardHost:
 
         self._driver = driver
         self._applier = applier
-        self._outbox = Outbox(links, lambda: shards.session)
+        self._outbox = Outbox(shards.node, links, lambda: shards.session)
         self._requests = ControllerRequests(ask_controller, _ASK_TIMEOUT_S)
         self._replicas = ReplicaDriver(driver, self._outbox, applier, snapshots)
         self._outgoing = SnapshotSender(links, shards.states)
@@ -178,19 +177,55 @@ class ShardHost:
         self._replicate(shards)
 
     def _replicate(self, shards: Iterable[ShardId]) -> None:
+        runs: list[tuple[Run, Sequence[NodeId]]] = []
+        primaries = self.primaries
         for shard in shards:
-            primary = self.primaries.get(shard)
-            if primary is not None:
+            primary = primaries.get(shard)
+            if primary is None:
+                continue
+            run, targets, has_others = primary.next_run()
+            if run is not None:
+                runs.append((run, targets))
+            if has_others:
                 self._perform(self.hosted[shard], primary.replicate())
-        self._outbox.flush()
+        self._outbox.flush(runs)
 
     # --- messages from other nodes ---------------------------------------------------------
 
     def on_replication(self, source: NodeId, body: bytes) -> None:
         """Handle a batch of messages. Raises RemoteProtocolError."""
-        if self.receiving:
-            for message in decode_batch(source, body):
-                self._on_message(self.hosted[message.shard], message)
+        if not self.receiving:
+            return
+        node_epoch, messages, runs, held = decode_batch(source, body)
+        for message in messages:
+            self._on_message(self.hosted[message.shard], message)
+        if runs:
+            for run in self._replicas.on_runs(self._group, source, runs, self.hosted):
+                self._on_message(self.hosted[run[0]], append_of(source, run))
+        if held:
+            self._on_held(source, node_epoch, held)
+
+    def _on_held(self, source: NodeId, node_epoch: int, acknowledgements: list[Held]) -> None:
+        """Handle a replica's answer to runs, and apply the commits of all its shards together."""
+        committed: list[Proposal] = []
+        others: list[Held] = []
+        for each in acknowledgements:
+            shard, epoch, held, version = each
+            hosted = self.hosted[shard]
+            primary = hosted.primary
+            if (
+                primary is None
+                or hosted.switching
+                or (proposals := primary.on_held(source, node_epoch, epoch, held, version)) is None
+            ):
+                others.append(each)
+            else:
+                committed += proposals
+        if committed:
+            self._driver.committed(committed)
+            self._commit(committed)
+        for each in others:
+            self._on_message(self.hosted[each[0]], appended_of(source, node_epoch, each))
 
     def on_snapshot_piece(self, source: NodeId, body: bytes) -> None:
         """Handle a piece of a shard's state. Raises RemoteProtocolError."""
@@ -524,16 +559,18 @@ class ShardHost:
         shards = self._applier.apply_proposals(proposals)
         if self.shards.exclusive:
             return
+        rows = self.shards.metadata.state.rows
         for shard in shards:
             hosted = self.hosted[shard]
-            self._applier.maybe_settle(hosted)
+            if not hosted.settled:
+                self._applier.maybe_settle(hosted)
             primary = hosted.primary
             if primary is None:
                 continue
             self._unannounced[shard] = None
             if not hosted.serving and primary.serving:
                 self._applier.begin_serving(hosted)
-            row = self.shards.row(shard)
+            row = rows[shard]
             if row.successor != NOBODY:
                 self._maybe_resign(hosted, row)
 

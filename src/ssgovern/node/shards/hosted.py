@@ -19,9 +19,10 @@ from ssgovern.model import ORIGIN, LogPosition, NodeId, ShardId, ShardMap
 from ssgovern.node.membership.metadata import Metadata
 from ssgovern.node.shards.replication_sender import size_of
 from ssgovern.registry.state import ShardState
-from ssgovern.replication.messages import Assigned, Effect, Member, Message, Send
+from ssgovern.replication.messages import Assigned, Effect, Member, Message
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary
+from ssgovern.replication.runs import Held
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.storage.format import LogEntry
 
@@ -60,8 +61,8 @@ class HostedShard:
         """Messages received during a role change. Any that overflow are resent by the peer."""
         self.writes = 0
         """The number of the replica's effect lists that are waiting for a disk write."""
-        self.last_sent: tuple[ReplicaLog | None, Send] | None = None
-        """The replica's last message to a primary."""
+        self.last_sent: tuple[ReplicaLog | None, NodeId, Message | Held] | None = None
+        """The replica's last message to a primary, with its sender and its target."""
         self.installing = False
         """Whether the replica has accepted a snapshot that is not installed yet."""
         self.held: deque[Effect] = deque()

@@ -2,6 +2,7 @@
 
 A shard's effects run in order: immediately if the shard has no pending write, otherwise when their
 `Write` completes. A snapshot is installed in the background and delays only its own shard.
+The runs of one message share one place in that order, one answer and one call of the applier.
 
 If a full disk rejects a write, the core rolls it back and only the dependent effects are dropped. A
 snapshot cannot be rolled back, because the core has discarded the log before it. Its installation
@@ -12,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol, assert_never
 
@@ -32,6 +33,7 @@ from ssgovern.replication.messages import (
     Effect,
     Install,
     InstallSnapshot,
+    LogItem,
     Persist,
     ProposeInSync,
     Send,
@@ -39,6 +41,7 @@ from ssgovern.replication.messages import (
     StepDown,
 )
 from ssgovern.replication.replica import ReplicaLog
+from ssgovern.replication.runs import Held, ReceivedRun
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.wire.pb import log_pb2
@@ -67,6 +70,18 @@ class _Work(NamedTuple):
     effects: list[Effect]
 
 
+_AcceptedRun = tuple[HostedShard, ReplicaLog, int, Held | None, Sequence[LogItem]]
+"""A shard, its core, the mark as in `_Work`, the acknowledgement, and the entries to apply."""
+
+
+class _RunsWork(NamedTuple):
+    """The runs of one message that wait for the disk."""
+
+    group: TaskGroup
+    source: NodeId
+    runs: list[_AcceptedRun]
+
+
 class ReplicaDriver:
     """Performs the effects of all replicas of a node."""
 
@@ -77,7 +92,7 @@ class ReplicaDriver:
         self._outbox = outbox
         self._applier = applier
         self._snapshots = snapshots
-        self._collecting: tuple[Write | None, list[_Work]] = (None, [])
+        self._collecting: tuple[Write | None, list[_Work | _RunsWork]] = (None, [])
         """The write being collected for the next batch, and the effects that wait for it."""
         self.installed = 0
 
@@ -101,14 +116,68 @@ class ReplicaDriver:
         assert replica is not None, f"{hosted!r} has effects of a replica"
         self._queue(_Work(group, hosted, replica, replica.persist_mark, effects))
 
+    def on_runs(
+        self,
+        group: TaskGroup,
+        source: NodeId,
+        runs: Iterable[ReceivedRun],
+        shards: Sequence[HostedShard],
+    ) -> list[ReceivedRun]:
+        """Accept the runs that continue a replica's log; return the others."""
+        others: list[ReceivedRun] = []
+        accepted: list[_AcceptedRun] = []
+        records: list[LogEntry] = []
+        due: list[tuple[ShardId, Sequence[LogItem]]] = []
+        for run in runs:
+            shard, epoch, after, committed, entries = run
+            hosted = shards[shard]
+            replica = hosted.replica
+            if (
+                replica is None
+                or hosted.switching
+                or hosted.installing
+                or hosted.writes >= limits.REPLICATION_BACKLOG_MAX
+                or (to_apply := replica.on_run(epoch, after, committed, entries)) is None
+            ):
+                others.append(run)
+            elif entries:
+                records += entries
+                hosted.writes += 1
+                held = shard, epoch, after + len(entries), replica.version
+                accepted.append((hosted, replica, replica.persist_mark, held, to_apply))
+            elif to_apply and hosted.writes:
+                hosted.writes += 1
+                accepted.append((hosted, replica, replica.persist_mark, None, to_apply))
+            elif to_apply:
+                due.append((shard, to_apply))
+        if accepted:
+            self._collect(_RunsWork(group, source, accepted)).add(records)
+        if due:
+            self._applier.apply_runs(due)
+        return others
+
     def on_link(self, node: NodeId, shards: Iterable[HostedShard]) -> None:
         """Resend each replica's last message to a reconnected node, which may have missed it."""
         for hosted in shards:
-            replica, last_sent = hosted.last_sent or (None, None)
-            if last_sent is not None and last_sent.target == node and replica is hosted.replica:
-                self._outbox.add(node, last_sent.message)
+            if hosted.last_sent is None:
+                continue
+            replica, target, message = hosted.last_sent
+            if target != node or replica is not hosted.replica:
+                continue
+            if isinstance(message, tuple):
+                self._outbox.add_held(node, [message])
+            else:
+                self._outbox.add(node, message)
 
     def _queue(self, work: _Work) -> None:
+        write = self._collect(work)
+        for effect in work.effects:
+            if isinstance(effect, Persist):
+                write.add(_records_of(effect, work.replica))
+        work.hosted.writes += 1
+
+    def _collect(self, work: _Work | _RunsWork) -> Write:
+        """Let `work` wait for the last write in the queue, and return that write."""
         write, works = self._collecting
         if (
             write is None
@@ -119,21 +188,39 @@ class ReplicaDriver:
             write = Write([], partial(self._on_written, works), partial(self._on_refused, works))
             self._collecting = write, works
             self._driver.write(write)
-        for effect in work.effects:
-            if isinstance(effect, Persist):
-                write.add(_records_of(effect, work.replica))
-        work.hosted.writes += 1
         works.append(work)
+        return write
 
-    def _on_written(self, works: list[_Work]) -> None:
-        for group, hosted, replica, mark, effects in works:
+    def _on_written(self, works: list[_Work | _RunsWork]) -> None:
+        for work in works:
+            if isinstance(work, _RunsWork):
+                self._on_runs_written(work.source, work.runs)
+                continue
+            group, hosted, replica, mark, effects = work
             hosted.writes -= 1
             if hosted.replica is replica:
                 replica.on_persisted(mark)
                 self._perform(group, hosted, effects)
 
-    def _on_refused(self, works: list[_Work]) -> None:
-        for work in works:
+    def _on_runs_written(self, source: NodeId, runs: list[_AcceptedRun]) -> None:
+        answer: list[Held] = []
+        due: list[tuple[ShardId, Sequence[LogItem]]] = []
+        for hosted, replica, mark, held, to_apply in runs:
+            hosted.writes -= 1
+            if hosted.replica is not replica:
+                continue
+            if held is not None:
+                replica.on_persisted(mark)
+                hosted.last_sent = replica, source, held
+                answer.append(held)
+            if to_apply:
+                due.append((hosted.shard, to_apply))
+        self._outbox.add_held(source, answer)
+        if due:
+            self._applier.apply_runs(due)
+
+    def _on_refused(self, works: list[_Work | _RunsWork]) -> None:
+        for work in _one_by_one(works):
             group, hosted, replica, mark, effects = work
             hosted.writes -= 1
             if hosted.replica is not replica:
@@ -155,7 +242,7 @@ class ReplicaDriver:
                 case Persist():
                     pass
                 case Send():
-                    hosted.last_sent = hosted.replica, effect
+                    hosted.last_sent = hosted.replica, effect.target, effect.message
                     self._outbox.add(effect.target, effect.message)
                 case Apply():
                     self._applier.apply_entries(effect.shard, effect.entries)
@@ -221,6 +308,16 @@ class ReplicaDriver:
             )
         )
         return await done
+
+
+def _one_by_one(works: Iterable[_Work | _RunsWork]) -> Iterator[_Work]:
+    """Yield rejected work shard by shard, without the acknowledgements of runs."""
+    for work in works:
+        if isinstance(work, _Work):
+            yield work
+            continue
+        for hosted, replica, mark, _, to_apply in work.runs:
+            yield _Work(work.group, hosted, replica, mark, [Apply(hosted.shard, to_apply)])
 
 
 def _records_of(effect: Persist, replica: ReplicaLog) -> list[LogEntry]:

@@ -1,21 +1,22 @@
 """Outgoing replication traffic: messages to peers and requests to the controller.
 
 Messages are buffered until `flush` and batched into frames. An undeliverable message is dropped,
-since the cores resend. Controller requests have bounded concurrency, and only the newest of each
-type and shard is kept.
+since the cores resend. Runs are converted to general messages for a node that does not accept them.
+Controller requests have bounded concurrency, and only the newest of each type and shard is kept.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.replication.codec import EncodedAppends, encode_batch
+from ssgovern.replication.codec import EncodedAppends, encode_batch, encode_short_batch
 from ssgovern.replication.messages import AppendEntries, InstallSnapshot, Message
+from ssgovern.replication.runs import Held, Run, append_of, appended_of, encode_held, encode_run
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import MessageType
 
@@ -25,6 +26,8 @@ _MESSAGE_BYTES = 48
 
 class ReplicationLinks(Protocol):
     """The part of `transport.links.PeerLinks` that is needed here."""
+
+    def accepts_runs(self, node: NodeId) -> bool: ...
 
     def send(self, node: NodeId, type_: int, body: bytes) -> bool: ...
 
@@ -45,10 +48,12 @@ _Request = tuple[bytes, Callable[[SsGovernError], None]]
 class Outbox:
     """Buffers messages to peers until `flush` sends them in batches."""
 
-    def __init__(self, links: ReplicationLinks, session: Callable[[], int]) -> None:
+    def __init__(self, node: NodeId, links: ReplicationLinks, session: Callable[[], int]) -> None:
+        self._node = node
         self._links = links
         self._session = session
         self._waiting: dict[NodeId, list[Message]] = {}
+        self._held: dict[NodeId, list[Held]] = {}
         self.dropped = 0
 
     def add(self, target: NodeId, message: Message) -> None:
@@ -57,10 +62,52 @@ class Outbox:
             waiting = self._waiting[target] = []
         waiting.append(message)
 
-    def flush(self) -> None:
-        """Send all buffered messages."""
-        if not self._waiting:
+    def add_held(self, target: NodeId, held: Sequence[Held]) -> None:
+        """Buffer acknowledgements of runs."""
+        if held:
+            self._held.setdefault(target, []).extend(held)
+
+    def flush(self, runs: Iterable[tuple[Run, Sequence[NodeId]]] = ()) -> None:
+        """Send all buffered messages, and then each run to its targets."""
+        if not (runs or self._held or self._waiting):
             return
+        held, self._held = self._held, {}
+        # None stands for a node that needs the general form.
+        short: dict[NodeId, list[bytes] | None] = {}
+        for target, acknowledgements in held.items():
+            short[target] = self._begin_short(target)
+            if short[target] is None:
+                for each in acknowledgements:
+                    self.add(target, appended_of(self._node, self._session(), each))
+        for run, targets in runs:
+            encoded = encode_run(run)
+            for target in targets:
+                if target not in short:
+                    short[target] = self._begin_short(target)
+                if (parts := short[target]) is not None:
+                    parts.append(encoded)
+                else:
+                    self.add(target, append_of(self._node, run))
+        if self._waiting:
+            self._flush_messages()
+        for target, parts in short.items():
+            if parts is not None:
+                self._send_short(target, parts, held.get(target, ()))
+
+    def _begin_short(self, target: NodeId) -> list[bytes] | None:
+        return [] if self._links.accepts_runs(target) else None
+
+    def _send_short(self, target: NodeId, runs: list[bytes], held: Sequence[Held]) -> None:
+        if len(runs) > 1 and sum(map(len, runs)) > limits.REPLICATION_BATCH_BYTES:
+            half = len(runs) // 2
+            self._send_short(target, runs[:half], held)
+            self._send_short(target, runs[half:], ())
+            return
+        body = encode_short_batch(self._session(), b"".join(runs), encode_held(held))
+        if not self._links.send(target, MessageType.REPLICATION, body):
+            self.dropped += len(runs) + len(held)
+
+    def _flush_messages(self) -> None:
         waiting, self._waiting = self._waiting, {}
         encoded: EncodedAppends = {}
         for target, messages in waiting.items():

@@ -37,7 +37,7 @@ from ssgovern.model import ORIGIN, ShardId
 from ssgovern.node.membership.member_driver import MemberDriver, _Target
 from ssgovern.node.shards.host import ShardHost
 from ssgovern.node.shards.hosted import HostedShard
-from ssgovern.node.shards.replica_driver import ReplicaDriver
+from ssgovern.node.shards.replica_driver import ReplicaDriver, _RunsWork
 from ssgovern.replication.messages import AppendEntries, Effect, Send
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary
@@ -45,6 +45,7 @@ from ssgovern.service.registry import RegistryService
 from ssgovern.sim.taps import Method, Taps
 from ssgovern.storage.format import LogEntry
 from ssgovern.storage.wal import Wal
+from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.pb import native_pb2
 
 
@@ -149,7 +150,7 @@ def minimum_ignored(taps: Taps) -> None:
 
 
 def replica_acknowledges_before_sync(taps: Taps) -> None:
-    """A replica acknowledges entries before they are fsynced."""
+    """A replica that does not accept runs acknowledges entries before they are fsynced."""
 
     def make(do: Method) -> object:
         def early(
@@ -165,6 +166,21 @@ def replica_acknowledges_before_sync(taps: Taps) -> None:
         return early
 
     taps.replace(ReplicaDriver, "do", make)
+    taps.replace(PeerLinks, "accepts_runs", lambda _: lambda _self, _node: False)
+
+
+def runs_acknowledged_before_sync(taps: Taps) -> None:
+    """A replica answers a message of runs as soon as it has queued their entries."""
+
+    def make(collect: Method) -> object:
+        def early(self: ReplicaDriver, work: object) -> object:
+            if isinstance(work, _RunsWork):
+                self._outbox.add_held(work.source, [run[3] for run in work.runs if run[3]])
+            return collect(self, work)
+
+        return early
+
+    taps.replace(ReplicaDriver, "_collect", make)
 
 
 def acknowledges_before_sync(taps: Taps) -> None:
@@ -316,6 +332,9 @@ CLUSTER_MUTANTS: dict[str, ClusterMutant] = {
     "minimum_ignored": ClusterMutant(minimum_ignored, "minimum_not_reached"),
     "replica_acknowledges_before_sync": ClusterMutant(
         replica_acknowledges_before_sync, "power_cut_of_all"
+    ),
+    "runs_acknowledged_before_sync": ClusterMutant(
+        runs_acknowledged_before_sync, "power_cut_of_all"
     ),
     "acknowledges_before_sync": ClusterMutant(acknowledges_before_sync, "power_cut_of_all"),
     "unclean_election": ClusterMutant(unclean_election, "only_copy"),

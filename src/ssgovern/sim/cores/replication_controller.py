@@ -20,6 +20,7 @@ from ssgovern.replication.messages import (
     Message,
     ProposeInSync,
 )
+from ssgovern.replication.runs import Held, Run
 
 SHARD: Final = ShardId(7)
 CONTROLLER: Final = NodeId(0)
@@ -52,8 +53,33 @@ class Resign:
     epoch: int
 
 
+@dataclass(slots=True)
+class RunParcel:
+    """One run of a message."""
+
+    source: NodeId
+    run: Run
+
+
+@dataclass(slots=True)
+class HeldParcel:
+    """One acknowledgement of an answer to runs."""
+
+    source: NodeId
+    node_epoch: int
+    held: Held
+
+
 Parcel: TypeAlias = (
-    Message | Assigned | InSyncRefused | ProposeInSync | Resign | Register | RegisterReply
+    Message
+    | RunParcel
+    | HeldParcel
+    | Assigned
+    | InSyncRefused
+    | ProposeInSync
+    | Resign
+    | Register
+    | RegisterReply
 )
 
 

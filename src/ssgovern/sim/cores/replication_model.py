@@ -40,15 +40,18 @@ from ssgovern.replication.messages import (
 from ssgovern.replication.primary import Proposal
 from ssgovern.replication.replica import ReplicaLog
 from ssgovern.replication.replicated import ReplicatedPrimary, ReplicationSettings
+from ssgovern.replication.runs import append_of, appended_of
 from ssgovern.replication.shard_log import ShardLog
 from ssgovern.sim.cores.replication_controller import (
     CONTROLLER,
     SHARD,
+    HeldParcel,
     ModelController,
     Parcel,
     Register,
     RegisterReply,
     Resign,
+    RunParcel,
 )
 from ssgovern.sim.cores.walks import ViolationError
 from ssgovern.wire.pb import log_pb2
@@ -154,6 +157,14 @@ class OwnWrite:
     entries: list[Proposal]
 
 
+@dataclass(slots=True)
+class SendHeld:
+    """A replica's acknowledgement of a run, queued behind the run's write."""
+
+    target: NodeId
+    parcel: HeldParcel
+
+
 @dataclass(frozen=True, slots=True)
 class Cores:
     """The core classes to run, which are either the real ones or variants with a planted bug."""
@@ -182,7 +193,7 @@ class ModelNode:
         self.named = 0
         self.version = 0
         self.core: ReplicaLog | ReplicatedPrimary | None = None
-        self.queue: deque[Effect | OwnWrite] = deque()
+        self.queue: deque[Effect | OwnWrite | SendHeld] = deque()
         log = self.disk.log
         self.log = ShardLog(SHARD, log.base, log.between(log.base.revision, log.tail_revision))
         self.applied = log.base
@@ -206,8 +217,26 @@ class ModelNode:
             self._on_row(parcel)
         elif isinstance(parcel, AppendEntries | InstallSnapshot):
             self._on_primary_message(parcel)
+        elif isinstance(parcel, RunParcel):
+            self._on_run(parcel)
         elif isinstance(core, ReplicatedPrimary):
             self._on_answer(core, parcel)
+
+    def _on_run(self, parcel: RunParcel) -> None:
+        core, (_, epoch, after, committed, entries) = self.core, parcel.run
+        if (
+            not isinstance(core, ReplicaLog)
+            or (to_apply := core.on_run(epoch, after, committed, entries)) is None
+        ):
+            self._on_primary_message(append_of(parcel.source, parcel.run))
+            return
+        if entries:
+            held = SHARD, epoch, after + len(entries), core.version
+            self.queue.append(Persist(SHARD, 0, None, entries, core.persist_mark))
+            self.queue.append(SendHeld(parcel.source, HeldParcel(self.node, self.node_epoch, held)))
+        if to_apply:
+            self.queue.append(Apply(SHARD, to_apply))
+        self._validate()
 
     def _on_primary_message(self, parcel: AppendEntries | InstallSnapshot) -> None:
         core = self.core
@@ -228,6 +257,12 @@ class ModelNode:
         self._validate()
 
     def _on_answer(self, core: ReplicatedPrimary, parcel: Parcel) -> None:
+        if isinstance(parcel, HeldParcel):
+            committed = core.on_held(parcel.source, parcel.node_epoch, *parcel.held[1:])
+            if committed is None:
+                parcel = appended_of(parcel.source, parcel.node_epoch, parcel.held)
+            elif committed:
+                self._perform([Commit(SHARD, committed)])
         if isinstance(parcel, Appended):
             self._perform(core.on_appended(parcel))
         elif isinstance(parcel, Mismatch):
@@ -284,7 +319,15 @@ class ModelNode:
         assert isinstance(core, ReplicatedPrimary)
         proposal = core.propose(body, RECORD, NOBODY)
         self.queue.append(OwnWrite(core, [proposal]))
-        self._perform(core.replicate())
+        self._replicate(core)
+
+    def _replicate(self, core: ReplicatedPrimary) -> None:
+        run, targets, has_others = core.next_run() if self.cluster.runs else (None, (), True)
+        if run is not None:
+            for target in targets:
+                self.cluster.send(self.node, target, RunParcel(self.node, run))
+        if has_others:
+            self._perform(core.replicate())
 
     def on_link(self, node: NodeId) -> None:
         """Handle a reconnect to another node."""
@@ -311,7 +354,9 @@ class ModelNode:
                 committed: list[Proposal] = effect.core.on_persisted(self.node, revision)
                 self._commit(committed)
                 if effect.core is self.core:
-                    self._perform(effect.core.replicate())
+                    self._replicate(effect.core)
+            elif isinstance(effect, SendHeld):
+                self.cluster.send(self.node, effect.target, effect.parcel)
             elif isinstance(effect, Persist):
                 self.disk.write(effect)
                 if isinstance(self.core, ReplicaLog):
@@ -326,7 +371,7 @@ class ModelNode:
             elif isinstance(effect, Commit):
                 self._commit(effect.proposals)
                 if isinstance(self.core, ReplicatedPrimary):
-                    self._perform(self.core.replicate())
+                    self._replicate(self.core)
             elif isinstance(effect, Apply):
                 self._apply(effect.entries)
             elif isinstance(effect, ProposeInSync):
@@ -433,7 +478,8 @@ class ModelNode:
 class ModelCluster:
     """The nodes, controller, network and commit history of one shard.
 
-    `choose` picks the node to promote; `trace` receives trace messages.
+    `choose` picks the node to promote; `trace` receives trace messages. With `runs`, primaries
+    send the short form to replicas that are in step.
     """
 
     def __init__(
@@ -445,7 +491,9 @@ class ModelCluster:
         controller: type[ModelController],
         choose: Callable[[Sequence[NodeId]], NodeId],
         trace: Callable[[str], None],
+        runs: bool = False,
     ) -> None:
+        self.runs = runs
         self.settings = settings
         self.cores = cores
         self.trace = trace

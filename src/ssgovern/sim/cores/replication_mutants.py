@@ -5,6 +5,7 @@ Production code has no switches for them: each is an override of one well-named 
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ssgovern.model import NodeId
@@ -12,6 +13,7 @@ from ssgovern.replication.messages import (
     AppendEntries,
     Assigned,
     Effect,
+    LogItem,
     Member,
     ProposeInSync,
 )
@@ -27,6 +29,7 @@ from ssgovern.wire.records import Record
 class ReplicationMutant(NamedTuple):
     cores: Cores = Cores()
     controller: type[ModelController] = ModelController
+    runs: bool = False
 
 
 HONEST: Final = ReplicationMutant()
@@ -48,6 +51,34 @@ class _IgnoresEpoch(ReplicaLog):
             event.committed,
         )
         return super().on_append(event)
+
+
+class _RunIgnoresGap(ReplicaLog):
+    """Acknowledges a run that follows a lost one."""
+
+    __slots__ = ()
+
+    def on_run(
+        self, epoch: int, after: int, committed: int, entries: Sequence[LogItem]
+    ) -> Sequence[LogItem] | None:
+        if epoch == self.epoch and after > self.log.tail_revision:
+            return self._persist(0, None, ()).entries
+        return super().on_run(epoch, after, committed, entries)
+
+
+class _RunIgnoresPromise(ReplicaLog):
+    """Accepts a run that continues its log, although it has promised a later epoch."""
+
+    __slots__ = ()
+
+    def on_run(
+        self, epoch: int, after: int, committed: int, entries: Sequence[LogItem]
+    ) -> Sequence[LogItem] | None:
+        before = self.epoch, self._promised
+        self.epoch = self._promised = epoch
+        result = super().on_run(epoch, after, committed, entries)
+        self.epoch, self._promised = before
+        return result
 
 
 class _TruncatesToCommitted(ReplicaLog):
@@ -165,6 +196,8 @@ class _NoCompareAndSet(ModelController):
 
 MUTANTS: Final = {
     "replica-ignores-epoch": ReplicationMutant(Cores(replica=_IgnoresEpoch)),
+    "run-ignores-promise": ReplicationMutant(Cores(replica=_RunIgnoresPromise), runs=True),
+    "run-ignores-gap": ReplicationMutant(Cores(replica=_RunIgnoresGap), runs=True),
     "truncate-to-committed": ReplicationMutant(Cores(replica=_TruncatesToCommitted)),
     "majority-acknowledges": ReplicationMutant(Cores(primary=_MajorityAcknowledges)),
     "minimum-ignored": ReplicationMutant(Cores(primary=_IgnoresMinimum)),

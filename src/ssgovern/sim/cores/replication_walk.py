@@ -63,6 +63,7 @@ class ReplicationWalk:
             controller=mutant.controller,
             choose=rng.choice,
             trace=self._story.append,
+            runs=seed % 2 == 1 if mutant is HONEST else mutant.runs,
         )
         self._ids = list(self.cluster.nodes)
         self._paused: list[NodeId] = []

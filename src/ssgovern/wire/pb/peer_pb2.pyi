@@ -48,7 +48,7 @@ class PeerHelloRequest(_message.Message):
     def __init__(self, version_min: _Optional[int] = ..., version_max: _Optional[int] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., target_id: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., directory_id: _Optional[bytes] = ..., boot_id: _Optional[bytes] = ..., candidates: _Optional[_Iterable[_Union[Candidate, _Mapping]]] = ..., single_node_cluster_id: _Optional[bytes] = ..., nonce: _Optional[bytes] = ..., address: _Optional[str] = ..., proves_first: _Optional[bool] = ...) -> None: ...
 
 class PeerHelloResponse(_message.Message):
-    __slots__ = ("version", "node_id", "node_name", "cluster_id", "boot_id", "candidates", "single_node_cluster_id", "nonce", "proof", "directory_id")
+    __slots__ = ("version", "node_id", "node_name", "cluster_id", "boot_id", "candidates", "single_node_cluster_id", "nonce", "proof", "directory_id", "accepts_runs")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -59,6 +59,7 @@ class PeerHelloResponse(_message.Message):
     NONCE_FIELD_NUMBER: _ClassVar[int]
     PROOF_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_ID_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTS_RUNS_FIELD_NUMBER: _ClassVar[int]
     version: int
     node_id: int
     node_name: str
@@ -69,7 +70,8 @@ class PeerHelloResponse(_message.Message):
     nonce: bytes
     proof: bytes
     directory_id: bytes
-    def __init__(self, version: _Optional[int] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., boot_id: _Optional[bytes] = ..., candidates: _Optional[_Iterable[_Union[Candidate, _Mapping]]] = ..., single_node_cluster_id: _Optional[bytes] = ..., nonce: _Optional[bytes] = ..., proof: _Optional[bytes] = ..., directory_id: _Optional[bytes] = ...) -> None: ...
+    accepts_runs: bool
+    def __init__(self, version: _Optional[int] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., cluster_id: _Optional[bytes] = ..., boot_id: _Optional[bytes] = ..., candidates: _Optional[_Iterable[_Union[Candidate, _Mapping]]] = ..., single_node_cluster_id: _Optional[bytes] = ..., nonce: _Optional[bytes] = ..., proof: _Optional[bytes] = ..., directory_id: _Optional[bytes] = ..., accepts_runs: _Optional[bool] = ...) -> None: ...
 
 class PeerProofRequest(_message.Message):
     __slots__ = ("proof", "others")
@@ -262,18 +264,22 @@ class Fenced(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., epoch: _Optional[int] = ...) -> None: ...
 
 class ReplicationBatch(_message.Message):
-    __slots__ = ("node_epoch", "appends", "appended", "mismatches", "fenced")
+    __slots__ = ("node_epoch", "appends", "appended", "mismatches", "fenced", "runs", "held")
     NODE_EPOCH_FIELD_NUMBER: _ClassVar[int]
     APPENDS_FIELD_NUMBER: _ClassVar[int]
     APPENDED_FIELD_NUMBER: _ClassVar[int]
     MISMATCHES_FIELD_NUMBER: _ClassVar[int]
     FENCED_FIELD_NUMBER: _ClassVar[int]
+    RUNS_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
     node_epoch: int
     appends: _containers.RepeatedCompositeFieldContainer[AppendEntries]
     appended: _containers.RepeatedCompositeFieldContainer[Appended]
     mismatches: _containers.RepeatedCompositeFieldContainer[Mismatch]
     fenced: _containers.RepeatedCompositeFieldContainer[Fenced]
-    def __init__(self, node_epoch: _Optional[int] = ..., appends: _Optional[_Iterable[_Union[AppendEntries, _Mapping]]] = ..., appended: _Optional[_Iterable[_Union[Appended, _Mapping]]] = ..., mismatches: _Optional[_Iterable[_Union[Mismatch, _Mapping]]] = ..., fenced: _Optional[_Iterable[_Union[Fenced, _Mapping]]] = ...) -> None: ...
+    runs: bytes
+    held: bytes
+    def __init__(self, node_epoch: _Optional[int] = ..., appends: _Optional[_Iterable[_Union[AppendEntries, _Mapping]]] = ..., appended: _Optional[_Iterable[_Union[Appended, _Mapping]]] = ..., mismatches: _Optional[_Iterable[_Union[Mismatch, _Mapping]]] = ..., fenced: _Optional[_Iterable[_Union[Fenced, _Mapping]]] = ..., runs: _Optional[bytes] = ..., held: _Optional[bytes] = ...) -> None: ...
 
 class ShardSnapshot(_message.Message):
     __slots__ = ("shard", "epoch", "position", "replaces", "transfer", "number", "chunk", "done")

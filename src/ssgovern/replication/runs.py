@@ -1,0 +1,136 @@
+"""Runs: the short form of appends and acknowledgements between copies that are in step (ADR 40).
+
+A batch of writes touches many shards with one to three entries each, so the cost per shard decides
+the throughput. A run is a plain tuple in memory and a fixed header on the wire, and needs no
+message or effect objects. Each run means the same as an `AppendEntries`, and each `Held` the same
+as an `Appended`; whatever is unusual is converted and takes the general path.
+
+    runs    u16 shard | u16 count | u32 epoch | u64 after | u64 committed
+            count times: u32 length | body
+    held    u16 shard | u32 epoch | u64 held | u64 row version
+
+Integers are little-endian, and items follow each other without padding.
+
+Invariant: decoded numbers fit the disk format. Any other input raises `RemoteProtocolError`.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Sequence
+from itertools import starmap
+from typing import Final, TypeAlias
+
+from ssgovern import limits
+from ssgovern.errors import RemoteProtocolError
+from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
+from ssgovern.replication.messages import Appended, AppendEntries, LogItem
+from ssgovern.storage.format import ENTRY, LogEntry
+
+Run: TypeAlias = tuple[ShardId, int, int, int, Sequence[LogItem]]
+"""Shard, epoch, `after`, the primary's commit position, and the entries after revision `after`.
+
+The entries and revision `after` all belong to the epoch. A run without entries only announces the
+commit position, and needs no acknowledgement.
+"""
+ReceivedRun: TypeAlias = tuple[ShardId, int, int, int, list[LogEntry]]
+"""A decoded `Run`. The same entry objects go to the shard's log and to the WAL."""
+Held: TypeAlias = tuple[ShardId, int, int, int]
+"""Shard, epoch, the revision that is durable at the replica, and the replica's row version."""
+
+_RUN: Final = struct.Struct("<HHIQQ")
+_LENGTH: Final = struct.Struct("<I")
+_HELD: Final = struct.Struct("<HIQQ")
+HELD_BYTES: Final = _HELD.size
+_EPOCH_MAX: Final = limits.EPOCH_MAX
+_REVISION_MAX: Final = limits.REVISION_MAX
+_ENTRIES_MAX: Final = limits.BATCH_ENTRIES_MAX
+_BODY_BYTES_MAX: Final = limits.WAL_RECORD_BYTES_MAX
+_ITEMS_MAX: Final = limits.REPLICATION_BATCH_MESSAGES_MAX
+
+
+def append_of(source: NodeId, run: Run) -> AppendEntries:
+    """Return the general form of a run."""
+    shard, epoch, after, committed, entries = run
+    return AppendEntries(shard, source, epoch, LogPosition(epoch, after), entries, committed)
+
+
+def appended_of(source: NodeId, node_epoch: int, held: Held) -> Appended:
+    """Return the general form of an acknowledgement."""
+    shard, epoch, revision, version = held
+    return Appended(shard, source, node_epoch, epoch, revision, version)
+
+
+def encode_run(run: Run) -> bytes:
+    """Encode one run. Encoded runs may be concatenated."""
+    shard, epoch, after, committed, entries = run
+    parts = [_RUN.pack(shard, len(entries), epoch, after, committed)]
+    for entry in entries:
+        body = entry.body
+        parts += (_LENGTH.pack(len(body)), body)
+    return b"".join(parts)
+
+
+def decode_runs(encoded: bytes) -> list[ReceivedRun]:
+    """Decode concatenated runs. Raises RemoteProtocolError."""
+    runs: list[ReceivedRun] = []
+    # Hot path: skips the named tuple's constructor, which is written in Python.
+    new, header_at, length_at = tuple.__new__, _RUN.unpack_from, _LENGTH.unpack_from
+    header_bytes, length_bytes = _RUN.size, _LENGTH.size
+    at, end = 0, len(encoded)
+    try:
+        while at < end:
+            shard, count, epoch, after, committed = header_at(encoded, at)
+            at += header_bytes
+            revision, last = after, after + count
+            if (
+                shard >= SHARDS
+                or count > _ENTRIES_MAX
+                or epoch > _EPOCH_MAX
+                or last > _REVISION_MAX
+                or committed > _REVISION_MAX
+            ):
+                raise RemoteProtocolError(
+                    f"shard {shard}, epoch {epoch}: a run of {count} entries after revision "
+                    f"{after}, committed {committed}: a number is out of range"
+                )
+            if len(runs) >= _ITEMS_MAX:
+                raise RemoteProtocolError("a batch of too many runs", limit=_ITEMS_MAX)
+            entries: list[LogEntry] = []
+            while revision < last:
+                (length,) = length_at(encoded, at)
+                if length > _BODY_BYTES_MAX:
+                    raise RemoteProtocolError(
+                        f"shard {shard}: an entry of {length} bytes", limit=_BODY_BYTES_MAX
+                    )
+                start = at + length_bytes
+                at = start + length
+                revision += 1
+                entries.append(new(LogEntry, (shard, epoch, revision, encoded[start:at], ENTRY)))
+            runs.append((shard, epoch, after, committed, entries))
+    except struct.error:
+        raise RemoteProtocolError("a run is cut short") from None
+    if at > end:
+        raise RemoteProtocolError("a run is cut short")
+    return runs
+
+
+def encode_held(held: Iterable[Held]) -> bytes:
+    """Encode acknowledgements."""
+    return b"".join(starmap(_HELD.pack, held))
+
+
+def decode_held(encoded: bytes) -> list[Held]:
+    """Decode acknowledgements. Raises RemoteProtocolError."""
+    count, rest = divmod(len(encoded), HELD_BYTES)
+    if rest:
+        raise RemoteProtocolError("an acknowledgement is cut short")
+    if count > _ITEMS_MAX:
+        raise RemoteProtocolError(f"a batch of {count} acknowledgements", limit=_ITEMS_MAX)
+    held: list[Held] = list(_HELD.iter_unpack(encoded))
+    for shard, epoch, revision, _ in held:
+        if shard >= SHARDS or epoch > _EPOCH_MAX or revision > _REVISION_MAX:
+            raise RemoteProtocolError(
+                f"shard {shard}: an acknowledgement of {epoch}/{revision} is out of range"
+            )
+    return held
