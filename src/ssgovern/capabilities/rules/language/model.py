@@ -81,7 +81,7 @@ class Rule:
 
     @property
     def id(self) -> str:
-        """A key that is unique among a service's rules. It survives edits if the rule has a name."""
+        """A key that is unique among a service's rules. It survives edits if it has a name."""
         return f"{self.document}#{self.name or self.position}"
 
     def in_force(self, now_s: float) -> bool:

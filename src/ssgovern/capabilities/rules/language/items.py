@@ -1,0 +1,101 @@
+"""Where rule documents are stored in the configuration centre, and who may read them.
+
+A document is the item `@SERVICE/ssg-rules.KIND[.PART].yaml` in the service's group, which puts it
+in the service's shard. Lanes and the documents for `*` belong to the reserved service `ssg-all` in
+the default group.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from ssgovern.capabilities.rules.language.model import (
+    EVERY_SERVICE,
+    KINDS,
+    RuleDocument,
+    document_title,
+)
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+
+PART = "[a-z0-9][a-z0-9-]{0,31}"
+NAMESPACE_WIDE = "ssg-all"
+MARK = "/ssg-rules."
+_REST = rf"({'|'.join(KINDS)})(?:\.({PART}))?"
+_ITEM = re.compile(rf"@(.+){re.escape(MARK)}{_REST}\.yaml")
+_TITLE = re.compile(rf"(.+)\.{_REST}")
+
+
+class DocumentName(NamedTuple):
+    """The identity of a document within a namespace and group."""
+
+    service: str
+    kind: str
+    part: str = ""
+
+    @classmethod
+    def of(cls, document: RuleDocument) -> DocumentName:
+        """Return a document's name."""
+        return cls(document.service, document.kind, document.part)
+
+    @classmethod
+    def from_item(cls, item: str) -> DocumentName | None:
+        """Return the document that an item holds, or None if it is no rule document."""
+        found = _ITEM.fullmatch(item)
+        if found is None or MARK in found[1]:
+            return None
+        service = EVERY_SERVICE if found[1] == NAMESPACE_WIDE else found[1]
+        return cls(service, found[2], found[3] or "")
+
+    @classmethod
+    def from_title(cls, title: str) -> DocumentName:
+        """Parse `SERVICE.KIND[.PART]` or `lane.NAME`. Raises InvalidArgumentError."""
+        if re.fullmatch(rf"lane\.{PART}", title):
+            return cls(EVERY_SERVICE, "lane", title.removeprefix("lane."))
+        found = _TITLE.fullmatch(title)
+        if found is None:
+            raise InvalidArgumentError(
+                f"{title!r:.200} names no document: write SERVICE.KIND[.PART] or lane.NAME, such "
+                "as orders.route",
+                field="document",
+            )
+        check_service(found[1])
+        return cls(found[1], found[2], found[3] or "")
+
+    @property
+    def title(self) -> str:
+        """The name that people use."""
+        return document_title(*self)
+
+    @property
+    def item(self) -> str:
+        """The name of the configuration item."""
+        return f"{item_prefix(self.service)}{self.kind}{self.part and '.'}{self.part}.yaml"
+
+
+def item_prefix(service: str) -> str:
+    """Return the start of the names of all items with rules for a service, or for `*`."""
+    return f"@{NAMESPACE_WIDE if service == EVERY_SERVICE else service}{MARK}"
+
+
+def item_group(service: str, group: str) -> str:
+    """Return the group that stores the rules for a service in `group`, or for `*`."""
+    return DEFAULT_GROUP if service == EVERY_SERVICE else group
+
+
+def check_service(service: str) -> None:
+    """Raise unless rules may be written for a service of this name."""
+    if service != EVERY_SERVICE:
+        check_name("service", service)
+    if service == NAMESPACE_WIDE or MARK in service:
+        raise InvalidArgumentError(f"the name {service} is reserved", field="service")
+
+
+def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
+    """Let the callers and the instances of services read the rules that they must obey."""
+    if action in ("read", "register"):
+        yield "config-read", services._replace(service=f"@{services.service}{MARK}*")
+        wide = f"{item_prefix(EVERY_SERVICE)}*"
+        yield "config-read", ServiceKey(services.namespace, DEFAULT_GROUP, wide)

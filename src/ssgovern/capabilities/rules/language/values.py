@@ -1,0 +1,221 @@
+"""Readers of the values that rules are made of: durations, shares, patterns, mappings.
+
+A reader converts plain data (as from JSON) or raises `RuleSyntaxError`, which collects the path to
+the value as it travels outwards.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from difflib import get_close_matches
+from typing import Any, TypeVar
+
+from ssgovern.capabilities.rules.language.model import Rate
+from ssgovern.text import yes_or_no
+
+T = TypeVar("T")
+Read = Callable[[Any], T]
+DataPath = tuple[str | int, ...]
+
+_TEXT_CHARS_MAX = 2_000
+_UNITS_S = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3_600.0, "d": 86_400.0}
+_NUMBER = r"([0-9]{1,9}(?:\.[0-9]{1,9})?)"
+_DURATION = re.compile(rf"{_NUMBER} ?(ms|s|m|h|d)")
+_SHARE = re.compile(rf"{_NUMBER} ?%")
+_RATE = re.compile(rf"([0-9]{{1,10}}) ?/ ?{_NUMBER}?(ms|s|m|h|d)")
+
+
+class RuleSyntaxError(ValueError):
+    """A value that the language does not allow."""
+
+    def __init__(self, problem: str, *path: str | int, is_name: bool = False) -> None:
+        super().__init__(problem)
+        self.problem = problem
+        self.path: DataPath = path
+        self.is_name = is_name
+        """Whether the last key of the path is at fault, rather than its value."""
+
+    def __str__(self) -> str:
+        steps = (f"[{each + 1}]" if isinstance(each, int) else f".{each}" for each in self.path)
+        where = "".join(steps).removeprefix(".")
+        return f"{where}: {self.problem}" if where else self.problem
+
+
+@contextmanager
+def inside(*steps: str | int) -> Iterator[None]:
+    """Prefix the path of errors that the block raises."""
+    try:
+        yield
+    except RuleSyntaxError as error:
+        error.path = (*steps, *error.path)
+        raise
+
+
+def expected(what: str, value: object) -> RuleSyntaxError:
+    """Return the error for a value of the wrong kind."""
+    kinds: dict[type, str] = {dict: "a mapping", list: "a list", type(None): "nothing"}
+    return RuleSyntaxError(f"expected {what}, found {kinds.get(type(value)) or f'{value!r:.80}'}")
+
+
+def suggestion(word: str, known: Sequence[str]) -> str:
+    """Return the likely intended word as a question, or else list all known words."""
+    close = get_close_matches(word[:80].lower().replace("_", "-"), known, n=1)
+    return f"did you mean '{close[0]}'?" if close else f"allowed are {', '.join(known)}"
+
+
+def text(value: object) -> str:
+    """Read text. Numbers and booleans count as the text that spells them."""
+    if isinstance(value, bool):
+        return str(value).lower()
+    if not isinstance(value, str | int | float):
+        raise expected("text", value)
+    if len(str(value)) > _TEXT_CHARS_MAX:
+        raise RuleSyntaxError(f"at most {_TEXT_CHARS_MAX} characters are allowed")
+    return str(value)
+
+
+def flag(value: object) -> bool:
+    """Read true or false, also spelled yes, no, on or off."""
+    meant = yes_or_no(str(value)) if isinstance(value, str | int) else None
+    if meant is None:
+        raise expected("true or false", value)
+    return meant
+
+
+def whole(least: int, most: int = 1_000_000_000) -> Read[int]:
+    """Return a reader of whole numbers in a range."""
+
+    def read(value: object) -> int:
+        spelled = str(value).removesuffix(".0") if isinstance(value, str | int | float) else ""
+        if not (re.fullmatch("-?[0-9]{1,12}", spelled) and least <= int(spelled) <= most):
+            raise expected(f"a whole number from {least} to {most}", value)
+        return int(spelled)
+
+    return read
+
+
+def shaped(shape: str, what: str, convert: Callable[[str], str] = str) -> Read[str]:
+    """Return a reader of text that, once converted, fits a regular expression."""
+
+    def read(value: object) -> str:
+        converted = convert(text(value))
+        if not re.fullmatch(shape, converted):
+            raise expected(what, value)
+        return converted
+
+    return read
+
+
+def choice(*words: str) -> Read[str]:
+    """Return a reader of one of some words, in any letter case."""
+
+    def read(value: object) -> str:
+        word = text(value).strip().lower()
+        if word not in words:
+            raise RuleSyntaxError(f"unknown value {value!r:.80}: {suggestion(word, words)}")
+        return word
+
+    return read
+
+
+def amount(value: object) -> float:
+    """Read a number that is not negative."""
+    return float(shaped(_NUMBER, "a number")(value))
+
+
+def pause(value: object) -> float:
+    """Read a duration that may be zero, in seconds."""
+    spelled = text(value).lower()
+    found = _DURATION.fullmatch("0s" if spelled == "0" else spelled)
+    if found is None:
+        raise expected("a duration with its unit, such as 300ms, 5s, 2m, 1h or 7d", value)
+    return round(float(found[1]) * _UNITS_S[found[2]], 12)
+
+
+def duration(value: object) -> float:
+    """Read a positive duration, in seconds."""
+    if not (seconds := pause(value)):
+        raise expected("a duration above zero", value)
+    return seconds
+
+
+def share(value: object) -> float:
+    """Read a percentage, as a fraction of 1."""
+    found = _SHARE.fullmatch(text(value))
+    if found is None or float(found[1]) > 100:
+        raise expected("a share from 0% to 100%", value)
+    return float(found[1]) / 100
+
+
+def rate(value: object) -> Rate:
+    """Read calls per period."""
+    found = _RATE.fullmatch(text(value).lower())
+    if found is None or not float(found[2] or 1):
+        raise expected("a rate, such as 100/s, 5/m or 1000/10s", value)
+    if not int(found[1]):
+        raise RuleSyntaxError("a rate of 0 rejects every call: use a switch for that")
+    return Rate(int(found[1]), round(float(found[2] or 1) * _UNITS_S[found[3]], 12))
+
+
+def several(read: Read[T], *, may_be_empty: bool = False) -> Read[tuple[T, ...]]:
+    """Return a reader of a list. A single value counts as a list of one."""
+
+    def read_all(value: object) -> tuple[T, ...]:
+        if not isinstance(value, list):
+            return (read(value),)
+        if not (value or may_be_empty):
+            raise RuleSyntaxError("the list is empty: add a value, or remove the field")
+        found = []
+        for index, each in enumerate(value):
+            with inside(index):
+                found.append(read(each))
+        return tuple(found)
+
+    return read_all
+
+
+def by_name(read_name: Read[str], read: Read[T]) -> Read[tuple[tuple[str, T], ...]]:
+    """Return a reader of a mapping with free names. Its result is sorted by name."""
+
+    def read_all(value: object) -> tuple[tuple[str, T], ...]:
+        if not isinstance(value, dict):
+            raise expected("a mapping of names to values", value)
+        found: dict[str, T] = {}
+        for given, each in value.items():
+            with inside(given):
+                name = read_name(given)
+                if name in found:
+                    raise RuleSyntaxError(f"{name} is given twice", is_name=True)
+                found[name] = read(each)
+        return tuple((name, found[name]) for name in sorted(found))
+
+    return read_all
+
+
+Fields = Mapping[str, tuple[str, Read[Any]]]
+"""Maps the name of a field in a document to the name of its attribute and its reader."""
+
+
+def read_fields(value: object, fields: Fields, required: Sequence[str] = ()) -> dict[str, Any]:
+    """Read a mapping with fixed names; return its values by attribute."""
+    if not isinstance(value, dict):
+        raise expected(f"a mapping with fields such as {', '.join(list(fields)[:3])}", value)
+    found = {}
+    for name, each in value.items():
+        if name not in fields:
+            hint = suggestion(str(name), list(fields))
+            raise RuleSyntaxError(f"unknown field: {hint}", name, is_name=True)
+        attribute, read = fields[name]
+        with inside(name):
+            found[attribute] = read(each)
+    for name in required:
+        if name not in value:
+            raise RuleSyntaxError(f"'{name}' is missing")
+    return found
+
+
+def record(make: Callable[..., T], fields: Fields, *required: str) -> Read[T]:
+    """Return a reader that passes the fields of a mapping to `make`."""
+    return lambda value: make(**read_fields(value, fields, required))
