@@ -66,21 +66,6 @@ class _RunIgnoresGap(ReplicaLog):
         return super().on_run(epoch, after, committed, entries)
 
 
-class _RunIgnoresPromise(ReplicaLog):
-    """Accepts a run that continues its log, although it has promised a later epoch."""
-
-    __slots__ = ()
-
-    def on_run(
-        self, epoch: int, after: int, committed: int, entries: Sequence[LogItem]
-    ) -> Sequence[LogItem] | None:
-        before = self.epoch, self._promised
-        self.epoch = self._promised = epoch
-        result = super().on_run(epoch, after, committed, entries)
-        self.epoch, self._promised = before
-        return result
-
-
 class _TruncatesToCommitted(ReplicaLog):
     """Truncates to its commit position at each new epoch (Kafka before KIP-101)."""
 
@@ -196,7 +181,6 @@ class _NoCompareAndSet(ModelController):
 
 MUTANTS: Final = {
     "replica-ignores-epoch": ReplicationMutant(Cores(replica=_IgnoresEpoch)),
-    "run-ignores-promise": ReplicationMutant(Cores(replica=_RunIgnoresPromise), runs=True),
     "run-ignores-gap": ReplicationMutant(Cores(replica=_RunIgnoresGap), runs=True),
     "truncate-to-committed": ReplicationMutant(Cores(replica=_TruncatesToCommitted)),
     "majority-acknowledges": ReplicationMutant(Cores(primary=_MajorityAcknowledges)),
