@@ -19,7 +19,7 @@ from pathlib import Path
 
 import uvloop
 
-from benchmarks import plugins, report
+from benchmarks import interpreter, plugins, report
 from benchmarks.bench import Bench, Case
 from benchmarks.contender import Contender
 from benchmarks.load import Timing
@@ -36,6 +36,7 @@ _DIRECTORY = Path(__file__).resolve().parent.parent / ".bench"
 
 def main() -> int:
     arguments = _arguments()
+    interpreter.maybe_switch(arguments.python, _DIRECTORY / "python")
     section = NODE if not arguments.cluster else CLUSTER
     cases, contenders = _selected(arguments.only, section)
     say = _progress(time.monotonic)
@@ -135,6 +136,12 @@ def _arguments() -> argparse.Namespace:
     parser.add_argument(
         "--write", type=Path, metavar="FILE", help="put the figures into this Markdown file"
     )
+    parser.add_argument(
+        "--python",
+        default="",
+        metavar="PATH",
+        help="the interpreter of nodes and load (default: one built with PGO, if installed)",
+    )
     arguments = parser.parse_args()
     names = {s.title: {case.name for case in s.cases} for s in sections}
     known = {c.name.lower() for c in NODE.contenders}.union(*names.values())
@@ -188,7 +195,7 @@ def _machine(bench: Bench, cores: Sequence[int]) -> list[str]:
         place = f"servers and load together on {len(cores)} of them"
     else:
         place = f"server on core {bench.server_cores[0]}, load on core {bench.load_cores[0]}"
-    system = f"{platform.system()} {platform.release()}, Python {platform.python_version()}"
+    system = f"{platform.system()} {platform.release()}, {interpreter.describe()}"
     rounds = "a smoke test, figures mean little: " if bench.quick else ""
     rounds += f"median of {bench.rounds} rounds of {bench.timing.measure_s:.0f} s"
     return [
