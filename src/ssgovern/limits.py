@@ -572,6 +572,8 @@ PEER_TEXT_BYTES_MAX = 512
 """Size of a name or an address in a node's hello."""
 PEER_CANDIDATES_MAX = 16
 """Controller candidates listed in a node's hello."""
+PROCESS_ID_STEP = 10_000
+"""Process n of a machine has the node id `n * PROCESS_ID_STEP + node.id`."""
 PEER_PING_MS = 500
 PEER_SILENT_PINGS_MAX = 4
 """Consecutive pings without any activity from the peer before the link is reconnected."""

@@ -113,6 +113,8 @@ class ClusterNode:
     holds: int
     in_sync: int
     session: int
+    machine: str = ""
+    """The name of the machine that the node shares with others; empty if it has its own."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -171,6 +171,7 @@ def registration_to_wire(request: NodeRegistration) -> peer_pb2.NodeRegisterRequ
             directory_id=request.directory_id,
             boot_id=request.boot_id,
             candidate=request.candidate,
+            machine=request.machine,
         ),
         directory_cluster_id=request.directory_cluster_id,
         format_min=request.formats[0],
@@ -187,6 +188,7 @@ def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> NodeRegistr
         ("name", node.name, 4 * limits.CLIENT_NAME_BYTES_MAX),
         ("address", node.address, limits.HOST_BYTES_MAX + len("[]:65535")),
         ("zone", node.zone, limits.ZONE_BYTES_MAX),
+        ("machine", node.machine, 4 * limits.CLIENT_NAME_BYTES_MAX),
     ):
         if len(text.encode()) > bytes_max:
             raise InvalidArgumentError(
@@ -209,6 +211,7 @@ def registration_from_wire(message: peer_pb2.NodeRegisterRequest) -> NodeRegistr
         capabilities=tuple(message.capabilities),
         damaged=_shards(message.damaged),
         candidate=node.candidate,
+        machine=node.machine,
     )
 
 
@@ -317,6 +320,7 @@ def _node_to_wire(node: NodeRow) -> metadata_pb2.ClusterNode:
         leaving=node.leaving,
         lost=node.lost,
         candidate=node.candidate,
+        machine=node.machine,
     )
 
 
@@ -333,6 +337,7 @@ def _node_from_wire(message: metadata_pb2.ClusterNode) -> NodeRow:
         leaving=message.leaving,
         lost=message.lost,
         candidate=message.candidate,
+        machine=message.machine,
     )
 
 

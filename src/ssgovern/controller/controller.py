@@ -47,6 +47,9 @@ from ssgovern.controller.state import (
 from ssgovern.errors import FencedError, SsGovernError
 from ssgovern.model import LogPosition, NodeId, ShardId, ShardMap
 
+_GATHER_MS = 1_000
+"""How long a new cluster waits for a machine's next process, rather than move shards to it."""
+
 
 def decide_founding(
     state: ClusterState,
@@ -113,6 +116,7 @@ class Controller:
         self.soft = SoftState(state, now_ms)
         self._first_epoch = first_epoch
         self._planned_for: tuple[int, int] | None = None
+        self._place_at_ms = 0.0
         self._last_alarm = ""
 
     def __repr__(self) -> str:
@@ -123,6 +127,8 @@ class Controller:
         change = record.change
         if isinstance(change, NodeRegistered):
             self.soft.note_session(change.node.id, change.node.session, now_ms)
+            if change.node.machine:
+                self._place_at_ms = now_ms + _GATHER_MS
         elif isinstance(change, NodesFenced):
             for node in change.nodes:
                 self.soft.note_fenced(node, now_ms)
@@ -206,10 +212,11 @@ class Controller:
         # Plan again even if the state is unchanged when a move may time out or a backoff has
         # expired.
         timed = any(row.in_flight or row.eligible for row in self.state.rows)
-        timed = self.soft.attempts.end_pauses(now_ms) or timed
+        timed = self.soft.attempts.end_pauses(now_ms) or timed or not self.state.map_version
         key = self.state.map_version, self.state.nodes_version
         if draft.records or timed or key != self._planned_for:
-            add_first_placement(draft, self._first_epoch)
+            if now_ms >= self._place_at_ms:
+                add_first_placement(draft, self._first_epoch)
             add_progress(draft, self.soft, self.rules, now_ms)
             add_moves(draft, self.soft, self.rules, now_ms)
             remove_emptied_nodes(draft)

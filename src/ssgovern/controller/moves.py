@@ -295,10 +295,11 @@ def _drop_surplus(draft: Draft, attempts: MoveAttempts, rules: Rules) -> None:
 def _least_wanted(placement: CopyBalance, row: PlacementRow, staying: list[NodeId]) -> NodeId:
     zones = [placement.zone_of[node] for node in staying]
 
-    def unwanted(node: NodeId) -> tuple[bool, bool, bool, int, int]:
+    def unwanted(node: NodeId) -> tuple[bool, bool, bool, bool, int, int]:
+        beside = placement.is_on_machine_of(node, staying)
         doubled = zones.count(placement.zone_of[node]) > 1
         excess = placement.load(node) - placement.shares[node].most
-        return doubled, node != row.primary, node not in row.in_sync, excess, node
+        return beside, doubled, node != row.primary, node not in row.in_sync, excess, node
 
     return max(staying, key=unwanted)
 

@@ -68,6 +68,7 @@ class NodeRegistration:
     access: AccessState = EMPTY_ACCESS
     """The node's users, tokens and roles, which are imported if it founds the cluster. This field
     is not sent over the network."""
+    machine: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +128,7 @@ def node_of(request: NodeRegistration, session: int) -> NodeRow:
         request.boot_id,
         session,
         candidate=request.candidate,
+        machine=request.machine,
     )
 
 
@@ -328,10 +330,10 @@ def decide_leave(state: ClusterState, node_id: NodeId) -> Decision:
     node = _known(state, node_id)
     if node.leaving:
         return Decision((), f"Node {node_id} is leaving already.")
-    remaining = sum(other.stays for other in state.nodes.values() if other.id != node_id)
+    remaining = len({n.machine_id for n in state.nodes.values() if n.stays and n.id != node_id})
     if remaining < max(1, state.settings.min_in_sync):
         raise InvalidArgumentError(
-            f"without node {node_id} there would be {counted(remaining, 'node')}, and "
+            f"without node {node_id} there would be {_machines(state, remaining)}, and "
             f"min_in_sync is {state.settings.min_in_sync}: add a node first, or lower min_in_sync",
             field="node_id",
         )
@@ -366,7 +368,12 @@ def _votes_left(state: ClusterState, going: NodeRow) -> str:
 
 def _copies_left(state: ClusterState, remaining: int) -> str:
     copies = state.settings.copies
-    return f"; {counted(remaining, 'node')} left for {copies} copies" if remaining < copies else ""
+    return f"; {_machines(state, remaining)} left for {copies} copies" if remaining < copies else ""
+
+
+def _machines(state: ClusterState, count: int) -> str:
+    are_shared = any(node.machine for node in state.nodes.values())
+    return counted(count, "machine" if are_shared else "node")
 
 
 def decide_candidates(state: ClusterState, voters: Collection[NodeId]) -> Decision:

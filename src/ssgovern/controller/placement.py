@@ -1,8 +1,9 @@
 """Shard placement: balanced, spread over zones, with few moves.
 
-Pure. Moves in progress count as done. The first rule is that a shard's copies span as many zones as
-possible; the second, that each node holds its fair share of copies, give or take one. With enough
-zones, a zone holds each shard at most once, so the nodes of a small zone may hold more.
+Pure. Moves in progress count as done. The first rule is that a machine holds each shard at most
+once; the second, that a shard's copies span as many zones as possible; the third, that each node
+holds its fair share of copies, give or take one. With enough zones, a zone holds each shard at most
+once, so the nodes of a small zone may hold more. The same goes for the nodes of a small machine.
 
 A move transfers one copy between two nodes. If no single move helps, the shortest chain of moves is
 found (an augmenting path, as in maximum flow) and its last move is returned. Each step is valid by
@@ -12,12 +13,12 @@ itself, and the next search finds the rest.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from fractions import Fraction
 from typing import NamedTuple
 
 from ssgovern.controller.rows import NOBODY
-from ssgovern.controller.state import ClusterState
+from ssgovern.controller.state import ClusterState, MachineId
 from ssgovern.model import NodeId, ShardId
 
 
@@ -36,32 +37,55 @@ class Move(NamedTuple):
     target: NodeId
 
 
-def shares(zones: Mapping[str, list[NodeId]], shards: int, copies: int) -> dict[NodeId, Share]:
-    """Return each node's share of copies, as even as spreading shards over zones allows."""
-    spread = min(copies, len(zones))
-    least = {zone: shards if len(zones) <= copies else 0 for zone in zones}
-    most = {zone: shards * min(len(zones[zone]), copies - spread + 1) for zone in zones}
-    load: dict[str, Fraction] = {}
-    while len(load) < len(zones):
-        open_zones = [zone for zone in zones if zone not in load]
-        left = shards * copies - sum(load.values())
-        even = Fraction(left) / sum(len(zones[zone]) for zone in open_zones)
-        over = {z: even * len(zones[z]) - most[z] for z in open_zones}
-        under = {z: least[z] - even * len(zones[z]) for z in open_zones}
-        excess = sum(max(amount, Fraction(0)) for amount in over.values())
-        lack = sum(max(amount, Fraction(0)) for amount in under.values())
-        if excess == lack == 0:
-            load |= {zone: even * len(zones[zone]) for zone in open_zones}
-        elif excess >= lack:
-            load |= {zone: Fraction(most[zone]) for zone in open_zones if over[zone] > 0}
-        else:
-            load |= {zone: Fraction(least[zone]) for zone in open_zones if under[zone] > 0}
-    result = {}
-    for zone, nodes in zones.items():
-        each = load[zone] / len(nodes)
+def shares(
+    zones: Mapping[str, list[NodeId]],
+    shards: int,
+    copies: int,
+    machine_of: Callable[[NodeId], MachineId] = lambda node: node,
+) -> dict[NodeId, Share]:
+    """Return each node's share of copies, as even as spreading over zones and machines allows."""
+    machines: list[list[list[NodeId]]] = []
+    for nodes in zones.values():
+        by_machine: dict[MachineId, list[NodeId]] = {}
         for node in nodes:
-            result[node] = Share(each.__floor__(), each.__ceil__())
+            by_machine.setdefault(machine_of(node), []).append(node)
+        machines.append(list(by_machine.values()))
+    in_one_zone = copies - min(copies, len(zones)) + 1
+    zone_loads = _divided(
+        Fraction(shards * copies),
+        sizes=[len(nodes) for nodes in zones.values()],
+        least=shards if len(zones) <= copies else 0,
+        most=[shards * min(len(of_zone), in_one_zone) for of_zone in machines],
+    )
+    result: dict[NodeId, Share] = {}
+    for of_zone, zone_load in zip(machines, zone_loads, strict=True):
+        sizes = [len(nodes) for nodes in of_zone]
+        loads = _divided(zone_load, sizes=sizes, least=0, most=[shards] * len(sizes))
+        for nodes, load in zip(of_zone, loads, strict=True):
+            each = load / len(nodes)
+            result |= dict.fromkeys(nodes, Share(each.__floor__(), each.__ceil__()))
     return result
+
+
+def _divided(
+    total: Fraction, *, sizes: Sequence[int], least: int, most: Sequence[int]
+) -> list[Fraction]:
+    """Divide `total` among groups in proportion to their sizes, within each group's bounds."""
+    load: dict[int, Fraction] = {}
+    while len(load) < len(sizes):
+        rest = [group for group in range(len(sizes)) if group not in load]
+        even = (total - sum(load.values())) / sum(sizes[group] for group in rest)
+        over = {group: even * sizes[group] - most[group] for group in rest}
+        under = {group: least - even * sizes[group] for group in rest}
+        excess = sum(amount for amount in over.values() if amount > 0)
+        lack = sum(amount for amount in under.values() if amount > 0)
+        if excess == lack == 0:
+            load |= {group: even * sizes[group] for group in rest}
+        elif excess >= lack:
+            load |= {group: Fraction(most[group]) for group in rest if over[group] > 0}
+        else:
+            load |= {group: Fraction(least) for group in rest if under[group] > 0}
+    return [load[group] for group in range(len(sizes))]
 
 
 class CopyBalance:
@@ -72,13 +96,16 @@ class CopyBalance:
     ) -> None:
         staying = [node for node in state.sorted_nodes() if node.stays]
         self.zone_of = {node.id: node.zone for node in state.sorted_nodes()}
+        self.machine_of = {node.id: node.machine_id for node in state.sorted_nodes()}
         self.available = [node.id for node in staying if node.live and may_copy_to(node.id)]
         self.zones: dict[str, list[NodeId]] = {}
         for node in staying:
             self.zones.setdefault(node.zone, []).append(node.id)
-        self.copies = min(state.settings.copies, len(staying))
+        machines = len({node.machine_id for node in staying})
+        self._machines_are_shared = machines < len(staying)
+        self.copies = min(state.settings.copies, machines)
         self.spread = min(self.copies, len(self.zones))
-        self.shares = shares(self.zones, len(state.rows), self.copies) if staying else {}
+        self.shares = shares(self.zones, len(state.rows), self.copies, self.machine_of.__getitem__)
         self._primary = [row.primary for row in state.rows]
         self.movable: list[bool] = []
         self.holders: list[list[NodeId]] = []
@@ -101,6 +128,13 @@ class CopyBalance:
         """Return a shard's holders that are neither leaving nor lost."""
         return [node for node in self.holders[shard] if node in self.shares]
 
+    def is_on_machine_of(self, node: NodeId, others: Iterable[NodeId]) -> bool:
+        """Whether `node` shares its machine with one of `others`, apart from itself."""
+        machine = self.machine_of[node]
+        return self._machines_are_shared and any(
+            other != node and self.machine_of[other] == machine for other in others
+        )
+
     def add(self, shard: ShardId, node: NodeId) -> None:
         """Add a copy to the plan."""
         self.holders[shard].append(node)
@@ -117,7 +151,7 @@ class CopyBalance:
         taken = {self.zone_of[node] for node in staying}
         best, best_key = NOBODY, (False, 0, 0)
         for node in self.available:
-            if node not in self.holders[shard]:
+            if node not in self.holders[shard] and not self.is_on_machine_of(node, staying):
                 room = self.shares[node].most - self.load(node)
                 key = (self.zone_of[node] not in taken, room, _mixed(shard, node))
                 if best == NOBODY or key > best_key:
@@ -125,9 +159,11 @@ class CopyBalance:
         return best
 
     def allows(self, shard: ShardId, source: NodeId, target: NodeId) -> bool:
-        """Whether moving a copy from `source` to `target` preserves the shard's zone spread."""
+        """Whether moving a copy from `source` to `target` preserves the shard's spread."""
         holders = self.holders[shard]
         if target in holders:
+            return False
+        if self.is_on_machine_of(target, (node for node in holders if node != source)):
             return False
         if self.zone_of[source] == self.zone_of[target]:
             return True
@@ -137,7 +173,19 @@ class CopyBalance:
 
     def next_move(self) -> Move | None:
         """Return the most urgent move, or None if none is needed or possible."""
-        return self._zone_move() or self._balance_move()
+        return self._machine_move() or self._zone_move() or self._balance_move()
+
+    def _machine_move(self) -> Move | None:
+        """Separate two copies on one machine, as after a data directory was moved there."""
+        for number in range(len(self.holders) if self._machines_are_shared else 0):
+            shard = ShardId(number)
+            staying = self.staying(shard) if self.movable[shard] else []
+            doubled = [node for node in staying if self.is_on_machine_of(node, staying)]
+            if doubled:
+                source = max(doubled, key=lambda node: (self.load(node), node))
+                if (target := self.best_target(shard, source)) != NOBODY:
+                    return Move(shard, source, target)
+        return None
 
     def _zone_move(self) -> Move | None:
         for number, holders in enumerate(self.holders):

@@ -49,6 +49,9 @@ class ClusterSettings:
         return self.format_version < 2
 
 
+MachineId = str | NodeId
+
+
 @dataclass(frozen=True, slots=True)
 class NodeRow:
     """A node's metadata. `live` is false when its latest session is fenced."""
@@ -65,6 +68,13 @@ class NodeRow:
     lost: bool = False
     """The node has been fenced for so long that its shards are copied to other nodes."""
     candidate: bool = False
+    machine: str = ""
+    """The name of the machine that the node shares with others; empty if it has its own."""
+
+    @property
+    def machine_id(self) -> MachineId:
+        """A value that is equal for exactly the nodes on one machine."""
+        return self.machine or self.id
 
     @property
     def accepts_shards(self) -> bool:

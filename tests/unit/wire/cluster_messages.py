@@ -254,7 +254,7 @@ RESPONSES: dict[MessageType, Message] = {
     MessageType.CLAIM: native_pb2.ClaimResponse(missing=[CLAIMED]),
     MessageType.CLUSTER_STATUS: filled(
         native_pb2.ClusterStatusResponse(
-            nodes=[filled(native_pb2.ClusterNodeStatus())],
+            nodes=[filled(native_pb2.ClusterNodeStatus(), machine="")],
             shards=[filled(native_pb2.ShardStatus())],
         )
     ),

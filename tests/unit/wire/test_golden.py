@@ -310,6 +310,11 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
     goodbye = ended("s")
     goodbye.session_ended.reason = log_pb2.SESSION_END_GOODBYE
     cases["record-session-said-goodbye"] = goodbye, encode(goodbye)
+    for name, node in (
+        ("metadata-node-on-machine", metadata_pb2.ClusterNode(node_id=10_001, machine="m")),
+        ("status-node-on-machine", native_pb2.ClusterNodeStatus(node_id=10_001, machine="m")),
+    ):
+        cases[name] = node, encode(node)
     cases["snapshot-chunk"] = CHUNK, encode(CHUNK)
     cases["metadata-entry"] = cluster_messages.ENTRY, encode(cluster_messages.ENTRY)
     for name, part in access_messages.METADATA.items():

@@ -63,7 +63,9 @@ def health_of(status: ClusterStatus) -> HealthSummary:
         advice.append(_advice_below(status))
     staying = _staying(status)
     if staying < status.copies and not status.shards_below_copies:
-        degraded.append(f"{_copies(status)} are wanted, {counted(staying, 'node')} can take them")
+        degraded.append(
+            f"{_copies(status)} are wanted, {counted(staying, _unit(status))} can take them"
+        )
         advice.append(_advice_below(status))
     if few := _too_few_candidates(status):
         degraded.append(f"{counted(len(status.candidates), 'candidate')}")
@@ -96,7 +98,12 @@ def _too_few_candidates(status: ClusterStatus) -> str:
     best, because two candidates would both have to be up.
     """
     count = len(status.candidates)
-    able = [n.node_id for n in status.nodes if n.live and not n.leaving and not n.candidate]
+    voting = {n.machine or n.node_id for n in status.nodes if n.candidate}
+    able = [
+        n.node_id
+        for n in status.nodes
+        if n.live and not n.leaving and (n.machine or n.node_id) not in voting
+    ]
     add = f"`ss-govern cluster candidates add {able[0] if able else 'NODE'}`"
     if count and count % 2 == 0:
         return f"an even number of candidates adds no fault tolerance: {add}, or remove one."
@@ -118,7 +125,12 @@ def _copies(status: ClusterStatus) -> str:
 
 
 def _staying(status: ClusterStatus) -> int:
-    return sum(node.live and not node.leaving for node in status.nodes)
+    """Count the machines that can hold a copy."""
+    return len({n.machine or n.node_id for n in status.nodes if n.live and not n.leaving})
+
+
+def _unit(status: ClusterStatus) -> str:
+    return "machine" if any(node.machine for node in status.nodes) else "node"
 
 
 def _advice_without_controller(status: ClusterStatus) -> str:
@@ -163,8 +175,8 @@ def _advice_below(status: ClusterStatus) -> str:
         if staying < status.min_in_sync:
             fewer += f" --min-in-sync {staying}"
         return (
-            f"{_copies(status)} need as many nodes, {staying} available: start another one"
-            f" (`ss-govern cluster join`), or `ss-govern cluster settings {fewer}`."
+            f"{_copies(status)} need as many {_unit(status)}s, {staying} available: start another"
+            f" one (`ss-govern cluster join`), or `ss-govern cluster settings {fewer}`."
         )
     return "copies are being made; run `ss-govern cluster status` again in a moment."
 

@@ -201,6 +201,7 @@ def _node(line: native_pb2.ClusterNodeStatus) -> ClusterNode:
         holds=line.holds,
         in_sync=line.in_sync,
         session=line.session,
+        machine=line.machine,
     )
 
 

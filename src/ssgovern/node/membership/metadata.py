@@ -241,10 +241,11 @@ class Metadata:
     def shards_below_copies(self) -> int:
         """Count shards with too few in-sync copies.
 
-        The target is the configured number of copies, or the number of remaining nodes if lower.
+        The target is the configured number of copies, or the number of remaining machines if lower.
         """
         state = self.state
-        wanted = min(state.settings.copies, sum(node.stays for node in state.nodes.values()))
+        machines = {node.machine_id for node in state.nodes.values() if node.stays}
+        wanted = min(state.settings.copies, len(machines))
         return sum(row.epoch > 0 and len(row.in_sync) < wanted for row in state.rows)
 
     def cluster_status(
@@ -281,7 +282,7 @@ class Metadata:
             node_id=me,
             controller_heard=controller_heard,
             candidates=candidates,
-            node_id_next=1 + max([*state.nodes, *state.retired], default=0),
+            node_id_next=_unused_id([*state.nodes, *state.retired]),
         )
         for node in nodes:
             status.nodes.append(_node_status(node, state.rows))
@@ -289,6 +290,11 @@ class Metadata:
             for shard, row in enumerate(state.rows):
                 status.shards.append(_shard_status(shard, row))
         return status
+
+
+def _unused_id(used: Sequence[int]) -> int:
+    """Return an id for a new machine, which leaves the ids of its further processes free too."""
+    return 1 + max((node % limits.PROCESS_ID_STEP for node in used), default=0)
 
 
 def _map_node(node: NodeRow, me: NodeId) -> native_pb2.MapNode:
@@ -325,6 +331,7 @@ def _node_status(node: NodeRow, rows: Sequence[PlacementRow]) -> native_pb2.Clus
         holds=sum(node.id in row.holders for row in rows),
         in_sync=sum(node.id in row.in_sync for row in rows),
         session=node.session,
+        machine=node.machine,
     )
 
 

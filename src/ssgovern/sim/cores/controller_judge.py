@@ -118,22 +118,32 @@ class ControllerJudge:
         if len(served) < len(state.rows) or not takers:
             self.counts["at rest, something unavailable"] += 1
             return
-        copies = min(state.settings.copies, len(takers))
+        machine_of = {node.id: node.machine_id for node in takers}
+        machines = Counter(machine_of.values())
+        copies = min(state.settings.copies, len(machines))
         zones = Counter(ids.values())
         if any(node not in ids for row in served for node in row.holders):
             # A leaving or lost node keeps a shard for which no other complete copy exists.
             must(
-                any(row.eligible for row in served) or len(takers) < state.settings.min_in_sync,
+                any(row.eligible for row in served) or len(machines) < state.settings.min_in_sync,
                 f"leaving or lost nodes still hold shards: {served}",
             )
             self.counts["at rest, something eligible"] += 1
             return
         for row in served:
             must(len(row.holders) == copies == len(row.in_sync), f"not {copies} copies: {row}")
+            must(len({machine_of[n] for n in row.holders}) == copies, f"twice on a machine: {row}")
             spread = len({ids[node] for node in row.holders})
             must(spread == min(copies, len(zones)), f"in {spread} zones: {row}")
         held = Counter(node for row in served for node in row.holders)
         leading = Counter(row.primary for row in served)
+        if len(machines) < len(takers):
+            # Machines of different sizes cannot be even with each other.
+            for machine in machines:
+                loads = [held[node] for node in ids if machine_of[node] == machine]
+                must(max(loads) - min(loads) <= 1, f"copies are uneven on {machine}: {held}")
+            self.counts["at rest, shared machines"] += 1
+            return
         for zone in zones:
             loads = [held[node] for node in ids if ids[node] == zone]
             must(max(loads) - min(loads) <= 1, f"copies are uneven in {zone}: {held}")

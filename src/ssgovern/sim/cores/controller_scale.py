@@ -78,7 +78,7 @@ class TameCluster:
             self.state.replay(record)
             self.controller.notice(record, self.now_ms)
 
-    def join(self, number: int, zone: str = "", boot: bytes = b"1") -> None:
+    def join(self, number: int, zone: str = "", boot: bytes = b"1", machine: str = "") -> None:
         """Start a node."""
         request = NodeRegistration(
             NodeId(number),
@@ -87,6 +87,7 @@ class TameCluster:
             zone,
             b"%016d" % number,
             boot.rjust(16, b"0"),
+            machine=machine,
         )
         self.away.pop(NodeId(number), None)
         self.commit(self.decide(request))

@@ -13,7 +13,8 @@ After every record:
 - an in-sync copy is dropped only when all other copies are in sync.
 
 Once stable: every shard has a primary unless no node qualifies; shards have as many copies and
-zones as possible; nodes' copy and primary counts differ by at most one; and few moves were needed.
+zones as possible, each copy on another machine; nodes' copy and primary counts differ by at most
+one; and few moves were needed.
 
 `controller_mutants` holds planted bugs, each of which the walk has to find.
 
@@ -66,6 +67,7 @@ class NodeProcess:
 
     id: NodeId
     zone: str
+    machine: str = ""
     boot: int = 1
     up: bool = True
     reachable: bool = True
@@ -101,6 +103,8 @@ class ControllerWalk:
         zones = self.rng.choice((1, 1, 2, 3, 3))
         self.zones = [f"z{number}" for number in range(zones)]
         copies = self.rng.choice((1, 2, 3, 3))
+        self.machines_per_zone = self.rng.choice((0, 0, 0, 1, 2, 4))
+        """How many machines the nodes of a zone share; 0 if each node has its own."""
         settings = ClusterSettings(
             copies=copies,
             min_in_sync=self.rng.randint(1, min(copies, 2)),
@@ -230,6 +234,8 @@ class ControllerWalk:
         if len(self.processes) >= 8:
             return
         process = NodeProcess(NodeId(self.next_id), self.rng.choice(self.zones))
+        if self.machines_per_zone:
+            process.machine = f"{process.zone}-m{self.rng.randrange(self.machines_per_zone)}"
         self.next_id += 1
         self.processes[process.id] = process
         self.register(process)
@@ -255,6 +261,7 @@ class ControllerWalk:
             b"boot%d" % process.boot,
             directory_cluster_id=CLUSTER,
             damaged=process.damaged,
+            machine=process.machine,
         )
 
     def beat(self) -> None:

@@ -100,7 +100,7 @@ class ClusterSettings(_message.Message):
     def __init__(self, format_version: _Optional[int] = ..., copies: _Optional[int] = ..., min_in_sync: _Optional[int] = ..., moves_max: _Optional[int] = ..., nodes_initial: _Optional[int] = ..., fence_after_ms: _Optional[int] = ..., lost_after_ms: _Optional[int] = ..., handover_timeout_ms: _Optional[int] = ..., capabilities: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ClusterNode(_message.Message):
-    __slots__ = ("node_id", "name", "address", "zone", "directory_id", "boot_id", "session", "live", "leaving", "lost", "candidate")
+    __slots__ = ("node_id", "name", "address", "zone", "directory_id", "boot_id", "session", "live", "leaving", "lost", "candidate", "machine")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -112,6 +112,7 @@ class ClusterNode(_message.Message):
     LEAVING_FIELD_NUMBER: _ClassVar[int]
     LOST_FIELD_NUMBER: _ClassVar[int]
     CANDIDATE_FIELD_NUMBER: _ClassVar[int]
+    MACHINE_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     name: str
     address: str
@@ -123,7 +124,8 @@ class ClusterNode(_message.Message):
     leaving: bool
     lost: bool
     candidate: bool
-    def __init__(self, node_id: _Optional[int] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., boot_id: _Optional[bytes] = ..., session: _Optional[int] = ..., live: _Optional[bool] = ..., leaving: _Optional[bool] = ..., lost: _Optional[bool] = ..., candidate: _Optional[bool] = ...) -> None: ...
+    machine: str
+    def __init__(self, node_id: _Optional[int] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., directory_id: _Optional[bytes] = ..., boot_id: _Optional[bytes] = ..., session: _Optional[int] = ..., live: _Optional[bool] = ..., leaving: _Optional[bool] = ..., lost: _Optional[bool] = ..., candidate: _Optional[bool] = ..., machine: _Optional[str] = ...) -> None: ...
 
 class ShardRow(_message.Message):
     __slots__ = ("shard", "epoch", "version", "primary", "holders", "in_sync", "eligible", "incoming", "outgoing", "successor")

@@ -771,7 +771,7 @@ class ClusterStatusResponse(_message.Message):
     def __init__(self, cluster_id: _Optional[bytes] = ..., map_version: _Optional[int] = ..., controller_id: _Optional[int] = ..., term: _Optional[int] = ..., index: _Optional[int] = ..., nodes: _Optional[_Iterable[_Union[ClusterNodeStatus, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[ShardStatus, _Mapping]]] = ..., copies: _Optional[int] = ..., min_in_sync: _Optional[int] = ..., shards_total: _Optional[int] = ..., shards_unavailable: _Optional[int] = ..., shards_below_copies: _Optional[int] = ..., moves: _Optional[int] = ..., node_id: _Optional[int] = ..., controller_heard: _Optional[bool] = ..., candidates: _Optional[_Iterable[int]] = ..., node_id_next: _Optional[int] = ..., moves_max: _Optional[int] = ..., fence_after_ms: _Optional[int] = ..., lost_after_ms: _Optional[int] = ..., awaited: _Optional[_Iterable[_Union[ClusterNodeStatus, _Mapping]]] = ...) -> None: ...
 
 class ClusterNodeStatus(_message.Message):
-    __slots__ = ("node_id", "name", "address", "zone", "live", "leaving", "lost", "candidate", "primaries", "holds", "in_sync", "session")
+    __slots__ = ("node_id", "name", "address", "zone", "live", "leaving", "lost", "candidate", "primaries", "holds", "in_sync", "session", "machine")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -784,6 +784,7 @@ class ClusterNodeStatus(_message.Message):
     HOLDS_FIELD_NUMBER: _ClassVar[int]
     IN_SYNC_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
+    MACHINE_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     name: str
     address: str
@@ -796,7 +797,8 @@ class ClusterNodeStatus(_message.Message):
     holds: int
     in_sync: int
     session: int
-    def __init__(self, node_id: _Optional[int] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., live: _Optional[bool] = ..., leaving: _Optional[bool] = ..., lost: _Optional[bool] = ..., candidate: _Optional[bool] = ..., primaries: _Optional[int] = ..., holds: _Optional[int] = ..., in_sync: _Optional[int] = ..., session: _Optional[int] = ...) -> None: ...
+    machine: str
+    def __init__(self, node_id: _Optional[int] = ..., name: _Optional[str] = ..., address: _Optional[str] = ..., zone: _Optional[str] = ..., live: _Optional[bool] = ..., leaving: _Optional[bool] = ..., lost: _Optional[bool] = ..., candidate: _Optional[bool] = ..., primaries: _Optional[int] = ..., holds: _Optional[int] = ..., in_sync: _Optional[int] = ..., session: _Optional[int] = ..., machine: _Optional[str] = ...) -> None: ...
 
 class ShardStatus(_message.Message):
     __slots__ = ("shard", "epoch", "version", "primary", "holders", "in_sync", "eligible", "incoming", "outgoing", "successor")
