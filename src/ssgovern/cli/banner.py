@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,8 +18,13 @@ if TYPE_CHECKING:
     from ssgovern.node.node import NodeReady
 
 
-def banner(config: ServerConfig, ready: NodeReady, source: str) -> str:
-    """Return the banner; `source` is the path of the configuration file, or empty."""
+def banner(
+    config: ServerConfig, ready: NodeReady, source: str, nodes: Sequence[NodeReady] = ()
+) -> str:
+    """Return the banner.
+
+    `source` is the path of the configuration file, or empty. `nodes` are this machine's nodes.
+    """
     out = sys.stdout
     address = instance_id(ready.host, ready.port)
     target = f"127.0.0.1:{ready.port}" if is_any(ready.host) else address
@@ -41,6 +47,7 @@ def banner(config: ServerConfig, ready: NodeReady, source: str) -> str:
     facts = {
         "node": f"{config.node.name} (id {config.node.id})",
         "address": address + (f"   ({reach})" if reach else ""),
+        **({"processes": _processes(config, nodes)} if len(nodes) > 1 else {}),
         **({"cluster": _part(config, ready)} if config.is_clustered else {}),
         **({"tls": _tls(config)} if config.tls.cert else {}),
         **({"console": _console(config)} if config.http.port else {}),
@@ -73,6 +80,12 @@ def banner(config: ServerConfig, ready: NodeReady, source: str) -> str:
             "",
         ]
     )
+
+
+def _processes(config: ServerConfig, nodes: Sequence[NodeReady]) -> str:
+    ports = ", ".join(str(node.port) for node in nodes)
+    alone = "" if config.is_clustered else "; each shard has one copy"
+    return f"{len(nodes)}, on ports {ports}{alone}"
 
 
 def _console(config: ServerConfig) -> str:

@@ -17,6 +17,7 @@ from ssgovern.cli.banner import banner
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import Cell, is_terminal, print_facts, print_json, visible
 from ssgovern.model import instance_id
+from ssgovern.node.config import processes
 from ssgovern.node.config.keys import ConfigKey, ServerConfig, config_keys
 from ssgovern.node.config.load import DEFAULT_FILE, load_config
 
@@ -38,6 +39,7 @@ _HELP = """\b
 Examples:
   ss-govern server
   ss-govern server --data-dir /var/lib/ss-govern --log-style files --log-dir /var/log/ss-govern
+  ss-govern server --processes 5                        use five cores: ports 7420 to 7429
   ss-govern server --config ss-govern.toml --check      validate without starting
   SS_GOVERN_LISTEN_PORT=7500 ss-govern server --durability 'interval(100ms)'
 \b
@@ -106,12 +108,18 @@ def server(
     if check:
         from ssgovern.node.start_check import check_start
 
-        note = check_start(config)
+        note = "".join({check_start(each) for each in _nodes_of(config).values()})
         _show(config, as_json=as_json)
         if note:
             click.echo(note, err=True)
         return EXIT_OK
     return run_server(config, source, failpoints)
+
+
+def _nodes_of(config: ServerConfig) -> dict[int, ServerConfig]:
+    if not processes.needs_supervisor(config):
+        return {0: config}
+    return processes.plan(config, processes.find_directories(config.data_dir))
 
 
 def _show(config: ServerConfig, *, as_json: bool) -> None:
@@ -130,17 +138,21 @@ def _show(config: ServerConfig, *, as_json: bool) -> None:
 
 
 def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
-    """Run a node in this process until SIGTERM or Ctrl-C."""
+    """Run a node, or a machine's nodes, until SIGTERM or Ctrl-C."""
     from ssgovern.node.logs import set_up_logs
     from ssgovern.node.server import run
 
-    setup = set_up_logs(config.log)
+    is_supervised = processes.needs_supervisor(config)
+    # Two processes cannot rotate one file, and the first node writes to `log.dir` itself.
+    own_dir = {"dir": str(Path(config.log.dir) / "supervisor")} if is_supervised else {}
+    setup = set_up_logs(config.log.model_copy(update=own_dir))
     progress = StartProgressLine(sys.stderr, time.monotonic)
 
-    def on_ready(ready: NodeReady) -> None:
+    def on_ready(nodes: list[NodeReady]) -> None:
         progress.end()
+        ready = _summed(nodes)
         if config.log.style != "json":
-            print(banner(config, ready, source), flush=True)
+            print(banner(config, ready, source, nodes), flush=True)
         if config.log.style != "console":
             # Repeat the banner's main facts in the log.
             facts = {
@@ -152,11 +164,38 @@ def run_server(config: ServerConfig, source: str, failpoints: str) -> int:
             logging.getLogger("ssgovern.node").info("serving", extra=facts)
 
     try:
-        run(config, failpoints=failpoints, on_progress=progress.on_progress, on_ready=on_ready)
+        if is_supervised:
+            from ssgovern.cli.processes.secret import with_secret
+            from ssgovern.cli.processes.supervisor import ProcessSupervisor
+
+            _nodes_of(config)  # Reject a wrong configuration before writing a secret.
+            return ProcessSupervisor(
+                _nodes_of(with_secret(config)),
+                failpoints=failpoints,
+                on_progress=progress.on_progress,
+                on_ready=on_ready,
+            ).run()
+        run(
+            config,
+            failpoints=failpoints,
+            on_progress=progress.on_progress,
+            on_ready=lambda ready: on_ready([ready]),
+        )
     finally:
         progress.end()
         setup.close()
     return EXIT_OK
+
+
+def _summed(nodes: list[NodeReady]) -> NodeReady:
+    """Return the first node's summary, with the counts of all. They hold different shards."""
+    return nodes[0]._replace(
+        services=sum(node.services for node in nodes),
+        instances=sum(node.instances for node in nodes),
+        sessions=max(node.sessions for node in nodes),
+        entries_replayed=sum(node.entries_replayed for node in nodes),
+        recovery_s=max(node.recovery_s for node in nodes),
+    )
 
 
 class StartProgressLine:

@@ -56,8 +56,10 @@ class LogSetup:
             logging.getLogger(name).setLevel(logging.NOTSET)
 
 
-def set_up_logs(config: LogConfig, stream: TextIO | None = None) -> LogSetup:
+def set_up_logs(config: LogConfig, stream: TextIO | None = None, *, node: int = 0) -> LogSetup:
     """Start logging as configured; write to `stream`, if given, instead of standard error.
+
+    If `node` is given, each line names it, because other nodes write to the same stream.
 
     Raises ConfigError if the directory of the log files cannot be used.
     """
@@ -69,7 +71,19 @@ def set_up_logs(config: LogConfig, stream: TextIO | None = None) -> LogSetup:
     handler.setFormatter(
         JsonFormatter() if config.style == "json" else LineFormatter(colours=has_colours(out))
     )
+    if node:
+        handler.addFilter(_NodeLabel(node))
     return LogSetup((handler,), level)
+
+
+class _NodeLabel(logging.Filter):
+    def __init__(self, node: int) -> None:
+        super().__init__()
+        self._node = node
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        record.logged_by = self._node
+        return True
 
 
 def _file_handlers(config: LogConfig) -> tuple[logging.Handler, ...]:

@@ -31,14 +31,20 @@ def run(
     failpoints: str = "",
     on_progress: Callable[[StartProgress], None] | None = None,
     on_ready: Callable[[NodeReady], None] | None = None,
-) -> None:
+    lifeline: int | None = None,
+) -> bool:
     """Run a node in this process until SIGTERM or SIGINT; a second signal stops at once.
+
+    The node also stops when the descriptor `lifeline` becomes readable. Returns whether it stopped
+    because it has left its cluster.
 
     Raises SsGovernError if the node cannot start or its disk failed. The caller sets up logging.
     """
     descriptors = _allow_connections()
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
-        runner.run(_run_node(config, failpoints, on_progress, on_ready, descriptors))
+        return runner.run(
+            _run_node(config, failpoints, on_progress, on_ready, descriptors, lifeline)
+        )
 
 
 async def _run_node(
@@ -47,7 +53,8 @@ async def _run_node(
     on_progress: Callable[[StartProgress], None] | None,
     on_ready: Callable[[NodeReady], None] | None,
     descriptors_max: int,
-) -> None:
+    lifeline: int | None,
+) -> bool:
     def ready(what: NodeReady) -> None:
         # Collect only the young generations: a full collection would stall the loop for a second
         # per million instances. Long-lived objects form no cycles, so reference counting is enough
@@ -81,12 +88,19 @@ async def _run_node(
             os._exit(130)
         node.stop()
 
+    def on_lifeline(descriptor: int) -> None:
+        loop.remove_reader(descriptor)
+        node.stop()
+
+    if lifeline is not None:
+        loop.add_reader(lifeline, on_lifeline, lifeline)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, on_signal)
     try:
         await node.run()
     except BaseExceptionGroup as failures:
         raise _first(failures) from failures
+    return node.cluster is not None and node.cluster.has_left
 
 
 async def open_http(node: Node, config: ServerConfig, runtime: Runtime) -> OpenPort:

@@ -85,6 +85,7 @@ def test_every_key_is_read_from_each_of_its_three_spellings(key, tmp_path: Path)
         "config.keys": "0f" * 32,
         "config.keys_file": str(tmp_path / "keys"),
         "cluster.copies": 5,
+        "processes": 5,
         "cluster.min_in_sync": 2,
         "cluster.acks": "primary",
         "tls.cert": "c",

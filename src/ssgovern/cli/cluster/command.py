@@ -140,19 +140,21 @@ async def transfer(
 
 
 @cluster.command()
-@click.argument("node")
-@click.option("--wait", is_flag=True, help="Show progress until the node has left.")
+@click.argument("nodes", metavar="NODE...", nargs=-1, required=True)
+@click.option("--wait", is_flag=True, help="Show progress until the nodes have left.")
 @client_command
-async def leave(target: Target, node: str, wait: bool) -> int:
-    """Move all shards off NODE, then remove it permanently. Cancel with `cluster stay`."""
+async def leave(target: Target, nodes: tuple[str, ...], wait: bool) -> int:
+    """Move all shards off each NODE, then remove it permanently. Cancel with `cluster stay`."""
     async with connected(target) as registry:
-        node_id = await _node_id(registry, node)
-        sentence = await registry.cluster_leave(node_id)
+        node_ids = [await _node_id(registry, node) for node in nodes]
+        sentence = " ".join([await registry.cluster_leave(node_id) for node_id in node_ids])
         if not wait:
             return print_done(target, sentence)
         click.echo(sentence, err=target.json)
-        await _until_gone(registry, node_id)
-    return print_done(target, f"node {node_id} has left; its process may be stopped")
+        for node_id in node_ids:
+            await _until_gone(registry, node_id)
+    gone = [f"node {node_id} has left; its process may be stopped" for node_id in node_ids]
+    return print_done(target, "\n".join(gone))
 
 
 async def _until_gone(registry: Registry, node_id: int) -> None:

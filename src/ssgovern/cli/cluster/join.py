@@ -20,6 +20,7 @@ from ssgovern.client.connecting.addresses import parse_addresses
 from ssgovern.client.connecting.tls import Tls, TlsOption
 from ssgovern.client.registry import connect
 from ssgovern.errors import ConfigError
+from ssgovern.limits import PROCESS_ID_STEP
 from ssgovern.version import __version__
 
 _IDENTITY_FILE = "node.json"
@@ -38,9 +39,11 @@ provide a token through SS_GOVERN_TOKEN or SS_GOVERN_TOKEN_FILE.
 """
 
 _NAME_VARIABLE = "SS_GOVERN_NODE_NAME"
+_NUMBERS = ("node.id", "listen.port", "processes")
 _KEYS = {
     "name": "node.name",
     "zone": "node.zone",
+    "processes": "processes",
     "host": "listen.host",
     "port": "listen.port",
     "advertise": "listen.advertise",
@@ -76,6 +79,7 @@ _KEYS = {
 )
 @click.option("--name", help="Display name.  [default: host name and node id]")
 @click.option("--zone", help="Failure domain, such as a rack or a room.")
+@click.option("--processes", metavar="N", help="Nodes to run on this machine.  [default: 1]")
 @click.option("--host", help="Address to listen on.  [default: 127.0.0.1]")
 @click.option("-p", "--port", help="Port to listen on.  [default: 7420]")
 @click.option(
@@ -163,7 +167,7 @@ async def _next_id(seeds: str, timeout_s: float, tls: TlsOption) -> int:
     async with connect(seeds, client_name=name, timeout=timeout_s, tls=tls) as registry:
         found = await registry.cluster_status()
     # Ids of removed nodes are never reused.
-    return max([found.node_id_next, *(1 + node.node_id for node in found.nodes)])
+    return max([found.node_id_next, *(1 + node.node_id % PROCESS_ID_STEP for node in found.nodes)])
 
 
 def id_in(data_dir: Path) -> int | None:
@@ -184,7 +188,7 @@ def toml_of(flags: Mapping[str, str | bool | None]) -> str:
         if value is None:
             continue
         section, _, leaf = key.rpartition(".")
-        number = isinstance(value, str) and value.isdigit() and key in ("node.id", "listen.port")
+        number = isinstance(value, str) and value.isdigit() and key in _NUMBERS
         # JSON string syntax is also valid in TOML.
         text = value if number else json.dumps(value)
         tables.setdefault(section, []).append(f"{leaf} = {text}")

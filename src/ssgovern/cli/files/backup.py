@@ -31,6 +31,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import SHARDS, NodeId
+from ssgovern.node.config.processes import directory_of, find_directories
 from ssgovern.node.offline.backup import finish, longest_of, read_directory, write_states
 from ssgovern.node.offline.backup_access import AccessFound, latest_of, read_access, write_access
 from ssgovern.node.offline.restore import restore_backup
@@ -158,11 +159,21 @@ async def _write(
     return manifest, writer.size_bytes
 
 
+def _with_processes(data_dirs: tuple[Path, ...]) -> list[Path]:
+    """Add the directories of each machine's further processes, which hold other shards."""
+    paths = (
+        directory_of(path, number)
+        for path in data_dirs
+        for number in (0, *find_directories(path).present)
+    )
+    return list(dict.fromkeys(paths))
+
+
 async def _of_directories(
     data_dirs: tuple[Path, ...], writer: BackupWriter, stopped: Stopped, line: ProgressLine
 ) -> Manifest:
     read, access = [], []
-    for path in data_dirs:
+    for path in _with_processes(data_dirs):
 
         def on_progress(progress: StartProgress, path: Path = path) -> None:
             share = f" {100 * progress.done // progress.total} %" if progress.total else ""

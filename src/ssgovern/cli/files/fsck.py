@@ -11,6 +11,7 @@ import click
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.files.stopped import ProgressLine, Stopped
 from ssgovern.cli.output import print_json, toned
+from ssgovern.node.config.processes import directory_of, find_directories
 from ssgovern.node.offline.fsck import Finding, Report, check
 from ssgovern.node.offline.repair import Repaired, finish_repair, repair
 from ssgovern.node.shards.recovery import StartProgress
@@ -61,6 +62,9 @@ def fsck(
         for finding in report.findings:
             _show(finding)
         click.echo(_conclusion(report, done))
+    for number in find_directories(data_dir).present:
+        other = directory_of(data_dir, number)
+        click.echo(f"not checked: another node's directory, --data-dir {other}", err=True)
     return EXIT_OK if done is not None or not report.is_damaged else EXIT_FAILED
 
 

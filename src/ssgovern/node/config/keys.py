@@ -36,6 +36,7 @@ LISTEN_PORT = 7420
 HTTP_PORT = 7421
 
 COPIES_MAX = 7
+PROCESSES_MAX = 64
 KEYS_ALLOWED = "keys of 64 hexadecimal digits, one a line"
 SECRET_ALLOWED = "16 to 256 letters, digits and signs without spaces; two while it is changed"
 
@@ -85,6 +86,15 @@ class NodeConfig(Section):
         Field(
             max_length=limits.ZONE_BYTES_MAX,
             description="failure domain, such as a rack; copies are spread across zones",
+        ),
+    ] = ""
+    machine: Annotated[
+        str,
+        AfterValidator(values.line_or_nothing),
+        Allowed(f"up to {limits.CLIENT_NAME_BYTES_MAX} printable characters"),
+        Field(
+            max_length=limits.CLIENT_NAME_BYTES_MAX,
+            description="nodes that name the same machine never hold the same shard",
         ),
     ] = ""
 
@@ -426,6 +436,15 @@ class ServerConfig(Section):
         Allowed('"sync", or "interval(<n>ms)" with n from 1 to 60000'),
         Field(description="sync before an answer, or at intervals (a crash loses the last one)"),
     ] = "sync"
+    processes: Annotated[
+        int,
+        Field(
+            ge=1,
+            le=PROCESSES_MAX,
+            description="nodes to run on this machine, one for each core to use; each further one"
+            " listens two ports higher",
+        ),
+    ] = 1
     access: AccessConfig = Field(default_factory=AccessConfig)
     config: ConfigurationConfig = Field(default_factory=ConfigurationConfig)
     session: SessionConfig = Field(default_factory=SessionConfig)

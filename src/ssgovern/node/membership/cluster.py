@@ -99,6 +99,8 @@ class ClusterMembership:
         # True once opening Raft has begun. Raft must never be opened twice on one disk.
         self._voting = False
         self._voted_out = False
+        self.has_left = False
+        """Whether the node stops because the cluster has removed it for good."""
         self._callers: dict[NodeId, str] = {}
         """Addresses of the most recent nodes that connected before the metadata listed them."""
         # Set by `attach`.
@@ -207,6 +209,7 @@ class ClusterMembership:
             capabilities=with_entries(),
             candidate=self.candidate is not None,
             access=self._brought,
+            machine=config.node.machine,
         )
 
     def _leader(self) -> NodeId | None:
@@ -313,6 +316,7 @@ class ClusterMembership:
 
     def _on_left(self) -> None:
         log.warning("this node has left the cluster for good: it stops")
+        self.has_left = True
         self._stop.set()
 
     def _on_session(self, session: int) -> None:

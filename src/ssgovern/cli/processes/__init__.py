@@ -1,0 +1,1 @@
+"""`server --processes`: several nodes on one machine, under one supervisor."""

@@ -1,0 +1,74 @@
+"""One node under the supervisor, and the messages that the two exchange over a socket pair.
+
+The supervisor sends the configuration, so secrets never appear in arguments or the environment. The
+node stops cleanly when the supervisor closes its end or is killed.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from multiprocessing.connection import Connection
+from typing import Any, NamedTuple
+
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.errors import ConfigError, SsGovernError
+from ssgovern.node.config.keys import ServerConfig, config_keys, with_all_sections
+
+
+class NodeFailed(NamedTuple):
+    """The node's last message if it ends with an error."""
+
+    message: str
+    is_configuration: bool
+
+
+class NodeLeft(NamedTuple):
+    """The node's last message if the cluster has removed it for good."""
+
+
+def values_of(config: ServerConfig) -> dict[str, Any]:
+    """Return a configuration as plain values, including its secrets."""
+    values = config.model_dump()
+    for key in config_keys():
+        if key.is_secret:
+            section, name = key.name.split(".")
+            values[section][name] = getattr(getattr(config, section), name)
+    return values
+
+
+def main(supervisor: Connection[Any, Any]) -> int:
+    """Run the node that the supervisor describes, reporting its progress and how it ended."""
+    from ssgovern.node.logs import set_up_logs
+    from ssgovern.node.server import run
+
+    def report(message: object) -> None:
+        # A node that outlives its supervisor is already stopping.
+        with suppress(ConnectionError):
+            supervisor.send(message)
+
+    values, failpoints = supervisor.recv()
+    config = with_all_sections().model_validate(values)
+    try:
+        logs = set_up_logs(config.log, node=config.node.id)
+        try:
+            has_left = run(
+                config,
+                failpoints=failpoints,
+                on_progress=report,
+                on_ready=report,
+                lifeline=supervisor.fileno(),
+            )
+        finally:
+            logs.close()
+    except SsGovernError as error:
+        report(NodeFailed(error.message, isinstance(error, ConfigError)))
+        return EXIT_FAILED
+    if has_left:
+        report(NodeLeft())
+    return EXIT_OK
+
+
+def run_with_descriptor() -> None:
+    """Run as a program whose only argument is the descriptor of its end of the socket pair."""
+    sys.exit(main(Connection(int(sys.argv[1]))))
