@@ -92,6 +92,15 @@ class Capability:
     """The pages that the capability adds to the web console."""
     metrics: str = ""
     """A function that receives the service and yields `prometheus_client` metric families."""
+    item_mark: str = ""
+    """Claims the configuration items `@SERVICE/...` whose names contain this text."""
+    item_format: str = ""
+    """Checks and compiles the claimed items (`capabilities.configuration.formats.ItemFormat`)."""
+    implied_rights: str = ""
+    """A function of a granted action and its service pattern. It yields the further pairs of action
+    and pattern that the grant includes. Each pattern ends in `*`, and allows only requests that
+    stay within it.
+    """
     simulated: str = ""
     """The capability's simulator workload and checker (see `sim.judges.capability`)."""
 

@@ -83,6 +83,20 @@ CONFIG_AUDIENCE_MAX = 200
 CONFIG_VERSIONS_PAGE_MAX = 100
 CONFIG_PAGE_BYTES_MAX = 512 << 10
 """Size of one response that lists items or versions."""
+RULE_DOCUMENT_BYTES_MAX = 64 << 10
+"""Size of one rule document, also with its aliases written out."""
+RULE_DOCUMENTS_PER_SERVICE_MAX = 100
+"""Rule documents of one service; also lanes and documents for `*` together."""
+RULES_PER_DOCUMENT_MAX = 200
+RULE_DEPTH_MAX = 20
+"""Nesting of lists and mappings in a rule document."""
+RULE_REGEXES_MAX = 50
+"""Different regular expressions in one rule document."""
+RULE_REGEX_CHARS_MAX = 300
+RULE_FEATURES_CHARS_MAX = 512
+"""The list of rule features that a client reports."""
+RULE_FILE_BYTES_MAX = 8 << 20
+"""A local file of rules, or of another tool's export."""
 
 # --- messages -----------------------------------------------------------------------------
 FRAME_HEADER_BYTES = 12

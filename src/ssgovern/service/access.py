@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.capability import capabilities
+from ssgovern.capability import capabilities, with_piece
 from ssgovern.controller.access import (
     ACTIONS,
     ADMIN,
@@ -60,7 +60,15 @@ _BAD_TOKEN = "the token is not valid here: unknown or incomplete"
 class Principal:
     """An authenticated user, token or node. Only `Access` modifies it."""
 
-    __slots__ = ("credential", "everywhere", "expires_at_ms", "name", "refusal", "somewhere")
+    __slots__ = (
+        "credential",
+        "everywhere",
+        "expires_at_ms",
+        "implied",
+        "name",
+        "refusal",
+        "somewhere",
+    )
 
     def __init__(self, name: str, credential: str) -> None:
         self.name = name
@@ -70,6 +78,11 @@ class Principal:
         """Actions allowed for all services of all namespaces."""
         self.somewhere: dict[str, Reach] = {}
         """Maps each action that is allowed for only some services to those services."""
+        self.implied: dict[str, Reach] = {}
+        """The rights that come with the others (`Capability.implied_rights`).
+
+        They are kept apart, so that a wider query is still denied and not silently left empty.
+        """
         self.expires_at_ms = 0
         self.refusal = ""
         """Why the principal is no longer valid; empty while it is valid."""
@@ -179,6 +192,7 @@ class Access:
             for grant in role.grants:
                 for action in grant.actions:
                     granted.setdefault(action, []).append(_services_of(grant))
+        principal.implied = _implied_by(granted)
         everywhere = [action for action in ACTIONS if _EVERYTHING in granted.get(action, ())]
         principal.everywhere = tuple(everywhere)
         principal.somewhere = {
@@ -316,7 +330,7 @@ class Access:
         if action in caller.everywhere:
             return True
         reach = caller.somewhere.get(action)
-        return reach is not None and reach.matches(key)
+        return (reach is not None and reach.matches(key)) or _is_implied(caller, action, key)
 
     def is_granted(self, action: str, key: ServiceKey) -> bool:
         """Whether any custom role grants an action for a service.
@@ -337,15 +351,24 @@ class Access:
         self.check(principal, action, topic.namespace, group, topic.service)
 
     def reach_like(
-        self, principal: Principal | None, group: str, asked: Reach | None = None
+        self,
+        principal: Principal | None,
+        group: str,
+        asked: Reach | None = None,
+        *,
+        under: tuple[str, str] = ("", ""),
     ) -> Reach | None:
         """Return the topics that a principal may read, or None for all.
 
         Covers only the capability that `group` belongs to. `asked` holds the topics to which a
-        forwarding node restricts its request, as in `reach`.
+        forwarding node restricts its request, as in `reach`. `under` is the namespace and the
+        prefix to which the request itself is limited.
         """
-        capability, _ = split_group(group)
-        reach = self.reach(principal, TO_READ.get(capability, ADMIN), asked)
+        capability, plain = split_group(group)
+        action, (namespace, prefix) = TO_READ.get(capability, ADMIN), under
+        if prefix and _is_implied(principal, action, ServiceKey(namespace, plain, prefix)):
+            return None
+        reach = self.reach(principal, action, asked)
         if not capability or reach is None or reach is asked:
             return reach
         return Reach(topic_of(capability, pattern) for pattern in reach.patterns)
@@ -452,6 +475,21 @@ def _denied(
 
 
 _EVERYTHING = ServiceKey(ANY, ANY, ANY)
+
+
+def _implied_by(granted: Mapping[str, list[ServiceKey]]) -> dict[str, Reach]:
+    found: dict[str, list[ServiceKey]] = {}
+    for _, implied_rights in with_piece("implied_rights"):
+        for action, patterns in granted.items():
+            for pattern in patterns:
+                for implied, services in implied_rights(action, pattern):
+                    found.setdefault(implied, []).append(services)
+    return {action: Reach(patterns) for action, patterns in found.items()}
+
+
+def _is_implied(principal: Principal | None, action: str, key: ServiceKey) -> bool:
+    reach = None if principal is None or principal.refusal else principal.implied.get(action)
+    return reach is not None and reach.matches(key)
 
 
 def _services_of(grant: Grant) -> ServiceKey:

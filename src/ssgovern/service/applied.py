@@ -486,6 +486,7 @@ class AppliedPositions:
             client_name=who.client_name,
             address=who.address,
             says=applied is not None,
+            features=who.features,
         )
         if applied is not None:
             position = applied.get(key, ORIGIN)

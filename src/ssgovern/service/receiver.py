@@ -13,6 +13,8 @@ class SubscriberIdentity(NamedTuple):
     session_id: SessionId
     client_name: str
     address: str
+    features: str = ""
+    """The features of rules that the client has reported."""
 
 
 class PushReceiver(Protocol):

@@ -119,11 +119,13 @@ def _subscribe(access: Access, principal: Principal | None, body: bytes) -> None
     if request.HasField("service"):
         access.check_topic(principal, key_from_wire(request.service))
     else:
-        access.reach_like(principal, request.pattern.group)
+        pattern = request.pattern
+        access.reach_like(principal, pattern.group, under=(pattern.namespace, pattern.prefix))
 
 
 def _list_services(access: Access, principal: Principal | None, body: bytes) -> None:
-    access.reach_like(principal, decode(native_pb2.ListServicesRequest, body).group)
+    request = decode(native_pb2.ListServicesRequest, body)
+    access.reach_like(principal, request.group, under=(request.namespace, request.prefix))
 
 
 def _changes(access: Access, principal: Principal | None, body: bytes) -> None:
@@ -244,7 +246,8 @@ def _check_followed(access: Access, principal: Principal | None, target: Target)
         return
     pattern = target if isinstance(target, Pattern) else target.pattern
     before = target.reach if isinstance(target, MaskedPattern) else None
-    if access.reach_like(principal, pattern.group) != before:
+    under = pattern.namespace, pattern.prefix
+    if access.reach_like(principal, pattern.group, under=under) != before:
         raise PermissionDeniedError("read permissions have changed: subscribe again")
 
 

@@ -52,11 +52,11 @@ class NativeOperation(Generic[R]):
     """The handler. It calls the request's `reply` or `propose`, or raises."""
     action: str
     """The right that a caller needs for this operation."""
-    about: Callable[[R], model_pb2.ServiceKey] | None = None
+    about: Callable[[R], model_pb2.ServiceKey | None] | None = None
     """Returns the key to check the right on.
 
-    If None, the caller needs the right on at least one key, and the handler filters its results by
-    `NativeRequest.reach`.
+    Without one, the caller needs the right on at least one key, and the handler filters its
+    results by `NativeRequest.reach`.
     """
 
 
@@ -103,9 +103,11 @@ class NativeRequest(Generic[R]):
         """The caller's IP address."""
         return self._connection.address
 
-    def reach(self, requested: list[model_pb2.ServiceKey], group: str) -> Reach | None:
+    def reach(
+        self, requested: list[model_pb2.ServiceKey], group: str, under: tuple[str, str] = ("", "")
+    ) -> Reach | None:
         """Return the readable part of a group, narrowed to `requested`; None means all of it."""
-        return self._connection.reach(requested, like=f"{self.capability}@@{group}")
+        return self._connection.reach(requested, like=f"{self.capability}@@{group}", under=under)
 
     def check(self, action: str, key: ServiceKey) -> None:
         """Raise unless the caller also has the right `action` on `key`."""
@@ -290,8 +292,8 @@ def answer(
 
 def _check(connection: NativeConnection, operation: NativeOperation[Any], request: Message) -> None:
     access, principal = connection.host.access, connection.principal
-    if operation.about is None:
+    key = None if operation.about is None else operation.about(request)
+    if key is None:
         access.check_somewhere(principal, operation.action)
     else:
-        key = operation.about(request)
         access.check(principal, operation.action, key.namespace, key.group, key.service)

@@ -7,6 +7,7 @@ bytes are all bounded.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count
 from typing import Any, Protocol
@@ -185,6 +186,7 @@ class NativeConnection(FrameConnection):
         "applied",
         "behind",
         "client_name",
+        "features",
         "host",
         "in_flight",
         "nonce",
@@ -202,6 +204,7 @@ class NativeConnection(FrameConnection):
         self._reading = False
         self.session: ServerSession | None = None
         self.client_name = ""
+        self.features = ""
         self.principal: Principal | None = None
         self.token = ""
         self.nonce = b""
@@ -386,17 +389,23 @@ class NativeConnection(FrameConnection):
     def who(self) -> SubscriberIdentity:
         """The client's identity. Valid only after the handshake."""
         assert self.session is not None, "a subscriber has completed the handshake"
-        return SubscriberIdentity(self.session.id, self.client_name, self.peer)
+        return SubscriberIdentity(self.session.id, self.client_name, self.peer, self.features)
 
     # --- requests --------------------------------------------------------------------------
 
-    def reach(self, asked: Sequence[model_pb2.ServiceKey] = (), *, like: str = "") -> Reach | None:
+    def reach(
+        self,
+        asked: Sequence[model_pb2.ServiceKey] = (),
+        *,
+        like: str = "",
+        under: tuple[str, str] = ("", ""),
+    ) -> Reach | None:
         """Return the services that the client may see in a multi-service query; None means all.
 
         `asked` holds patterns from the request that narrow the result further. If `like` is a group
-        of another capability, that capability's read right applies. Raises like `Access.reach`.
+        of another capability, that capability's read right applies. See `Access.reach_like`.
         """
-        return self.host.access.reach_like(self.principal, like, checks.reach(asked))
+        return self.host.access.reach_like(self.principal, like, checks.reach(asked), under=under)
 
     @property
     def is_node(self) -> bool:
@@ -572,14 +581,20 @@ class NativeConnection(FrameConnection):
 
     def _on_subscribe(self, session: ServerSession, request_id: int, body: bytes) -> None:
         request = decode(native_pb2.SubscribeRequest, body)
+        if features := request.features:
+            # Interned, because nearly all clients report the same list.
+            self.features = sys.intern(features[: limits.RULE_FEATURES_CHARS_MAX])
         # Treat a pattern as expensive: it may scan every service, even if it matches none.
         if request.HasField("pattern") and not self.try_admit(
             MessageType.SUBSCRIBE, request_id, body
         ):
             return
         checks.subscriptions(len(self.subscriptions))
-        group = request.pattern.group or request.service.group
-        target, known = checks.subscription(request, self.reach(like=group))
+        reach = None
+        if request.HasField("pattern"):
+            pattern = request.pattern
+            reach = self.reach(like=pattern.group, under=(pattern.namespace, pattern.prefix))
+        target, known = checks.subscription(request, reach)
         self.host.push.subscribe(self, target, known)
         subscription_id = next(self._subscription_ids)
         self.subscriptions[subscription_id] = target

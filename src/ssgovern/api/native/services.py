@@ -37,7 +37,8 @@ def _list_services(
     if not connection.try_admit(MessageType.LIST_SERVICES, request_id, body):
         return
     request = decode(native_pb2.ListServicesRequest, body)
-    reach = connection.reach(request.reach, like=request.group)
+    under = request.namespace, request.prefix
+    reach = connection.reach(request.reach, like=request.group, under=under)
     response = connection.host.registry.list_services(request, reach)
     connection.reply(MessageType.LIST_SERVICES, request_id, response.SerializeToString())
 

@@ -233,7 +233,7 @@ def without_content(version: pb.ConfigVersion) -> pb.ConfigVersion:
 
 def clear_content(version: pb.ConfigVersion) -> None:
     """Remove the content of a version."""
-    version.content = b""
+    version.content = version.compiled = b""
     if version.secret:
         # Clear the checksum too, because it would let a reader verify a guess at the secret.
         version.checksum = b""

@@ -12,6 +12,7 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.api.native.capabilities import NativeOperation, NativeRequest
+from ssgovern.capabilities.configuration.formats import claim_on
 from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, NotCachedError
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.service import VersionDraft
@@ -112,7 +113,12 @@ def _validated(
         # In a dry run, do not check a schema against its secret item: a caller could probe the
         # secret with crafted schemas and leave no audit entry.
         validation = validation._replace(present=None)
-    call.compute(validate, validation, then=lambda _: then(call, draft), long=validation.is_long)
+
+    def on_valid(compiled: bytes) -> None:
+        draft.entry.published.version.compiled = compiled
+        then(call, draft)
+
+    call.compute(validate, validation, then=on_valid, long=validation.is_long)
 
 
 async def _fetch_group_schema(call: NativeRequest[Any], topic: ServiceKey) -> None:
@@ -235,8 +241,15 @@ def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
 def _list(call: NativeRequest[pb.ListConfigRequest]) -> None:
     if call.try_admit():
         request = call.request
-        reach = call.reach(list(request.reach), request.group)
+        reach = call.reach(list(request.reach), request.group, (request.namespace, request.prefix))
         call.reply(call.service.list_items(request, reach))
+
+
+def _claimed_prefix(request: pb.ListConfigRequest) -> model_pb2.ServiceKey | None:
+    """Return the prefix of a listing of claimed items, which an implied right may allow."""
+    if claim_on(request.prefix) is None:
+        return None
+    return key_to_wire(ServiceKey(request.namespace, request.group, request.prefix))
 
 
 def _groups(call: NativeRequest[pb.ListConfigGroupsRequest]) -> None:
@@ -340,7 +353,7 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "proposal": NativeOperation(pb.ReadConfigProposalRequest, _proposal, "config-read", _item),
     "decide": NativeOperation(pb.DecideConfigRequest, _decide, "config-read", _item),
     "rotate_key": NativeOperation(pb.RotateConfigKeyRequest, _rotate, "admin"),
-    "list": NativeOperation(pb.ListConfigRequest, _list, "config-read"),
+    "list": NativeOperation(pb.ListConfigRequest, _list, "config-read", _claimed_prefix),
     "groups": NativeOperation(pb.ListConfigGroupsRequest, _groups, "config-read"),
     "begin_release": NativeOperation(pb.ConfigBegun, _begin, "config-publish", _release),
     "prepare_release": NativeOperation(

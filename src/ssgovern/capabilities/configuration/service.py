@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.configuration import searching
 from ssgovern.capabilities.configuration.audit_diff import changes_between
+from ssgovern.capabilities.configuration.formats import Compilation, FormatClaim, claim_on
 from ssgovern.capabilities.configuration.group_schemas import GroupSchemas, text_of
 from ssgovern.capabilities.configuration.item import (
     CONFIG,
@@ -37,6 +38,7 @@ from ssgovern.errors import (
 from ssgovern.model import (
     SHARDS,
     Outcome,
+    Pattern,
     Reach,
     ServiceKey,
     ShardId,
@@ -45,7 +47,7 @@ from ssgovern.model import (
     check_text,
     shard_of,
 )
-from ssgovern.model.topics import SCHEMA, split_group, topic_of
+from ssgovern.model.topics import SCHEMA, home_of, split_group, topic_of
 from ssgovern.node.config.keys import ServerConfig
 from ssgovern.replication.primary import Waiter
 from ssgovern.runtime import Runtime
@@ -134,13 +136,60 @@ class ConfigService:
         self._registry.placement.check_write(shard)
         items = self._items(shard)
         other = items.get(counterpart)
-        if other is None and version.type == "text" and not key.service.endswith(SCHEMA):
+        claim = claim_on(key.service) if key.service[0] == "@" else None
+        is_plain = version.type == "text" and claim is None and not key.service.endswith(SCHEMA)
+        if other is None and is_plain:
             return VersionDraft(location, shard, entry, None)
         compared_with = None if other is None else other.present
         if compared_with is not None:
             published.compared_with = compared_with.version
-        validation = self._validation(request, location, version, compared_with, now_ms)
+        if claim is None or version.deleted:
+            validation = self._validation(request, location, version, compared_with, now_ms)
+        else:
+            validation = self._compilation(claim, request, location, version, compared_with)
         return VersionDraft(location, shard, entry, validation)
+
+    def _compilation(
+        self,
+        claim: FormatClaim,
+        request: pb.PublishConfigRequest,
+        location: Location,
+        version: pb.ConfigVersion,
+        schema: pb.ConfigVersion | None,
+    ) -> Validation | None:
+        """Return the validation of an item whose format another capability defines.
+
+        The group's schema is for the group's own items, so it does not apply.
+        """
+        key, counterpart, name = location
+        item = self._item(key)
+        source: pb.ConfigVersion | None = version
+        if version.restores:
+            source = None if item is None else item.decoded(version.restores)
+        if _is_secret(item, request) or (source is not None and source.secret):
+            raise InvalidArgumentError(
+                f"{key.service} cannot be secret: its service's callers read it", field="secret"
+            )
+        service = self._registry.state_of(key).topic(ServiceKey(*home_of(*key)))
+        version.service_revision = 0 if service is None else service.revision
+        text = text_of(key, source)
+        if source is None or text is None:
+            # The state machine rejects restoring a version that is missing or a deletion.
+            return None
+        if item is not None and version.restores and version.restores == item.number_of(PRESENT):
+            version.compiled = source.compiled
+            return None
+        siblings: tuple[bytes, ...] = ()
+        # A rollback must work whatever has been published beside the item since.
+        if not (request.force or version.restores):
+            pattern = Pattern(key.namespace, key.group, claim.prefix)
+            keys = self._registry.directories.like(key.group).matching(pattern)
+            items = filter(None, (self._item(each) for each in keys if each != key))
+            present = filter(None, (each.present for each in items))
+            siblings = tuple(each.compiled for each in present if each.compiled)
+        format_ = claim.capability.load(claim.capability.item_format)
+        compilation = Compilation(format_, name, siblings)
+        return Validation(text, self._decrypted_text(counterpart, schema), compilation=compilation)
 
     def _validation(
         self,

@@ -11,6 +11,7 @@ from types import ModuleType
 from typing import NamedTuple, cast
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration.formats import Compilation
 from ssgovern.capabilities.configuration.sdk.syntax import check_syntax
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.topics import SCHEMA
@@ -38,20 +39,28 @@ class Validation(NamedTuple):
     """The present version of the item that `text` describes. Set only if `text` is a schema."""
     secret: bool = False
     """Whether the item is secret. If so, errors omit their details, which may quote the content."""
+    compilation: Compilation | None = None
+    """Set if another capability defines the item's format."""
 
     @property
     def is_long(self) -> bool:
         """Whether the validation may be slow, and so must run off the event loop."""
         if self.schema is not None or self.text.name.endswith(SCHEMA):
             return True
+        if self.compilation is not None:
+            return self.compilation.format.is_long(self.text.content, self.compilation.siblings)
         return len(self.text.content) > limits.CONFIG_INLINE_BYTES_MAX
 
 
-def validate(validation: Validation) -> None:
-    """Raise InvalidArgumentError unless a version may be published."""
-    name = validation.text.name
+def validate(validation: Validation) -> bytes:
+    """Raise InvalidArgumentError unless a version may be published; return its compiled form."""
+    name, compiled = validation.text.name, b""
     try:
-        _validate(validation.text, validation.schema, validation.present)
+        if validation.compilation is not None:
+            format_, key, siblings = validation.compilation
+            compiled = format_.compile(key, validation.text.content, siblings)
+        if not compiled or validation.schema is not None:
+            _validate(validation.text, validation.schema, validation.present)
     except (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError) as error:
         # Parser libraries raise these on input that they do not expect.
         why = "" if validation.secret else f" ({error!r:.200})"
@@ -66,6 +75,7 @@ def validate(validation: Validation) -> None:
             "secret is involved: validate the source file",
             field="content",
         ) from None
+    return compiled
 
 
 def _validate(text: Text, schema: Text | None, present: Text | None) -> None:

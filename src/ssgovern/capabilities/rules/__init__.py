@@ -8,4 +8,7 @@ _HERE = "ssgovern.capabilities.rules"
 
 CAPABILITY = Capability(
     "rules",
+    item_mark="/ssg-rules.",
+    item_format=f"{_HERE}.checking.documents:FORMAT",
+    implied_rights=f"{_HERE}.language.items:implied_rights",
 )

@@ -15,7 +15,7 @@ from typing import NamedTuple, Protocol
 from ssgovern.client.connecting.backoff import Backoff
 from ssgovern.client.connecting.shard_map import mask_of
 from ssgovern.client.following.applied import Applied
-from ssgovern.client.following.watch import Feed
+from ssgovern.client.following.watch import Feed, ShardPattern
 from ssgovern.errors import ErrorCode, Retry, SsGovernError
 from ssgovern.model import NodeId, Pattern, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
@@ -215,6 +215,7 @@ class Feeder:
         if isinstance(target, Pattern):
             request.pattern.CopyFrom(pattern_to_wire(target))
             request.shards = self._mask(feed)
+            request.features = target.features if isinstance(target, ShardPattern) else ""
         else:
             request.service.CopyFrom(key_to_wire(target))
         loaded = dict.fromkeys(self._owner.loaded_of(feed))

@@ -7,6 +7,7 @@ a watch is current while each of its shards has a current feed.
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from typing import Protocol, TypeAlias
 
 from ssgovern.client.following.applied import Applied
@@ -25,6 +26,22 @@ from ssgovern.model import (
 )
 
 Target: TypeAlias = ServiceKey | Pattern
+
+
+@dataclass(frozen=True, slots=True)
+class ShardPattern(Pattern):
+    """A pattern `@SERVICE/...`, followed only in the shard of that service."""
+
+    features: str = ""
+    """Reported to the node with the subscription."""
+
+
+def _shards_of(target: Target) -> list[ShardId]:
+    if isinstance(target, ShardPattern):
+        return [shard_of(target.namespace, target.group, target.prefix)]
+    if isinstance(target, Pattern):
+        return [ShardId(number) for number in range(SHARDS)]
+    return [shard_of(*target)]
 
 
 class Reader(Protocol):
@@ -57,11 +74,7 @@ class Watch:
     def __init__(self, target: Target, now_ms: int) -> None:
         self.target = target
         self.views: dict[ServiceKey, ServiceView] = {}
-        self.shards = (
-            [ShardId(number) for number in range(SHARDS)]
-            if isinstance(target, Pattern)
-            else [shard_of(*target)]
-        )
+        self.shards = _shards_of(target)
         self.serving: dict[ShardId, Feed] = {}
         """Per shard, the feed that currently supplies its updates."""
         self.coming: dict[ShardId, Feed] = {}

@@ -26,7 +26,7 @@ from ssgovern.client.following.cache import Cache, CachedList
 from ssgovern.client.following.documents import ReceivedDocument
 from ssgovern.client.following.feeds import Feeder
 from ssgovern.client.following.view import GAP, Gap, ServiceView
-from ssgovern.client.following.watch import Feed, Reader, Target, Watch
+from ssgovern.client.following.watch import Feed, Reader, ShardPattern, Target, Watch
 from ssgovern.client.values import Change, ConnectionState
 from ssgovern.errors import ClosedError, ErrorCode, SsGovernError
 from ssgovern.model import (
@@ -152,6 +152,11 @@ class Watches:
         watch.readers.append(reader)
         return watch
 
+    def position_of(self, key: ServiceKey) -> LogPosition | None:
+        """Return the position of a list, or None if it is not followed or has not arrived."""
+        entry = self._entries.get(key)
+        return entry.view.position if entry is not None and entry.view.loaded else None
+
     def is_outdated(self, watch: Watch) -> bool:
         """Return whether any list of a watch lacks one of this client's acknowledged writes."""
         return any(True for _ in self._outdated(watch))
@@ -237,6 +242,9 @@ class Watches:
     def _load(self, watch: Watch) -> None:
         if self.cache is None:
             return
+        if isinstance(watch.target, ShardPattern):
+            # Most of these match nothing, which is worth knowing without a node.
+            watch.was_whole = self.cache.has_all(watch.target)
         if isinstance(watch.target, Pattern):
             for kept in self.cache.load_matching(watch.target):
                 watch.was_whole = self.cache.has_all(watch.target)

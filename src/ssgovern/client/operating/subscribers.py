@@ -30,6 +30,8 @@ class Subscriber:
     """The version of a configuration item that the program uses, or 0 if it has reported none."""
     rejection: str = ""
     """Why the program rejected the newest version of a configuration item; empty if it did not."""
+    features: tuple[str, ...] = ()
+    """The features of rules that the client honours; empty if it follows no rules."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,6 +117,7 @@ def subscriber_from_wire(row: applied_pb2.ServiceSubscriber, node_id: int) -> Su
         connected=not row.disconnected,
         version=row.version,
         rejection=row.rejection,
+        features=tuple(row.features.split()),
     )
 
 

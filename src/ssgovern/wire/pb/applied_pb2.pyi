@@ -54,7 +54,7 @@ class SubscribersResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., subscribers: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., next_after: _Optional[bytes] = ...) -> None: ...
 
 class ServiceSubscriber(_message.Message):
-    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection")
+    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection", "features")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -65,6 +65,7 @@ class ServiceSubscriber(_message.Message):
     DISCONNECTED_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     REJECTION_FIELD_NUMBER: _ClassVar[int]
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     client_name: str
     address: str
@@ -75,7 +76,8 @@ class ServiceSubscriber(_message.Message):
     disconnected: bool
     version: int
     rejection: str
-    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ...) -> None: ...
+    features: str
+    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ...) -> None: ...
 
 class AwaitAppliedRequest(_message.Message):
     __slots__ = ("service", "epoch", "revision", "timeout_ms")

@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ConfigVersion(_message.Message):
-    __slots__ = ("id", "version", "type", "content", "size_bytes", "checksum", "content_elsewhere", "published_at_ms", "author", "comment", "description", "labels", "deleted", "restores", "revision", "audience", "secret", "key_id", "proposal", "approved_by", "release", "prepared_for")
+    __slots__ = ("id", "version", "type", "content", "size_bytes", "checksum", "content_elsewhere", "published_at_ms", "author", "comment", "description", "labels", "deleted", "restores", "revision", "audience", "secret", "key_id", "proposal", "approved_by", "release", "prepared_for", "compiled", "service_revision")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -39,6 +39,8 @@ class ConfigVersion(_message.Message):
     APPROVED_BY_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     PREPARED_FOR_FIELD_NUMBER: _ClassVar[int]
+    COMPILED_FIELD_NUMBER: _ClassVar[int]
+    SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
     id: str
     version: int
     type: str
@@ -61,7 +63,9 @@ class ConfigVersion(_message.Message):
     approved_by: str
     release: ConfigRelease
     prepared_for: str
-    def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ...) -> None: ...
+    compiled: bytes
+    service_revision: int
+    def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ...) -> None: ...
 
 class ConfigRelease(_message.Message):
     __slots__ = ("name", "members")

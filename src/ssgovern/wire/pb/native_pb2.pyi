@@ -451,16 +451,18 @@ class KnownService(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
-    __slots__ = ("service", "pattern", "known", "shards")
+    __slots__ = ("service", "pattern", "known", "shards", "features")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     PATTERN_FIELD_NUMBER: _ClassVar[int]
     KNOWN_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
+    FEATURES_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     pattern: Pattern
     known: _containers.RepeatedCompositeFieldContainer[KnownService]
     shards: bytes
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., pattern: _Optional[_Union[Pattern, _Mapping]] = ..., known: _Optional[_Iterable[_Union[KnownService, _Mapping]]] = ..., shards: _Optional[bytes] = ...) -> None: ...
+    features: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., pattern: _Optional[_Union[Pattern, _Mapping]] = ..., known: _Optional[_Iterable[_Union[KnownService, _Mapping]]] = ..., shards: _Optional[bytes] = ..., features: _Optional[str] = ...) -> None: ...
 
 class SubscribeResponse(_message.Message):
     __slots__ = ("subscription_id",)

@@ -13,6 +13,7 @@ import click
 
 from ssgovern.capabilities.configuration.commands.output import print_published
 from ssgovern.capabilities.configuration.commands.text import show_difference
+from ssgovern.capabilities.configuration.formats import claim_on
 from ssgovern.capabilities.configuration.sdk.configuration import Configuration
 from ssgovern.capabilities.configuration.sdk.content import type_of
 from ssgovern.capabilities.configuration.sdk.release_publisher import ToRelease
@@ -88,6 +89,9 @@ def changes(
         if name not in present or not each.equals(present[name])
     ]
     gone = sorted(present.keys() - wanted.keys()) if prune else []
+    if not any(map(claim_on, wanted)):
+        # Rules are usually kept in a folder of their own, and applied with their own command.
+        gone = [name for name in gone if claim_on(name) is None]
     for name in sorted((*changed, *gone), key=lambda each: not each.endswith(SCHEMA)):
         force = name.removesuffix(SCHEMA) in changed and name.endswith(SCHEMA)
         yield PlannedChange(name, wanted.get(name), present.get(name), force)

@@ -383,6 +383,18 @@ class Configuration(Approving, ReleaseCalls):
             "read", request, pb.ReadConfigResponse, key=key, repeatable=True, timeout=timeout
         )
 
+    async def publish_version(
+        self,
+        name: str,
+        version: pb.ConfigVersion,
+        *,
+        group: str,
+        if_version: int | None,
+        force: bool,
+    ) -> ConfigVersion:
+        """Publish a version in its wire form, in which a node can name the original author."""
+        return await self._publish(name, group, version, if_version, None, force=force)
+
     async def _publish(
         self,
         name: str,

@@ -69,6 +69,8 @@ def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:
         approved_by=message.approved_by,
         release=release_from_wire(message.release) if message.HasField("release") else None,
         id=message.id,
+        compiled=message.compiled,
+        service_revision=message.service_revision,
     )
 
 
@@ -131,6 +133,8 @@ def version_to_wire(version: ConfigVersion) -> pb.ConfigVersion:
     """Convert a `ConfigVersion` to a protobuf message."""
     return pb.ConfigVersion(
         id=version.id,
+        compiled=version.compiled,
+        service_revision=version.service_revision,
         version=version.version,
         type=version.type,
         content=version.content,

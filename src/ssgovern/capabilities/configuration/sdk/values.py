@@ -79,6 +79,10 @@ class ConfigVersion:
     release: ConfigRelease | None = None
     """The release that published this version, if any."""
     id: str = field(default="", repr=False)
+    compiled: bytes = field(default=b"", repr=False)
+    """For a rule document, the form that clients read."""
+    service_revision: int = field(default=0, repr=False)
+    """For a rule document, the revision of its service's instances when it was published."""
 
     @property
     def text(self) -> str:

@@ -130,7 +130,7 @@ class RouteRule(Rule):
 class RetryPolicy:
     """Which failed attempts are repeated."""
 
-    on: tuple[str, ...] = ("connect", "refused", "502", "503")
+    on: tuple[str, ...] = ("connect", "refused", "reset", "timeout", "502", "503")
     """Any of `connect`, `refused`, `reset`, `timeout`, a status (`503`) or a class (`5xx`)."""
     attempts: int = 2
     """The most attempts of one call, including the first."""

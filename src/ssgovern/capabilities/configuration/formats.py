@@ -1,0 +1,50 @@
+"""Lets another capability define the format of some items (`Capability.item_format`).
+
+The capability checks every version of its items, however it is published, and compiles it into a
+form that is stored and pushed with it. Its items are never secret.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from ssgovern.capability import Capability, capabilities
+from ssgovern.model import ServiceKey
+from ssgovern.model.topics import SCHEMA
+
+
+class ItemFormat(NamedTuple):
+    """Two pure, module-level functions. They receive the compiled forms of the item's siblings."""
+
+    compile: Callable[[ServiceKey, bytes, Sequence[bytes]], bytes]
+    """Returns the compiled form of an item's content, or raises InvalidArgumentError."""
+    is_long: Callable[[bytes, Sequence[bytes]], bool]
+    """Whether compiling may be slow, and so must run off the event loop."""
+
+
+class Compilation(NamedTuple):
+    """The inputs of `ItemFormat.compile`, other than the content."""
+
+    format: ItemFormat
+    key: ServiceKey
+    siblings: tuple[bytes, ...]
+
+
+class FormatClaim(NamedTuple):
+    """The capability that defines an item's format."""
+
+    capability: Capability
+    prefix: str
+    """The start of the names of the item and its siblings."""
+
+
+@lru_cache(maxsize=16_384)
+def claim_on(name: str) -> FormatClaim | None:
+    """Return the capability's claim on an item, or None for an ordinary item."""
+    if name[:1] == "@" and not name.endswith(SCHEMA):
+        for each in capabilities().values():
+            if each.item_mark and each.item_mark in name:
+                return FormatClaim(each, "".join(name.partition(each.item_mark)[:2]))
+    return None

@@ -1,0 +1,1 @@
+"""What nodes and commands check before a document is published. Clients do not import it."""

@@ -1,0 +1,170 @@
+"""Checks the text of a rule document completely, and compiles it for clients. Pure.
+
+`FORMAT` is the hook through which the configuration centre does so for every version it accepts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Any, NamedTuple
+
+from ssgovern import limits
+from ssgovern.capabilities.configuration.formats import ItemFormat
+from ssgovern.capabilities.rules.checking.expressions import why_unfit
+from ssgovern.capabilities.rules.checking.overlap import hidden_rules, is_impossible
+from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
+from ssgovern.capabilities.rules.language.items import DocumentName, item_group
+from ssgovern.capabilities.rules.language.model import KINDS, LaneRule, Rule, RuleDocument
+from ssgovern.capabilities.rules.language.parsing import (
+    canonical_form,
+    parse_document,
+    read_canonical,
+)
+from ssgovern.capabilities.rules.language.values import DataPath, RuleSyntaxError
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
+from ssgovern.model import ServiceKey
+from ssgovern.text import looks_like
+
+_FREE_TEXT = ("answer", "name", "note", "hint", "fallback", "tell", "auto", "service")
+"""Fields of a document or rule whose values are never patterns."""
+
+
+class CheckedDocument(NamedTuple):
+    """A valid document in all its forms."""
+
+    text: str
+    source: SourceNode
+    document: RuleDocument
+    canonical: bytes
+
+    @property
+    def name(self) -> DocumentName:
+        """The document's identity."""
+        return DocumentName.of(self.document)
+
+
+def check_text(text: str, first_line: int = 1) -> CheckedDocument:
+    """Check one document by itself. Raises InvalidArgumentError with the line and column."""
+    most = limits.RULE_DOCUMENT_BYTES_MAX
+    if len(text) > most or len(text.encode(errors="replace")) > most:
+        raise LimitExceededError(
+            f"a document has at most {most} bytes: divide it with 'part'",
+            field="content",
+            limit=most,
+        )
+    found = read_yaml(text, first_line)
+    if not found:
+        raise InvalidArgumentError("there is no document in it", field="content")
+    if len(found) > 1:
+        raise fault_at(
+            found[1].start, "an item holds one document: `ss-govern rules apply` publishes several"
+        )
+    [source] = found
+    data = source.data()
+    try:
+        document = parse_document(data)
+        _check_rules(document, data)
+    except RuleSyntaxError as fault:
+        raise fault_at(source.find(fault.path, name=fault.is_name).start, str(fault)) from None
+    checked = CheckedDocument(text, source, document, canonical_form(data))
+    check_beside(checked, ())
+    return checked
+
+
+def check_beside(checked: CheckedDocument, others: Iterable[RuleDocument]) -> None:
+    """Raise if a document's rules hide, or are hidden by, its own or those of its other parts."""
+    own = checked.document
+    parts = [
+        each
+        for each in others
+        if (each.service, each.kind) == (own.service, own.kind) and each.part != own.part
+    ]
+    for rule, before in hidden_rules([own, *parts]):
+        if own.title in (rule.document, before.document):
+            blamed = rule if rule.document == own.title else before
+            raise fault_at(
+                checked.source.find(("rules", blamed.position - 1)).start,
+                f"{rule_label(rule)} can never match: {rule_label(before)} comes before it and "
+                "matches all of its requests. Reorder them, or narrow the earlier one",
+            )
+
+
+def rule_label(rule: Rule) -> str:
+    """Name a rule in a sentence."""
+    return f"rule {repr(rule.name) if rule.name else rule.position} of {rule.document}"
+
+
+def _check_rules(document: RuleDocument, data: Any) -> None:
+    if len(document.rules) > limits.RULES_PER_DOCUMENT_MAX:
+        raise RuleSyntaxError(
+            f"at most {limits.RULES_PER_DOCUMENT_MAX} rules are allowed", "rules", is_name=True
+        )
+    expressions = list(_expressions(data, ()))
+    if len({each for _, each in expressions}) > limits.RULE_REGEXES_MAX:
+        raise RuleSyntaxError(f"at most {limits.RULE_REGEXES_MAX} regular expressions are allowed")
+    for path, expression in expressions:
+        if why := why_unfit(expression):
+            raise RuleSyntaxError(f"~{expression:.80} is not allowed: {why}", *path)
+    for rule in document.rules:
+        matches = {("rules", rule.position - 1): rule.match}
+        if isinstance(rule, LaneRule):
+            matches = {("enter", index): each.match for index, each in enumerate(rule.enter)}
+        for path, match in matches.items():
+            if is_impossible(match):
+                raise RuleSyntaxError("it can never match: it contradicts itself", *path, "match")
+
+
+def _expressions(data: Any, path: DataPath) -> Iterator[tuple[DataPath, str]]:
+    """Yield the regular expressions among the patterns of a valid document."""
+    if isinstance(data, str) and data.removeprefix("!")[:1] == "~":
+        yield path, data.removeprefix("!")[1:]
+    elif isinstance(data, list):
+        for index, each in enumerate(data):
+            yield from _expressions(each, (*path, index))
+    elif isinstance(data, dict):
+        is_rule = not path or (path[0] == "rules" and path[2:] in ((), ("fault",)))
+        for name, each in data.items():
+            if not (is_rule and name in _FREE_TEXT):
+                yield from _expressions(each, (*path, name))
+
+
+# --- the hook of the configuration centre --------------------------------------------------
+
+
+def _compile(key: ServiceKey, content: bytes, siblings: Sequence[bytes]) -> bytes:
+    name = DocumentName.from_item(key.service)
+    if name is None:
+        raise InvalidArgumentError(
+            f"{key.service}: an item of rules is named @SERVICE/ssg-rules.KIND[.PART].yaml, where "
+            f"KIND is one of {', '.join(KINDS)}",
+            field="item",
+        )
+    if len(siblings) >= limits.RULE_DOCUMENTS_PER_SERVICE_MAX:
+        most = limits.RULE_DOCUMENTS_PER_SERVICE_MAX
+        raise LimitExceededError(f"{name.service} has {most} documents: delete one", limit=most)
+    try:
+        checked = check_text(content.decode().removeprefix("\ufeff"))
+    except UnicodeDecodeError:
+        raise InvalidArgumentError(
+            f"this looks like {looks_like(content)}: save it as UTF-8", field="content"
+        ) from None
+    group = item_group(checked.document.service, key.group)
+    if (checked.name, group) != (name, key.group):
+        raise fault_at(
+            checked.source.start,
+            f"{checked.name.title} belongs in the item {checked.name.item} of the group {group}: "
+            "`ss-govern rules apply` puts it there",
+        )
+    others = (read_canonical(each).document for each in siblings)
+    check_beside(checked, filter(None, others))
+    return checked.canonical
+
+
+def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
+    texts = [content, *siblings]
+    # Aliases multiply a text, and escapes can spell the `~` of a regular expression.
+    is_tricky = any(mark in content for mark in (b"~", b"&", b"\\"))
+    return is_tricky or sum(map(len, texts)) > limits.CONFIG_INLINE_BYTES_MAX
+
+
+FORMAT = ItemFormat(_compile, _is_long)

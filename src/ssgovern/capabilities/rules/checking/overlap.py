@@ -1,0 +1,120 @@
+"""Finds rules that can never decide a request. Pure.
+
+Every answer errs towards accepting: `covers` and `is_impossible` are true only where that is
+certain, so no rule that could match is ever rejected.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from ipaddress import ip_network
+
+from ssgovern.capabilities.rules.language.matching import RANGE, compile_patterns, is_literal
+from ssgovern.capabilities.rules.language.model import (
+    BreakerRule,
+    CallRule,
+    Match,
+    Patterns,
+    RouteRule,
+    Rule,
+    RuleDocument,
+    in_order,
+)
+
+
+def hidden_rules(documents: Iterable[RuleDocument]) -> Iterator[tuple[Rule, Rule]]:
+    """Yield each rule that an earlier one always pre-empts, with that earlier rule.
+
+    The documents must be for the same service. Rules that are off or will end hide nothing. Nor do
+    switches, because turning one on in an emergency must never be refused.
+    """
+    earlier: dict[tuple[type, str], list[Rule]] = {}
+    for rule in in_order(documents):
+        if rule.on and isinstance(rule, RouteRule | CallRule | BreakerRule):
+            level = rule.level if isinstance(rule, BreakerRule) else ""
+            rivals = earlier.setdefault((type(rule), level), [])
+            before = next((each for each in rivals if covers(each.match, rule.match)), None)
+            if before is not None:
+                yield rule, before
+            elif rule.until_s is None:
+                rivals.append(rule)
+
+
+def covers(wide: Match, narrow: Match) -> bool:
+    """Whether every request that fits `narrow` certainly fits `wide`."""
+    if wide == narrow or (narrow.any and all(covers(wide, each) for each in narrow.any)):
+        return True
+    known = _conditions(narrow)
+    return (
+        all(_includes(each, known.get(name, ())) for name, each in _conditions(wide).items())
+        and (not wide.ip or _contains(wide.ip, narrow.ip))
+        and (not wide.any or wide.any == narrow.any or any(covers(w, narrow) for w in wide.any))
+        and (wide.not_ is None or (narrow.not_ is not None and covers(narrow.not_, wide.not_)))
+    )
+
+
+def is_impossible(match: Match) -> bool:
+    """Whether certainly no request fits a match."""
+    return (
+        any(map(_excludes_itself, _conditions(match).values()))
+        or (bool(match.any) and all(map(is_impossible, match.any)))
+        or (match.not_ is not None and covers(match.not_, match))
+    )
+
+
+def _conditions(match: Match) -> dict[tuple[str, str], Patterns]:
+    found = {
+        (field, name): patterns
+        for field in ("headers", "query", "cookies", "caller_labels")
+        for name, patterns in getattr(match, field)
+    }
+    for field in ("caller", "method", "path", "rpc", "lane"):
+        if patterns := getattr(match, field):
+            found[field, ""] = patterns
+    return found
+
+
+def _signed(patterns: Patterns) -> tuple[list[str], list[str]]:
+    wanted = [each for each in patterns if each[:1] != "!"]
+    return wanted, [each[1:] for each in patterns if each[:1] == "!"]
+
+
+def _includes(wide: Patterns, narrow: Patterns) -> bool:
+    wide_wanted, wide_unwanted = _signed(wide)
+    wanted, unwanted = _signed(narrow)
+    if wanted and all(map(is_literal, wanted)):
+        return all(map(compile_patterns(wide), filter(compile_patterns(narrow), wanted)))
+    return _all_within(wide_unwanted, unwanted) and (
+        not wide_wanted or (bool(wanted) and _all_within(wanted, wide_wanted))
+    )
+
+
+def _excludes_itself(patterns: Patterns) -> bool:
+    wanted, unwanted = _signed(patterns)
+    return bool(wanted) and _all_within(wanted, unwanted)
+
+
+def _all_within(inner: list[str], outer: list[str]) -> bool:
+    return all(any(_is_within(each, other) for other in outer) for each in inner)
+
+
+def _is_within(inner: str, outer: str) -> bool:
+    if outer in ("*", inner):
+        return True
+    if is_literal(inner):
+        return compile_patterns((outer,))(inner)
+    if "~" in (inner[:1], outer[:1]):
+        return False
+    if (small := RANGE.fullmatch(inner)) and (large := RANGE.fullmatch(outer)):
+        return int(large[1]) <= int(small[1]) and int(small[2]) <= int(large[2])
+    return (inner[-1:] == outer[-1:] == "*" and inner.startswith(outer[:-1])) or (
+        inner[:1] == outer[:1] == "*" and inner.endswith(outer[1:])
+    )
+
+
+def _contains(wide: tuple[str, ...], narrow: tuple[str, ...]) -> bool:
+    outer = list(map(ip_network, wide))
+    return bool(narrow) and all(
+        any(inner[0] in each and inner[-1] in each for each in outer)
+        for inner in map(ip_network, narrow)
+    )

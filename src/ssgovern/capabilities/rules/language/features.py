@@ -1,0 +1,32 @@
+"""The names by which clients report, and documents require, parts of the language.
+
+Whoever extends the language names the addition here, so that publishing it can warn about the
+clients that predate it.
+"""
+
+from __future__ import annotations
+
+from ssgovern.capabilities.rules.language.model import (
+    BreakerRule,
+    LimitRule,
+    RouteRule,
+    RuleDocument,
+)
+
+_EXTRAS = {
+    "mirror": lambda rule: isinstance(rule, RouteRule) and rule.mirror is not None,
+    "fault": lambda rule: isinstance(rule, RouteRule) and rule.fault is not None,
+    "shared": lambda rule: isinstance(rule, LimitRule) and rule.shared,
+    "adaptive": lambda rule: isinstance(rule, LimitRule) and rule.adaptive is not None,
+    "probe": lambda rule: isinstance(rule, BreakerRule) and bool(rule.probe.http),
+}
+
+KNOWN_FEATURES = ("lane", "switch", "limit", "breaker", "route", "call", *_EXTRAS)
+"""What this SDK honours. Alarms are missing because clients do not evaluate them."""
+
+
+def features_of(document: RuleDocument) -> set[str]:
+    """Return the features that a client needs to honour the rules of a document that are on."""
+    rules = [] if document.kind == "alarm" else [rule for rule in document.rules if rule.on]
+    extras = {name for name, is_used in _EXTRAS.items() if any(map(is_used, rules))}
+    return {document.kind, *extras} if rules else set()

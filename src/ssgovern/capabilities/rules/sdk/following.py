@@ -1,0 +1,230 @@
+"""Follows the rules of one service: its own, those for `*`, and the lanes.
+
+The configuration centre supplies trials, releases, the disk cache and acknowledgements. Invariants:
+a version is acknowledged only after `on_rules` has received it; a rule never overtakes a change of
+instances that was committed before it, unless that change is `_HOLD_S` late; failures leave the
+last rules in place.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Mapping
+from functools import partial
+
+from ssgovern.capabilities.configuration.sdk.configuration import ConfigCalls
+from ssgovern.capabilities.configuration.sdk.following import ItemFollower
+from ssgovern.capabilities.configuration.sdk.values import ConfigVersion
+from ssgovern.capabilities.rules.language.features import KNOWN_FEATURES
+from ssgovern.capabilities.rules.language.items import item_group, item_prefix
+from ssgovern.capabilities.rules.language.model import EVERY_SERVICE, NO_RULES, RuleSet
+from ssgovern.capabilities.rules.language.parsing import ReadDocument, read_canonical
+from ssgovern.client.capability import CapabilityClient
+from ssgovern.client.following.watch import ShardPattern, Watch
+from ssgovern.client.values import Change
+from ssgovern.errors import ClosedError, SsGovernError
+from ssgovern.model import ServiceKey
+from ssgovern.model.topics import SCHEMA, Usage
+from ssgovern.runtime.tasks import TaskGroup
+
+_logger = logging.getLogger("ssgovern.rules")
+
+_HOLD_S = 0.5
+_REOPEN_S = 5.0
+_OPEN_S = 60.0
+_START_S = 2.0
+"""How long `start` waits by default. It exceeds the time after which the disk cache is used."""
+_CLOCK_CHECK_S = 60.0
+"""The longest timer for the end of a rule, because the wall clock may be set meanwhile."""
+_UNCHECKED = ReadDocument(None, ("a node without rules accepted it: edit and publish it again",))
+
+
+class RuleFeed:
+    """Calls `on_rules` on the registry's loop whenever the rules in force change."""
+
+    def __init__(
+        self,
+        registry: ConfigCalls,
+        service: ServiceKey,
+        on_rules: Callable[[RuleSet], object],
+        *,
+        labels: Mapping[str, str] | None = None,
+    ) -> None:
+        """`labels` are matched against the audience of a trial."""
+        self.service = service
+        self.rules = NO_RULES
+        self.versions: Mapping[str, ConfigVersion] = {}
+        """The versions that `rules` come from, by item name."""
+        self._registry = registry
+        self._client = CapabilityClient("config", registry)
+        self._on_rules = on_rules
+        self._labels = labels
+        self._followers: dict[str, ItemFollower] = {}
+        """The open followers, by the service whose documents they follow."""
+        self._tried = {each: asyncio.Event() for each in (service.service, EVERY_SERVICE)}
+        self._read: dict[str, ReadDocument] = {}
+        self._is_started = False
+        self._task: asyncio.Task[None] | None = None
+        self._ending: asyncio.TimerHandle | None = None
+        self._held: tuple[Watch, asyncio.TimerHandle] | None = None
+
+    def __repr__(self) -> str:
+        return f"<RuleFeed {self.service} documents={len(self.versions)}>"
+
+    async def start(self, timeout_s: float = _START_S) -> None:
+        """Subscribe, and return after the first call of `on_rules`.
+
+        If neither a node nor the disk supplies the rules in time, that call has none, and they
+        follow when they arrive. Raises only ClosedError.
+        """
+        self._registry._session.check_started()
+        self._task = asyncio.create_task(self._follow_all(), name=f"ssgovern {self!r}")
+        try:
+            async with asyncio.timeout(timeout_s):
+                for tried in self._tried.values():
+                    await tried.wait()
+        except TimeoutError:
+            _logger.warning("the rules of %s have not arrived: starting without", self.service)
+        self._apply()
+
+    async def close(self) -> None:
+        """Stop following. `rules` stays readable."""
+        self._release()
+        if self._ending is not None:
+            self._ending.cancel()
+        if self._task is not None and self._task.cancel():
+            try:
+                await self._task
+            except asyncio.CancelledError:
+                if (current := asyncio.current_task()) is not None and current.cancelling():
+                    raise
+
+    # --- subscriptions ---------------------------------------------------------------------
+
+    async def _follow_all(self) -> None:
+        async with TaskGroup() as tasks:
+            for service in self._tried:
+                tasks.create_task(self._follow(service))
+
+    async def _follow(self, service: str) -> None:
+        """Keep one subscription open. A node may reject it, for example until a role is granted."""
+        group = item_group(service, self.service.group)
+        topic = self._client.topic(self.service._replace(group=group, service=item_prefix(service)))
+        pattern = ShardPattern(*topic, features=" ".join(KNOWN_FEATURES))
+        reported = ""
+        while True:
+            try:
+                reason = await self._follow_once(service, group, pattern)
+            except ClosedError:
+                return
+            except SsGovernError as error:
+                reason = error.message
+            finally:
+                self._tried[service].set()
+            if reason != reported:
+                _logger.warning("the rules of %s are not followed: %s", service, reason)
+            reported = reason
+            await asyncio.sleep(_REOPEN_S)
+
+    async def _follow_once(self, service: str, group: str, pattern: ShardPattern) -> str:
+        """Follow until something fails; return the reason."""
+        failures: asyncio.Queue[str] = asyncio.Queue(1)
+        follower = ItemFollower(
+            self._registry._source(self._client, group, self._labels, "", None),
+            [pattern],
+            lambda _versions: self._on_versions(),
+            partial(_offer, failures),
+            self._usage_of,
+        )
+        await follower.open(_OPEN_S)
+        try:
+            self._followers[service] = follower
+            self._tried[service].set()
+            self._on_versions()
+            return await failures.get()
+        finally:
+            follower.close()
+
+    def _usage_of(self, name: str) -> Usage | None:
+        if self._held is not None or not self._is_started:
+            return None
+        version, read = self.versions.get(name), self._read.get(name)
+        if read is not None and read.skipped:
+            return Usage(0, f"skipped {read.skipped[0]}")
+        return Usage(0 if version is None else version.version)
+
+    # --- versions --------------------------------------------------------------------------
+
+    def _on_versions(self) -> None:
+        if not self._is_started:
+            return
+        if not self._are_instances_behind():
+            self._apply()
+        elif self._held is None:
+            timer = asyncio.get_running_loop().call_later(_HOLD_S, self._apply)
+            self._held = self._client.watches.open(self.service, self), timer
+
+    def _are_instances_behind(self) -> bool:
+        follower = self._followers.get(self.service.service)
+        at = self._client.watches.position_of(self.service)
+        return (
+            follower is not None
+            and at is not None
+            and any(each.service_revision > at.revision for each in follower.versions.values())
+        )
+
+    def on_change(self, _change: Change) -> None:
+        """Apply the held rules once the instances have caught up."""
+        # Wait for the next turn of the loop, so that the other readers see the instances first.
+        asyncio.get_running_loop().call_soon(lambda: self._held and self._on_versions())
+
+    def on_ended(self) -> None:
+        """Leave the held rules to their timer."""
+
+    def _release(self) -> None:
+        if self._held is not None:
+            (watch, timer), self._held = self._held, None
+            timer.cancel()
+            self._client.watches.release(watch, self)
+
+    def _apply(self) -> None:
+        self._release()
+        before = self.versions
+        self.versions = {
+            name: version
+            for follower in self._followers.values()
+            for name, version in follower.versions.items()
+        }
+        self._read = {
+            name: self._read[name] if before.get(name) is version else _read(name, version)
+            for name, version in self.versions.items()
+            if not name.endswith(SCHEMA)
+        }
+        self._rebuild()
+        for follower in self._followers.values():
+            follower.report([*before, *self.versions])
+
+    def _rebuild(self) -> None:
+        now_s = self._registry._runtime.wall_ms() / 1000.0
+        rules = RuleSet.of(filter(None, (each.document for each in self._read.values())), now_s)
+        if self._ending is not None:
+            self._ending.cancel()
+        if rules.ends_s is not None:
+            pause_s = min(rules.ends_s - now_s + 0.001, _CLOCK_CHECK_S)
+            self._ending = asyncio.get_running_loop().call_later(pause_s, self._rebuild)
+        if rules != self.rules or not self._is_started:
+            self.rules, self._is_started = rules, True
+            self._on_rules(rules)
+
+
+def _offer(failures: asyncio.Queue[str], reason: str) -> None:
+    if failures.empty():
+        failures.put_nowait(reason)
+
+
+def _read(name: str, version: ConfigVersion) -> ReadDocument:
+    read = read_canonical(version.compiled) if version.compiled else _UNCHECKED
+    for reason in read.skipped:
+        _logger.error("%s version %d: skipped %s", name, version.version, reason)
+    return read
