@@ -61,9 +61,11 @@ async def idle(bench: Bench) -> list[Result]:
         Result(
             f"{count:,} connections, one heartbeat a second each",
             {OURS: Figure(share, "share")},
-            wanted="≤ 45 % of one core",
-            met=share <= 0.45 and not lost,
-            notes=[f"{rate:,.0f} heartbeats/s were sent and answered; {lost} instances were lost"],
+            wanted="≤ 20 % of one core",
+            met=share <= 0.2 and not lost,
+            notes=[
+                f"{rate:,.0f} heartbeats/s were sent, half of them one-way; {lost} instances were lost"
+            ],
         )
     ]
 
@@ -79,8 +81,8 @@ async def fan_out(bench: Bench) -> list[Result]:
         Result(
             f"one change to {count:,} subscribers on as many connections, last one notified: p99",
             {OURS: Figure(p99, "s", delays[0], delays[-1])},
-            wanted="≤ 300 ms",
-            met=p99 <= 0.3,
+            wanted="≤ 200 ms",
+            met=p99 <= 0.2,
             notes=[
                 (
                     f"{len(delays)} changes, p50 {statistics.median(delays) * 1e3:.0f} ms,"

@@ -69,6 +69,12 @@ def process_cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / _TICKS_PER_S
 
 
+def scheduled_s(pid: int) -> float:
+    """Return the time that a process's living threads have run, exact to the nanosecond."""
+    threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
+    return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
+
+
 def resident_bytes(pid: int) -> int:
     """Return the resident set of a process."""
     pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])

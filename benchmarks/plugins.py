@@ -22,6 +22,7 @@ from dataclasses import dataclass
 
 from benchmarks import (
     cases,
+    client_cases,
     cluster_cases,
     cluster_growth,
     compare,
@@ -55,6 +56,7 @@ NODE = Section(
     [
         *compare.CASES,
         *cases.CASES,
+        *client_cases.NODE_CASES,
         *http_cases.CASES,
         *config_cases.CASES,
         *nacos_cases.CASES,
@@ -65,7 +67,7 @@ NODE = Section(
 )
 CLUSTER = Section(
     "a cluster",
-    [*cluster_cases.CASES, *cluster_growth.CASES],
+    [*cluster_cases.CASES, *cluster_growth.CASES, *client_cases.CLUSTER_CASES],
     [OurCluster(), Etcd(NODES), ZooKeeper(NODES)],
 )
 VALUE: bytes = sample_instance("10.1.2.3-00000001").SerializeToString()

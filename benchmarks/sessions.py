@@ -13,7 +13,14 @@ from benchmarks.load import LoadError
 from benchmarks.ours import service_key
 from ssgovern.cli.bench.load import hello, sample_instance
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.wire.frames import HEADER, FrameReader, Kind, MessageType, encode_frame
+from ssgovern.wire.frames import (
+    HEADER,
+    HEARTBEAT_PUSH,
+    FrameReader,
+    Kind,
+    MessageType,
+    encode_frame,
+)
 from ssgovern.wire.pb import native_pb2
 
 CONNECTING_AT_ONCE = 64
@@ -139,13 +146,17 @@ async def _keep(listeners: list[Listener]) -> None:
 
 
 async def beat(listeners: list[Listener], seconds: float) -> float:
-    """Let each listener send one heartbeat a second, evenly; return heartbeats a second."""
+    """Let each listener send one heartbeat a second, evenly; return heartbeats a second.
+
+    Requests and one-way beats alternate, as they do in the SDK with the default time to live.
+    """
     began = time.perf_counter()
     sent = 0
     while (now := time.perf_counter() - began) < seconds:
         due = int(now * len(listeners))
         for number in range(sent, due):
-            listeners[number % len(listeners)].send(HEARTBEAT)
+            second, index = divmod(number, len(listeners))
+            listeners[index].send(HEARTBEAT_PUSH if (second + index) % 2 else HEARTBEAT)
         sent = due
         await asyncio.sleep(0.002)
     return sent / (time.perf_counter() - began)

@@ -5,7 +5,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import replace
+from functools import lru_cache
 from types import MappingProxyType
 from typing import TypeVar
 
@@ -22,6 +24,8 @@ MALFORMED = (DecodeError, UnicodeDecodeError)
 """Exceptions from parsing invalid bytes. Pure-Python protobuf (used on Alpine) raises
 UnicodeDecodeError for invalid UTF-8.
 """
+
+_STATUSES = {int(status): status for status in Status}
 
 
 def decode(kind: type[M], body: bytes) -> M:
@@ -133,24 +137,34 @@ def instance_to_wire(instance: Instance) -> model_pb2.Instance:
 
 def instance_from_wire(message: model_pb2.Instance) -> Instance:
     """Return an instance from a message. A status this version does not know reads as DOWN."""
-    status = message.status
+    status, metadata, checks = message.status, message.metadata, message.checks
+    # Positional arguments and no `metadata.items()`, because this runs for every listed instance.
     return Instance(
-        id=message.id,
-        host=message.host,
-        port=message.port,
-        weight=message.weight,
-        status=Status(status) if 0 <= status <= Status.DOWN else Status.DOWN,
-        healthy=not message.unhealthy,
-        enabled=not message.out_of_service,
-        ephemeral=not message.persistent,
-        zone=message.zone,
-        version=message.version,
-        metadata=MappingProxyType(dict(sorted(message.metadata.items()))),
-        revision=message.revision,
-        registered_at_ms=message.registered_at_ms,
-        lease_ms=message.lease_ms,
-        checks=tuple(map(check_from_wire, message.checks)) if message.checks else (),
+        message.id,
+        message.host,
+        message.port,
+        message.weight,
+        _STATUSES.get(status, Status.DOWN),
+        not message.unhealthy,
+        not message.out_of_service,
+        not message.persistent,
+        message.zone,
+        message.version,
+        _shared_metadata(tuple([(key, metadata[key]) for key in sorted(metadata)])),
+        message.revision,
+        message.registered_at_ms,
+        message.lease_ms,
+        tuple(map(check_from_wire, checks)) if checks else (),
     )
+
+
+@lru_cache(maxsize=256)
+def _shared_metadata(pairs: tuple[tuple[str, str], ...]) -> Mapping[str, str]:
+    """Return one read-only mapping for equal metadata, which a service's instances often have.
+
+    This halves the objects of a long list, and with them the garbage collector's full passes.
+    """
+    return MappingProxyType(dict(pairs))
 
 
 def own_from_wire(message: model_pb2.Instance) -> Instance:

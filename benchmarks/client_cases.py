@@ -1,0 +1,230 @@
+"""What real SDK clients cost: idle ones in a small and a large cluster, and reading a long list.
+
+The idle clients all run in this process. Each registers one service and follows ten.
+"""
+
+import asyncio
+import contextlib
+import gc
+import random
+import statistics
+import time
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+
+from benchmarks.bench import OURS, Bench, Case
+from benchmarks.contender import HOST
+from benchmarks.cpu import resident_bytes, scheduled_s
+from benchmarks.load import LoadError
+from benchmarks.nodes import NODES, Nodes, cluster, is_balanced
+from benchmarks.ours import OurNode, status
+from benchmarks.report import Figure, Result, humane
+from ssgovern import Instance, Registry, connect
+from ssgovern.client.connecting.links import IDLE_CLOSE_S
+from ssgovern.client.following.watches import REBALANCE_LAST_S
+from ssgovern.node.config.keys import SessionConfig
+from ssgovern.runtime.tasks import TaskGroup
+
+_CLIENTS = 2_500
+"""With six connections each while they start, they fit into 20,000 file descriptors."""
+_FOLLOWED = 10
+_CLIENTS_PER_SERVICE = 5
+_MANY_NODES = 16
+_STARTING_AT_ONCE = 8
+_BALANCE_S_MAX = 600.0
+_CALL_S_MAX = 60.0
+_QUIET_S = SessionConfig().follower_interval_ms / 1000.0
+_LIST_BATCH = 1_000
+
+
+@dataclass(frozen=True, slots=True)
+class IdleCost:
+    """The cost of idle clients to all nodes of one cluster together."""
+
+    nodes: int
+    clients: int
+    empty_shares: tuple[float, float]
+    """Cores used before and after the clients ran."""
+    loaded_share: float
+    grown_bytes: int
+    connections: int
+
+    @property
+    def per_client_s(self) -> float:
+        return (self.loaded_share - statistics.mean(self.empty_shares)) / self.clients
+
+    def __str__(self) -> str:
+        return (
+            f"{self.clients:,} clients with {self.connections / self.clients:.2f} connections each;"
+            f" the nodes used {self.loaded_share:.1%} of a core; subtracted is the mean of"
+            f" {self.empty_shares[0]:.1%} before and {self.empty_shares[1]:.1%} after the clients"
+        )
+
+
+async def idle_clients(bench: Bench) -> list[Result]:
+    """Measure the processor time and memory that an idle client costs, at two cluster sizes."""
+    few = await _idle_cost(bench, NODES)
+    many = await _idle_cost(bench, NODES + 1 if bench.quick else _MANY_NODES)
+    ratio = many.per_client_s / few.per_client_s
+    what = "processor time of all nodes per idle client (1 registered, 10 followed) and second"
+    per_client_bytes = few.grown_bytes / few.clients
+    return [
+        Result(
+            f"{few.nodes} nodes: {what}",
+            {OURS: Figure(few.per_client_s, "s")},
+            wanted="≤ 80 µs",
+            met=few.per_client_s <= 80e-6,
+            notes=[str(few)],
+        ),
+        Result(
+            f"{many.nodes} nodes: the same",
+            {OURS: Figure(many.per_client_s, "s")},
+            wanted=f"≤ 1.3 × that of {few.nodes} nodes",
+            met=ratio <= 1.3,
+            notes=[f"{ratio:.2f} × that of {few.nodes} nodes", str(many)],
+        ),
+        Result(
+            f"{few.nodes} nodes: memory of all nodes per idle client, with its instance's copies",
+            {OURS: Figure(per_client_bytes, "bytes")},
+            wanted="≤ 10 KB",
+            met=per_client_bytes <= 10_000,
+            notes=[
+                (
+                    f"resident, so without the kernel's sockets; at {many.nodes} nodes"
+                    f" {humane(many.grown_bytes / many.connections, 'bytes')} per connection"
+                )
+            ],
+        ),
+    ]
+
+
+async def _idle_cost(bench: Bench, size: int) -> IdleCost:
+    count = 300 if bench.quick else _CLIENTS
+    # Whole follower intervals, so that every quiet connection is counted equally often.
+    window_s = 4.0 if bench.quick else 2 * _QUIET_S
+    async with cluster(bench.place(OURS)) as nodes:
+        for _ in range(size - NODES):
+            nodes.join()
+        await nodes.until(
+            lambda found: len(found.nodes) == size and is_balanced(found),
+            f"grown to {size} nodes",
+            within_s=_BALANCE_S_MAX,
+        )
+        await asyncio.sleep(window_s / 4)
+        empty_share = await _cores_used(nodes, window_s / 2)
+        empty_bytes, empty_sessions = _resident(nodes), await _sessions(nodes)
+        bench.say(f"    {size} nodes use {empty_share:.1%} of a core; starting {count:,} clients")
+        async with _idling(nodes, count):
+            # Clients first move their subscriptions together, then close what they no longer use.
+            await asyncio.sleep(2.0 if bench.quick else REBALANCE_LAST_S + IDLE_CLOSE_S + 5.0)
+            loaded_share = await _cores_used(nodes, window_s)
+            grown_bytes = _resident(nodes) - empty_bytes
+            connections = await _sessions(nodes) - empty_sessions
+            registered = sum(each.instances for each in await nodes.registry.services())
+        await asyncio.sleep(window_s / 4)
+        empty_shares = (empty_share, await _cores_used(nodes, window_s / 2))
+    if registered != count:
+        raise LoadError(f"{count} clients registered, but {registered} instances are left")
+    cost = IdleCost(size, count, empty_shares, loaded_share, grown_bytes, connections)
+    bench.say(f"    {humane(cost.per_client_s, 's')} per client: {cost}")
+    return cost
+
+
+@contextlib.asynccontextmanager
+async def _idling(nodes: Nodes, count: int) -> AsyncIterator[None]:
+    """Run clients that have registered and subscribed."""
+    services = [f"service-{number}" for number in range(count // _CLIENTS_PER_SERVICE)]
+    clients = [
+        connect(nodes.seeds, namespace=nodes.registry.namespace, timeout=_CALL_S_MAX)
+        for _ in range(count)
+    ]
+    unstarted, unsubscribed = enumerate(clients), iter(clients)
+    chosen = random.Random(1)
+
+    async def register() -> None:
+        for number, client in unstarted:
+            await client.open()
+            await client.register(services[number % len(services)], host=HOST, port=1 + number)
+
+    async def subscribe() -> None:
+        for client in unsubscribed:
+            for service in chosen.sample(services, _FOLLOWED):
+                await client.subscribe(service).open()
+
+    # A full collection of so many clients' objects would stall all their heartbeats at once.
+    gc.disable()
+    try:
+        for step in (register, subscribe):
+            async with TaskGroup() as workers:
+                for _ in range(_STARTING_AT_ONCE):
+                    workers.create_task(step())
+        yield
+    finally:
+        async with TaskGroup() as closing:
+            for client in clients:
+                closing.create_task(client.close())
+        gc.enable()
+
+
+async def _cores_used(nodes: Nodes, seconds: float) -> float:
+    pids = [node.pid for node in nodes.all()]
+    before, began = sum(map(scheduled_s, pids)), time.perf_counter()
+    await asyncio.sleep(seconds)
+    return (sum(map(scheduled_s, pids)) - before) / (time.perf_counter() - began)
+
+
+def _resident(nodes: Nodes) -> int:
+    return sum(resident_bytes(node.pid) for node in nodes.all())
+
+
+async def _sessions(nodes: Nodes) -> int:
+    return sum([(await status(node.address)).sessions for node in nodes.all()])
+
+
+async def long_list(bench: Bench) -> list[Result]:
+    """Read a list with the SDK, and one that is ten times as long."""
+    short = 500 if bench.quick else 5_000
+    times: dict[int, list[float]] = {short: [], 10 * short: []}
+    async with (
+        OurNode().start(bench.place(OURS)) as server,
+        connect(f"{HOST}:{server.address[1]}", timeout=_CALL_S_MAX) as registry,
+    ):
+        for count in times:
+            await _fill(server.address[1], count)
+        for _ in range(3 * bench.rounds):
+            for count, measured in times.items():
+                measured.append(await _read_s(registry, count))
+    few_s, many_s = map(statistics.median, times.values())
+    return [
+        Result(
+            f"`get` of {10 * short:,} instances through the SDK",
+            {OURS: Figure(many_s, "s", min(times[10 * short]), max(times[10 * short]))},
+            wanted=f"about 10 × the time for {short:,} (≤ 12 ×)",
+            met=many_s <= 12 * few_s,
+            notes=[f"{many_s / few_s:.1f} × the {humane(few_s, 's')} for {short:,}"],
+        )
+    ]
+
+
+async def _fill(port: int, count: int) -> None:
+    """Register persistent instances from a client that then closes, and frees its copies."""
+    metadata = {"protocol": "http", "build": "2f1c9e", "team": "payments", "lane": "stable"}
+    async with connect(f"{HOST}:{port}", timeout=_CALL_S_MAX) as registry:
+        for first in range(0, count, _LIST_BATCH):
+            await registry.register_all(
+                (f"list-{count}", Instance(f"i-{n}", HOST, 80, ephemeral=False, metadata=metadata))
+                for n in range(first, min(first + _LIST_BATCH, count))
+            )
+
+
+async def _read_s(registry: Registry, count: int) -> float:
+    began = time.perf_counter()
+    instances = await registry.get(f"list-{count}")
+    elapsed_s = time.perf_counter() - began
+    if len(instances) != count:
+        raise LoadError(f"{count} instances were registered, but {len(instances)} were read")
+    return elapsed_s
+
+
+NODE_CASES = [Case("long-list", long_list)]
+CLUSTER_CASES = [Case("idle-clients", idle_clients)]
